@@ -55,7 +55,9 @@ async def tasks_of(name, requests):
 
 async def forwarded(**more):
     headers = (await seen(**more))["headers"]
-    return sorted(f"{name}: {value}" for name, value in headers if name not in ("host", "connection"))
+    return sorted(
+        f"{name}: {value}" for name, value in headers if name not in ("host", "connection")
+    )
 
 
 async def certificate_of(name) -> bytes:
@@ -71,10 +73,12 @@ async def test_defaults(lone):
     assert (await seen("SHOP.test.:443", "/a//b/../c?d=%2F"))["path"] == "/a//b/../c?d=%2F"
     assert (await send("other.test"))[::2] == (404, "404 Not Found\n")
     assert await status_of("other.test", secure=False) == 404
+    for name in (f"{SHOP}:@evil.test", f"{SHOP}:1, evil.test"):
+        assert await status_of(name) == 400, name
     status, headers, _ = await send(SHOP, "/a?b=1", secure=False, method="POST")
     assert (status, headers["location"]) == (308, "https://shop.test/a?b=1")
     assert "set-cookie" not in (await send(SHOP))[1]
-    assert "Uid:\t0" not in Path(f"/proc/{lone.pid()}/status").read_text()  # noqa: ASYNC240
+    assert "Uid:\t0" not in Path(f"/proc/{lone.pid()}/status").read_text()
 
     lone.serve("shop", SHOP, [])
     await lone.sync()
@@ -90,6 +94,7 @@ async def test_only_a_trusted_proxy_can_name_the_client(lone):
     forged = [
         "X-Forwarded-For: 6.6.6.6, 192.0.2.7, 127.0.0.9", "X-Forwarded-Proto: https", "X-Forwarded-Host: evil",
         "X_Forwarded_For: 6.6.6.6", "Forwarded: for=6.6.6.6", "X-Real-IP: 6.6.6.6", "X-Forwarded-Prefix: /x",
+        "X_Real_IP: 6.6.6.6",
     ]  # fmt: skip
     rest = ["x-forwarded-host: shop.test", "x-forwarded-proto: https"]
     for trusted in ((), ("127.0.0.8/30",)):
@@ -100,11 +105,16 @@ async def test_only_a_trusted_proxy_can_name_the_client(lone):
     behind = {"source": "127.0.0.8", "secure": False}
     assert await forwarded(headers=forged, **behind) == ["x-forwarded-for: 192.0.2.7", *rest]
     assert await status_of(headers=["X-Forwarded-Proto: http"], **behind) == 308
+    for entries in ("6.6.6.6, unknown", "6.6.6.6, [2001:db8::1]:443", "6.6.6.6, x, 127.0.0.8"):
+        found = await forwarded(headers=[f"X-Forwarded-For: {entries}"], source="127.0.0.8")
+        assert found == ["x-forwarded-for: 127.0.0.8", *rest], entries
 
 
 async def test_paths_and_options(lone):
     pid = lone.pid()
-    lone.serve("api", f"{SHOP}/api {SHOP}/api/v1/keep", [2], **{"strip_prefix.shop.test/api": "true"})
+    lone.serve(
+        "api", f"{SHOP}/api {SHOP}/api/v1/keep", [2], **{"strip_prefix.shop.test/api": "true"}
+    )
     lone.serve("admin", f"{SHOP}/admin", [3], basic_auth="users")
     lone.serve("office", "office.test/in", [4], allow="127.0.0.16/29, ::1")
     lone.serve("moved", "a.test b.test", [5], redirect="a.test")
@@ -117,15 +127,31 @@ async def test_paths_and_options(lone):
         assert (answer["task"], answer["path"]) == expected
     assert "x-forwarded-prefix: /api" in await forwarded(path="/api/x")
 
-    for path in ("/admin", "/Admin/x", "//admin", "/%61dmin", "/admin;x/y", "/admin%2fx", "/%5cadmin"):
+    for path in (
+        "/admin",
+        "/Admin/x",
+        "//admin",
+        "/%61dmin",
+        "/admin;x/y",
+        "/admin%2fx",
+        "/%5cadmin",
+    ):
         status, headers, _ = await send(SHOP, path)
         assert (status, headers["www-authenticate"][:23]) == (401, 'Basic realm="shop.test"'), path
     for path in ("/x/../admin", "/x/%2e%2e/admin", "/x/..;/admin", "/./admin", "/%zz"):
         assert await status_of(path=path) == 400, path
+    for path in ("/x;\\..\\admin", "/x%3B\\..\\admin", "/;x%2Fy/admin"):
+        assert await status_of(path=path) == 400, path
     assert await status_of(path="/admin", headers=[LOGIN[:-8] + "AAAAAAAA"]) == 401
     assert (await seen(path="/admin", headers=[LOGIN]))["task"] == 3
 
-    sources = {"127.0.0.15": 403, "127.0.0.16": 200, "127.0.0.23": 200, "127.0.0.24": 403, "::1": 200}
+    sources = {
+        "127.0.0.15": 403,
+        "127.0.0.16": 200,
+        "127.0.0.23": 200,
+        "127.0.0.24": 403,
+        "::1": 200,
+    }
     assert {one: await status_of("office.test", "/in", source=one) for one in sources} == sources
     assert await status_of("office.test", "/") == 404
     assert (await send("b.test", "/x?y"))[1]["location"] == "https://a.test/x?y"
@@ -175,7 +201,14 @@ async def test_grpc_reaches_a_task_by_http2(lone, tmp_path):
     await lone.sync()
 
     async def is_served():
-        words = ["-sk", "--http2", "-H", "Host: rpc.test", "-H", "Content-Type: application/grpc+proto"]
+        words = [
+            "-sk",
+            "--http2",
+            "-H",
+            "Host: rpc.test",
+            "-H",
+            "Content-Type: application/grpc+proto",
+        ]
         words += ["-d", "x", "-w", " %{http_version}", "https://127.0.0.1/a.B/C"]
         curl = await asyncio.create_subprocess_exec("curl", *words, stdout=asyncio.subprocess.PIPE)
         return (await curl.communicate())[0] == b"served 2"
@@ -220,7 +253,7 @@ async def test_a_removed_task_finishes_its_request_and_then_has_no_connection(lo
         assert (await (await client.get("/")).json())["task"] == 7
 
         async def is_closed():
-            lines = Path("/proc/thread-self/net/tcp").read_text().splitlines()  # noqa: ASYNC240
+            lines = Path("/proc/thread-self/net/tcp").read_text().splitlines()
             return not any(one.split()[1::2][:2] == ["010000FA:1F40", "01"] for one in lines)
 
         await until("the idle connection to be closed", is_closed)
@@ -295,7 +328,7 @@ async def test_a_taken_port_is_reported_and_taken_over_later(tmp_path):
 
 async def test_hostile_records_reach_neither_files_nor_socket(lone):
     good = lone.records[f"host/{SHOP}"]
-    weak = self_signed("weak.test", rsa.generate_private_key(65537, 1024))  # noqa: S505
+    weak = self_signed("weak.test", rsa.generate_private_key(65537, 1024))
     lone.put(
         replace(good, host=f"x.test 1; clear map hosts.map; add map hosts.map {SHOP}"),
         replace(good, host="y.test", acme_thumbprint="a\nclear map hosts.map"),
