@@ -370,6 +370,18 @@ def poisoned(value, key=""):
     return value + HOSTILE if isinstance(value, str) and not is_kept else value
 
 
+def replace_overview(page: Page, overview: dict) -> None:
+    """From the next load on. The manager's signs of life still arrive: without them the page disables its actions."""
+
+    def connect(socket):
+        socket.send(json.dumps(overview))
+        socket.connect_to_server().on_message(
+            lambda message: socket.send(json.dumps({"Time": json.loads(message).get("Time")}))
+        )
+
+    page.route_web_socket("**/api/overview", connect)
+
+
 def test_hostile_text_stays_text_in_every_view(
     cluster: Cluster, browser: Browser, served: Dashboard
 ):
@@ -437,7 +449,7 @@ def test_hostile_text_stays_text_in_every_view(
             route.fulfill(response=response, json=poisoned(response.json()))
 
         page.route("**/api/read/**", alter)
-        page.route_web_socket("**/api/overview", lambda socket: socket.send(json.dumps(overview)))
+        replace_overview(page, overview)
         page.reload()
         for path in ("", "services", "nodes", "jobs", "data", *tabs, *others):
             check(page, path)
@@ -460,7 +472,7 @@ def test_the_cells_of_a_large_swarm_are_drawn_when_they_are_scrolled_to(
     overview["Tasks"] = {key: task | {"ID": key, "Node": key} for key in ids}
     with opened(browser, served.new_link()) as page:
         expect(page.locator(".verdict")).to_be_visible()
-        page.route_web_socket("**/api/overview", lambda socket: socket.send(json.dumps(overview)))
+        replace_overview(page, overview)
         page.reload()
         first, last = (page.get_by_role("article", name=key, exact=True) for key in ("n0", "n49"))
         expect(first.locator("a.cell")).to_have_count(1)
@@ -478,7 +490,7 @@ def test_without_a_quorum_nothing_is_shown_as_ready(
     overview["Swarm"]["Status"] |= {"HasQuorum": False, "Problems": [problem], "ProblemCount": 1}
     with opened(browser, served.new_link()) as page:
         expect(page.locator(".verdict")).to_be_visible()
-        page.route_web_socket("**/api/overview", lambda socket: socket.send(json.dumps(overview)))
+        replace_overview(page, overview)
         page.reload()
         expect(page.locator(".outdated .node .badge")).to_have_text(
             ["Was ready", "Was ready", "Unreachable"]
@@ -503,7 +515,7 @@ def test_a_recovery_is_planned_confirmed_and_followed(
     with opened(browser, served.new_link()) as page:
         expect(page.locator(".verdict")).to_be_visible()
         page.set_viewport_size(PHONE)
-        page.route_web_socket("**/api/overview", lambda socket: socket.send(json.dumps(overview)))
+        replace_overview(page, overview)
         page.reload()
         dialog, recover = page.get_by_role("dialog"), page.get_by_role("button", name="Recover")
         recover.click()
