@@ -12,6 +12,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Final, Never, Protocol
 
 from common.network.data_path import stand_ins
@@ -29,6 +30,7 @@ BACK_ANSWERS = 3
 """Requests in a row with an answer, after which it is suspected no more."""
 ASKED_AT_ONCE_MAX = 500
 """Nodes probed in one round; with more healthy nodes, each is probed less often."""
+ADDRESSES_KEPT_MAX = 4096
 _IPV6 = 6
 _STAND_INS: Final = stand_ins(ipaddress.IPv4Network("0.0.0.0/4"))
 """The host's addresses for tasks on the ingress network (``common.network.data_path.stand_in``)."""
@@ -132,6 +134,14 @@ class FailureDetector:
             )
 
 
+@lru_cache(maxsize=ADDRESSES_KEPT_MAX)
+def _family_and_device(address: str) -> tuple[socket.AddressFamily, str]:
+    """Cached: parsing an address costs as much as sending the request."""
+    asked = ipaddress.ip_address(address)
+    family = socket.AF_INET6 if asked.version == _IPV6 else socket.AF_INET
+    return family, MESH_LINK if asked in _STAND_INS else ""
+
+
 class EchoRequests:
     """Implements ``Link``: nodes are probed from the host, tasks through the host's link to the ingress network."""
 
@@ -142,9 +152,7 @@ class EchoRequests:
 
     def ask(self, address: str) -> None:
         """Sends one; where that cannot be done now, it is as good as lost."""
-        asked = ipaddress.ip_address(address)
-        family = socket.AF_INET6 if asked.version == _IPV6 else socket.AF_INET
-        device = MESH_LINK if asked in _STAND_INS else ""
+        family, device = _family_and_device(address)
         try:
             if (family, device) not in self._sockets:
                 self._sockets[family, device] = Echo(family, self._identifier, device)
