@@ -15,7 +15,7 @@ from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS, Cluster
 from common.model.node import Availability, NodeState
 from common.system.clock import Clock
 from manager.dispatcher.heartbeat import Heartbeats
-from manager.dispatcher.pacing import Silence, are_many, nodes_to_mark_down
+from manager.dispatcher.pacing import Silence, are_many, is_paced, nodes_to_mark_down
 from manager.dispatcher.status_reports import effective_updates, node_state, orphans
 from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
 from manager.store.changes import Change
@@ -90,7 +90,7 @@ class Liveness:
         """The nodes that may have ``MESSAGE_PACED`` in the store."""
         self._slow: set[str] = set()
         """The nodes that are behind or overdue, or have yet to register with this leader."""
-        self._marked_at = self._returned_at = self._behind_at = -math.inf
+        self._marked_at = self._paced_at = self._returned_at = self._behind_at = -math.inf
         self._was_behind = False
         self._down = Heartbeats()
         """When the tasks of each node that is down are orphaned."""
@@ -235,6 +235,8 @@ class Liveness:
         self._held |= held
         if down:
             self._marked_at = now
+            if is_paced(silence, now):
+                self._paced_at = now
         return down
 
     def _silence(self, now: float) -> Silence:
@@ -253,6 +255,7 @@ class Liveness:
             period_seconds=period,
             drained={node.id for node in found if node.spec.availability is Availability.DRAIN},
             marked_at=self._marked_at,
+            paced_at=self._paced_at,
             returned_at=self._returned_at,
         )
 

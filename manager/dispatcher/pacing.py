@@ -37,6 +37,8 @@ class Silence:
     """Nodes whose tasks a user wants replaced."""
     marked_at: float = -math.inf
     """When a node was last marked as down."""
+    paced_at: float = -math.inf
+    """When a node was last marked as down while ``is_paced`` held."""
     returned_at: float = -math.inf
     """When a node that was held back last answered again."""
 
@@ -44,6 +46,12 @@ class Silence:
 def are_many(count: int, nodes: int) -> bool:
     """Whether this many nodes point to a common cause."""
     return count >= MANY_NODES_MIN and count > MANY_SHARE * nodes
+
+
+def is_paced(silence: Silence, now: float) -> bool:
+    """Whether many nodes are silent, or the rest of many: each step makes them fewer, and proves nothing."""
+    next_step_by = silence.paced_at + (STEP_PERIODS + 1) * silence.period_seconds
+    return are_many(silence.silent, silence.nodes) or now < next_step_by
 
 
 def nodes_to_mark_down(silence: Silence, now: float) -> list[str]:
@@ -63,9 +71,9 @@ def _allowed(silence: Silence, now: float) -> int:
     period = silence.period_seconds
     if now < silence.returned_at + RETURN_PERIODS * period:
         return 0
-    if not are_many(silence.silent, silence.nodes):
+    if not is_paced(silence, now):
         return len(silence.overdue)
-    if silence.silent < MOST_SHARE * silence.nodes:
+    if silence.silent < max(MANY_NODES_MIN, MOST_SHARE * silence.nodes):
         step_at = silence.marked_at + STEP_PERIODS * period
     else:
         step_at = max(silence.marked_at, min(silence.overdue.values())) + SLOW_STEP_PERIODS * period

@@ -115,6 +115,22 @@ async def test_a_node_that_lags_gets_two_of_its_allowances_until_it_has_recovere
         assert world.lost == ["n"]
 
 
+async def test_three_of_seven_nodes_are_down_one_by_one() -> None:
+    world = World()
+    nodes = ["n", *"abcdef"]
+    ready = NodeStatus(state=NodeState.READY)
+    await world.store.propose([Create(object=Node(id=one, status=ready)) for one in nodes[1:]])
+    down_after = []
+    async with world.leading(NodeState.READY):
+        for second in range(45):
+            for one in nodes[second:] if second < 3 else nodes[3:]:
+                world.liveness.heartbeat(one, 0.0)
+            await world.clock.advance(1.0)
+            down_after += [second] * (len(world.lost) - len(down_after))
+    assert world.lost == nodes[:3]
+    assert [round(second, -1) for second in (one - GRACE for one in down_after)] == [0, 10, 20]
+
+
 FAULTS: dict[str, tuple[SwarmdError, bool]] = {
     "nobody took it": (NoLeaderError(), False),
     "others wrote first, again and again": (StaleVersionError("update out of sequence"), False),
