@@ -81,7 +81,7 @@ class Liveness:
         self._allowance = allowance
         self._heartbeats = Heartbeats()
         self._allowances: dict[str, float] = {}
-        """Of the nodes that lag."""
+        """Of the nodes that lagged at their last heartbeat, or whose managers did."""
         self._overdue: dict[str, float] = {}
         """Since when each node is overdue."""
         self._held: set[str] = set()
@@ -128,8 +128,9 @@ class Liveness:
         if node_id in self._held:
             self._returned_at = self._clock.monotonic()
         self._clear(node_id)
-        if allowance_seconds:
-            self._allowances[node_id] = allowance_seconds
+        # The agent waits by the allowance in this answer, however soon the managers catch up.
+        if granted := max(allowance_seconds, self._allowance()):
+            self._allowances[node_id] = granted
         if allowance_seconds >= BEHIND_SECONDS:
             self._slow.add(node_id)
         # a shorter period reaches the agent with the answer to its next heartbeat

@@ -134,6 +134,8 @@ class SessionLoop:
         self._outage = _Outage(deps.clock)
         self._period_seconds = DEFAULT_HEARTBEAT_SECONDS
         self._manager_allowance = 0.0
+        self.has_timed_out = False
+        """Whether the last session ended because the manager did not answer."""
 
     @property
     def allowance_seconds(self) -> float:
@@ -150,11 +152,14 @@ class SessionLoop:
     async def _run_sessions(self) -> Never:
         clock, rng, waits = self._deps.clock, self._deps.rng, self._backoff()
         while True:
+            self.has_timed_out = False
             if await self._run_session():
                 waits = self._backoff()
                 await clock.sleep(rng.uniform(0.0, FAILOVER_SHARE * self._period_seconds))
             await clock.sleep(next(waits))
-            if self.allowance_seconds:  # a slow manager serves fewer handshakes in a second
+            # A slow manager serves fewer handshakes in a second. But after a timeout, the rest of the grace
+            # period is needed to find another route.
+            if self.allowance_seconds and not self.has_timed_out:
                 longest = min(self.allowance_seconds, self._period_seconds)
                 await clock.sleep(rng.uniform(0.0, longest))
 
@@ -345,6 +350,7 @@ class _Session:
         if allowance := self._keeper.allowance_seconds:
             await _sleep_awake(self._deps.clock, allowance)
         _log.warning("the manager has not answered a heartbeat within %.1f s", limit + allowance)
+        self._keeper.has_timed_out = True
         self._channel.close()
 
     async def _send_description_changes(self) -> Never:
@@ -371,6 +377,7 @@ class _Session:
             left = self._last_message_at + limit - clock.monotonic()
             if left <= 0:
                 _log.warning("no message from the manager for %.1f s", limit)
+                self._keeper.has_timed_out = True
                 self._channel.close()
                 return
             await _sleep_awake(clock, left)

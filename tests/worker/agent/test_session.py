@@ -266,6 +266,15 @@ async def test_an_agent_that_lags_says_so_and_does_not_blame_its_manager(world: 
         assert len(world.managers) == 1
 
 
+@pytest.mark.parametrize("seed", range(5))
+async def test_a_node_that_has_waited_for_the_allowance_reconnects_without_delay(seed: int) -> None:
+    world = World(seed)
+    async with world.running():
+        await world.say(replace(OPENED, allowance_seconds=10.0))
+        await world.clock.advance(2 * DEFAULT_HEARTBEAT_SECONDS + 10.0 + 0.7)
+    assert len(world.attempts) == 2
+
+
 async def test_nodes_come_back_more_slowly_to_a_manager_that_lags() -> None:
     backs = []
     for seed in range(20):
