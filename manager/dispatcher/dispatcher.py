@@ -408,7 +408,10 @@ class Dispatcher:
         """Records a sign of life of the node."""
         if self._sessions.get(session.node_id) is session:
             self._liveness.heartbeat(
-                session.node_id, session.period_seconds, session.allowance_seconds
+                session.node_id,
+                session.period_seconds,
+                session.allowance_seconds,
+                session.granted_seconds,
             )
 
     def is_held(self, task_id: str) -> bool:

@@ -123,14 +123,22 @@ class Liveness:
 
     # ---------------------------------------------------------------------------------- one node
 
-    def heartbeat(self, node_id: str, told_seconds: float, allowance_seconds: float = 0.0) -> None:
-        """Records a heartbeat. The agent was last told to send the next one within ``told_seconds``."""
+    def heartbeat(
+        self,
+        node_id: str,
+        told_seconds: float,
+        allowance_seconds: float = 0.0,
+        granted_seconds: float = 0.0,
+    ) -> None:
+        """Records a sign of life. The agent was last told to send its next heartbeat within ``told_seconds``.
+
+        It waits for the answer by its own allowance or the granted one, however soon the managers catch up.
+        """
         if node_id in self._held:
             self._returned_at = self._clock.monotonic()
         self._clear(node_id)
-        # The agent waits by the allowance in this answer, however soon the managers catch up.
-        if granted := max(allowance_seconds, self._allowance()):
-            self._allowances[node_id] = granted
+        if longest := max(allowance_seconds, granted_seconds):
+            self._allowances[node_id] = longest
         if allowance_seconds >= BEHIND_SECONDS:
             self._slow.add(node_id)
         # a shorter period reaches the agent with the answer to its next heartbeat

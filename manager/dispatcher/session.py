@@ -193,6 +193,8 @@ class Session:
         """The heartbeat period that the agent was last told."""
         self.allowance_seconds = 0.0
         """The allowance in the agent's last heartbeat."""
+        self.granted_seconds = owner.allowance()
+        """The managers' allowance in the answer to it, by which the agent waits until the next answer."""
         self._report: Report | None = None
         self._report_taken: ReportTaken | None = None
         self._description: NodeDescription | None = None
@@ -229,6 +231,7 @@ class Session:
                     message = await self._channel.receive()
                     if isinstance(message, Heartbeat):
                         self.allowance_seconds = bounded_allowance(message.allowance_seconds)
+                        self.granted_seconds = self._owner.allowance()
                     self._owner.heard(self)
                     self._handle(message)
         finally:
@@ -302,7 +305,7 @@ class Session:
                 heartbeat_period_seconds=self.period_seconds,
                 managers=self._owner.managers(),
                 protocol=PROTOCOL_VERSION,
-                allowance_seconds=self._owner.allowance(),
+                allowance_seconds=self.granted_seconds,
             )
         )
         for node_told in self._assignments.node_changes():
@@ -339,7 +342,7 @@ class Session:
             HeartbeatTaken(
                 heartbeat_period_seconds=self.period_seconds,
                 managers=self._owner.managers(),
-                allowance_seconds=self._owner.allowance(),
+                allowance_seconds=self.granted_seconds,
             )
         )
 

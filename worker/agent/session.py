@@ -134,8 +134,6 @@ class SessionLoop:
         self._outage = _Outage(deps.clock)
         self._period_seconds = DEFAULT_HEARTBEAT_SECONDS
         self._manager_allowance = 0.0
-        self.has_timed_out = False
-        """Whether the last session ended because the manager did not answer."""
 
     @property
     def allowance_seconds(self) -> float:
@@ -152,14 +150,15 @@ class SessionLoop:
     async def _run_sessions(self) -> Never:
         clock, rng, waits = self._deps.clock, self._deps.rng, self._backoff()
         while True:
-            self.has_timed_out = False
-            if await self._run_session():
+            session = await self._run_session()
+            if session is not None and session.is_open:
                 waits = self._backoff()
+                # The rest of the grace period is needed to find another route. Nodes do not time out together.
+                if session.has_timed_out:
+                    continue
                 await clock.sleep(rng.uniform(0.0, FAILOVER_SHARE * self._period_seconds))
             await clock.sleep(next(waits))
-            # A slow manager serves fewer handshakes in a second. But after a timeout, the rest of the grace
-            # period is needed to find another route.
-            if self.allowance_seconds and not self.has_timed_out:
+            if self.allowance_seconds:  # a slow manager serves fewer handshakes in a second
                 longest = min(self.allowance_seconds, self._period_seconds)
                 await clock.sleep(rng.uniform(0.0, longest))
 
@@ -174,13 +173,13 @@ class SessionLoop:
         self._manager_allowance = bounded_allowance(answer.allowance_seconds)
         self._outage.end()
 
-    async def _run_session(self) -> bool:
-        """Runs one session; returns whether it was opened."""
+    async def _run_session(self) -> "_Session | None":
+        """Runs one session to its end; None if no manager could be reached."""
         try:
             channel = await self._deps.connect()
         except (SwarmdError, OSError) as error:
             self._outage.note(reason_of(error))
-            return False
+            return None
         session = _Session(self, self._deps, self._user, channel)
         try:
             await run_isolated(session.run())
@@ -194,7 +193,7 @@ class SessionLoop:
             for handler in self._deps.handlers:
                 handler.end_session()
             channel.close()
-        return session.is_open
+        return session
 
 
 class _Outage:
@@ -228,7 +227,7 @@ class _Session:
     ) -> None:
         self._keeper, self._deps, self._user, self._channel = keeper, deps, user, channel
         self._handlers = {message: one for one in deps.handlers for message in one.messages}
-        self.is_open = False
+        self.is_open = self.has_timed_out = False
         self._protocol = 1
         self._last_message_at = deps.clock.monotonic()
         self._period_seconds = OPEN_SECONDS_MAX / SILENCE_PERIODS_MAX
@@ -349,8 +348,11 @@ class _Session:
         await _sleep_awake(self._deps.clock, limit)
         if allowance := self._keeper.allowance_seconds:
             await _sleep_awake(self._deps.clock, allowance)
-        _log.warning("the manager has not answered a heartbeat within %.1f s", limit + allowance)
-        self._keeper.has_timed_out = True
+        self._time_out(f"the manager has not answered a heartbeat within {limit + allowance:.1f} s")
+
+    def _time_out(self, reason: str) -> None:
+        _log.warning(reason)
+        self.has_timed_out = True
         self._channel.close()
 
     async def _send_description_changes(self) -> Never:
@@ -376,9 +378,7 @@ class _Session:
             limit = self._period_seconds * SILENCE_PERIODS_MAX + self._keeper.allowance_seconds
             left = self._last_message_at + limit - clock.monotonic()
             if left <= 0:
-                _log.warning("no message from the manager for %.1f s", limit)
-                self._keeper.has_timed_out = True
-                self._channel.close()
+                self._time_out(f"no message from the manager for {limit:.1f} s")
                 return
             await _sleep_awake(clock, left)
 

@@ -625,6 +625,21 @@ async def test_agents_are_told_the_allowance_of_the_managers(world: World) -> No
         agent.channel.close()
 
 
+async def test_a_node_keeps_the_allowance_that_it_was_told_until_the_next_answer(
+    world: World,
+) -> None:
+    async with world.leading():
+        world.allowance_seconds = 4.0
+        agent = await world.open("n1")
+        world.allowance_seconds = 0.0
+        await agent.channel.send(Report(number=1, reports=()))
+        await world.clock.advance(15.0 + 7.5)
+        assert world.node("n1").status.state is NodeState.READY
+        await world.clock.advance(2.0)
+        assert world.node("n1").status.state is NodeState.DOWN
+        agent.channel.close()
+
+
 async def test_the_answer_to_a_heartbeat_overtakes_waiting_assignments(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:

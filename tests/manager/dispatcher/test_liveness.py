@@ -37,14 +37,8 @@ class World:
         self.writer = StatusWriter(self.store)
         self.present: dict[str, None] = {}
         self.lost: list[str] = []
-        self.allowance = 0.0
         self.liveness = Liveness(
-            self.store,
-            self.writer,
-            self.clock,
-            self.present,
-            self.lost.append,
-            lambda: self.allowance,
+            self.store, self.writer, self.clock, self.present, self.lost.append
         )
 
     @asynccontextmanager
@@ -118,18 +112,6 @@ async def test_a_node_that_lags_gets_two_of_its_allowances_until_it_has_recovere
         assert world.lost == []
         world.liveness.heartbeat("n", 0.0)
         await world.clock.advance(GRACE + 0.2)
-        assert world.lost == ["n"]
-
-
-async def test_a_node_keeps_the_allowance_that_the_managers_told_it() -> None:
-    world = World()
-    async with world.leading(NodeState.READY):
-        world.allowance = 4.0
-        world.liveness.heartbeat("n", 0.0)
-        world.allowance = 0.0
-        await world.clock.advance(GRACE + 7.5)
-        assert world.lost == []
-        await world.clock.advance(2.0)
         assert world.lost == ["n"]
 
 

@@ -247,10 +247,11 @@ async def test_a_manager_that_lags_is_waited_for_longer(
     async with world.running():
         await world.say(replace(OPENED, allowance_seconds=sent))
         await world.clock.advance(9.9 + allowed)
-        await world.manager.send(ReportTaken(number=0))  # raises if the session has ended
+        first = world.managers[0]
+        await first.send(ReportTaken(number=0))  # raises if the session has ended
         await world.clock.advance(0.2)
         with pytest.raises(ChannelClosedError):
-            await world.manager.send(ReportTaken(number=0))
+            await first.send(ReportTaken(number=0))
 
 
 async def test_an_agent_that_lags_says_so_and_does_not_blame_its_manager(world: World) -> None:
@@ -271,7 +272,7 @@ async def test_a_node_that_has_waited_for_the_allowance_reconnects_without_delay
     world = World(seed)
     async with world.running():
         await world.say(replace(OPENED, allowance_seconds=10.0))
-        await world.clock.advance(2 * DEFAULT_HEARTBEAT_SECONDS + 10.0 + 0.7)
+        await world.clock.advance(2 * DEFAULT_HEARTBEAT_SECONDS + 10.0 + 0.01)
     assert len(world.attempts) == 2
 
 
