@@ -157,6 +157,8 @@ class NodeStatus:
     state: NodeState = NodeState.UNKNOWN
     message: str = ""
     addr: str = ""
+    routed_addresses: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """Of a router that is down: where on the ingress network its proxy may still send requests."""
 
 
 class Reachability(StrEnum):

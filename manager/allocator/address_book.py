@@ -33,6 +33,7 @@ class AddressBook:
         self._versions: dict[str, int] = {}
         """The version of each holder for which its addresses were allocated."""
         self._released: dict[str, None] = {}
+        self._avoided: dict[str, list[tuple[AddressPool, Address]]] = {}
 
     def open(self, network: Network) -> None:
         """Adds a network that has a subnet; for a known one, its further subnets."""
@@ -71,6 +72,16 @@ class AddressBook:
         self._released.update(
             (network_id, None) for network_id, _ in self._hold(holder, network_addresses)
         )
+
+    def avoid(self, node_id: str, network_addresses: Iterable[NetworkAddress]) -> None:
+        """Sets the addresses that are reused last, because this node may still send to their former holders."""
+        found = [(pool, one[1]) for one in network_addresses if (pool := self._pool(one))]
+        for pool, address in found:
+            pool.avoid(address)
+        for pool, address in self._avoided.pop(node_id, ()):
+            pool.stop_avoiding(address)
+        if found:
+            self._avoided[node_id] = found
 
     def take_released(self) -> list[str]:
         """The ids of the networks with released addresses since the last call."""
@@ -167,9 +178,8 @@ def _pick(
 ) -> Interface:
     wanted_address = own or wanted
     if wanted_address is None:
-        for pool in pools:
-            given = pool.give()
-            if given is not None:
+        for give in (*(pool.give for pool in pools), *(pool.give_avoided for pool in pools)):
+            if (given := give()) is not None:
                 return given
         subnets = ", ".join(str(pool.subnet) for pool in pools)
         raise NoAddressError(

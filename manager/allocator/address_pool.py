@@ -1,7 +1,7 @@
 """The address pool of one subnet (IPAM)."""
 
 import ipaddress
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Iterable
 
 from common.model.network import IpamConfig
@@ -30,6 +30,8 @@ class AddressPool:
         self._reserved = {int(ipaddress.ip_address(text)) for text in reserved if text}
         self._taken: dict[int, int] = {}
         """Addresses in use, with the number of holders: more than one only if they were allocated so before."""
+        self._avoided: Counter[int] = Counter()
+        """How many of these holders only want the address to stay unused."""
         self._start = self._range[0]
         self._passed = 0
         """The number of addresses that were passed, from ``_start`` on, with wrap-around."""
@@ -62,6 +64,26 @@ class AddressPool:
             return None
         self._taken[number] = 1
         return self._interface(number)
+
+    def give_avoided(self) -> Interface | None:
+        """Allocates an address that is only avoided, for want of a free one."""
+        for number, count in self._avoided.items():
+            if self._taken[number] == count:
+                self._taken[number] += 1
+                return self._interface(number)
+        return None
+
+    def avoid(self, address: Address) -> None:
+        """Keeps ``give`` from reusing an address."""
+        self.hold(address)
+        self._avoided[int(address)] += 1
+
+    def stop_avoiding(self, address: Address) -> None:
+        """Undoes one ``avoid``."""
+        self.release(address)
+        self._avoided[int(address)] -= 1
+        if not self._avoided[int(address)]:
+            del self._avoided[int(address)]
 
     def take(self, address: Address) -> Interface:
         """Allocates the given address.

@@ -8,6 +8,7 @@ from typing_extensions import override
 
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.network import Network
+from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from manager.allocator.address_book import (
@@ -15,6 +16,7 @@ from manager.allocator.address_book import (
     addresses_of_service,
     addresses_of_task,
     has_released,
+    network_address,
 )
 from manager.allocator.decide import (
     ANY_CHANGE,
@@ -49,7 +51,7 @@ class AllocatorLoop:
     """
 
     name = "allocator"
-    kinds = (Network, Service, Task)
+    kinds = (Network, Node, Service, Task)
     settle_seconds = 0.0
 
     def __init__(self) -> None:
@@ -79,6 +81,9 @@ class AllocatorLoop:
                 if network_id not in state.networks:
                     self._book.close(network_id)
                 return self._waiting.for_any((network_id, ANY_CHANGE))
+            case Node(id=node_id):
+                self._follow_node(state, node_id)
+                return ()
             case _:
                 return ()
 
@@ -138,6 +143,15 @@ class AllocatorLoop:
         else:
             self._book.hold(task_id, addresses_of_task(task))
 
+    def _follow_node(self, state: State, node_id: str) -> None:
+        """The proxy of a node that is down may still run: its requests must not reach another service."""
+        node, ingress = state.nodes.get(node_id), state.ingress_network()
+        if node is None or ingress is None:
+            self._book.avoid(node_id, ())
+        else:
+            routed = node.status.routed_addresses
+            self._book.avoid(node_id, (network_address(ingress.id, one) for one in routed))
+
     def _service_changed(self, state: State, service: Service, changed: Changed) -> Iterable[str]:
         present = state.services.get(service.id)
         if present is None:
@@ -175,6 +189,8 @@ class AllocatorLoop:
             holder = holder_of_service(service.id)
             lately = before.held(holder, service.version)
             self._book.follow(holder, service.version, (*addresses_of_service(service), *lately))
+        for node_id in state.nodes:
+            self._follow_node(state, node_id)
         self._book.settle()
 
     def _networks(self, state: State) -> Networks:

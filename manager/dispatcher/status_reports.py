@@ -12,6 +12,7 @@ from common.protocol.messages import TaskReport
 from manager.dispatcher.failures import AdmitOutput, failure_of
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
 from manager.dispatcher.status_writer import StatusUpdate
+from manager.routes.routers import is_router, routed_addresses
 from manager.store.changes import Change, ObserveTask, Update
 from manager.store.state import State
 
@@ -52,7 +53,14 @@ def node_state(node_id: str, state: NodeState, message: str = "") -> StatusUpdat
         node = seen.nodes.get(node_id)
         if node is None:
             return None
-        status = NodeStatus(state=state, message=message, addr=node.status.addr)
+        routed = node.status.routed_addresses
+        if state is NodeState.READY:
+            routed = ()
+        elif state is NodeState.DOWN and not routed and is_router(seen, node_id):
+            routed = routed_addresses(seen)
+        status = NodeStatus(
+            state=state, message=message, addr=node.status.addr, routed_addresses=routed
+        )
         return None if status == node.status else Update(object=changed(node, status=status))
 
     return StatusUpdate(key=node_id, change=change)

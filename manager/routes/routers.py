@@ -7,12 +7,14 @@ from common.model.endpoint import Protocol, PublishMode
 from common.model.node import Node, NodeState
 from common.model.routes import ROUTING_ID, Routing
 from common.model.service import Service
+from common.model.task import may_run
 from common.services.constraints import node_satisfies, parse_constraints
 from manager.store.indexes import host_ports_of, ports_of
 from manager.store.state import State
 
 PORTS: Final = (80, 443)
 FAULT_CHARACTERS_MAX: Final = 300
+ROUTED_ADDRESSES_MAX: Final = 1000
 _DEFAULTS: Final = Routing(id=ROUTING_ID)
 
 
@@ -66,6 +68,27 @@ def is_router(state: State, node_id: str) -> bool:
     """Whether the node is to run the proxy now."""
     node = state.nodes.get(node_id) if has_routes(state) else None
     return node is not None and is_selected(state, node) and obstacle_of(state, node) is None
+
+
+def routed_addresses(state: State) -> tuple[str, ...]:
+    """The addresses on the ingress network that a router may know, those of running tasks first.
+
+    Those of tasks that have ended are among them: a router that is silent has missed their end.
+    """
+    ingress = state.ingress_network()
+    services = {
+        one.id for name in state.services_by_host.keys() for one in state.services_with_host(name)
+    }
+    tasks = [task for one in services for task in state.tasks_of_service(one) if task.running_at]
+    tasks.sort(key=lambda task: (may_run(task), task.running_at, task.id), reverse=True)
+    found = (
+        address
+        for task in tasks
+        for attachment in task.networks
+        if ingress is not None and attachment.network_id == ingress.id
+        for address in attachment.addresses
+    )
+    return tuple(dict.fromkeys(found))[:ROUTED_ADDRESSES_MAX]
 
 
 def choice_of(state: State) -> object:

@@ -78,6 +78,7 @@ def without_kept_back(value: Any) -> Any:
             return replace(
                 value,
                 description=description,
+                status=replace(value.status, routed_addresses=()),
                 number=0,
                 spec_version=0,
                 has_abandoned_volumes=False,
