@@ -11,6 +11,7 @@ from cli.swarmctl.compose.faults import within_budget
 from cli.swarmctl.compose.graph import depth_first
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.flags import arguments
+from common.services.task_image import BUILT_IMAGE
 
 Json = dict[str, Any]
 _RECURSIVE = {
@@ -71,6 +72,22 @@ def with_deployed_binds(spec: Json, deployed: Json) -> Json:
             mount["BindOptions"].pop("CreateMountpoint", None)
             if not mount["BindOptions"]:
                 del mount["BindOptions"]
+    return spec
+
+
+def with_deployed_image_labels(spec: Json, deployed: Json) -> Json:
+    """Release 0.2.0 also put the label of a build on volume mounts. It stays there, so that no task is replaced."""
+    before = {
+        one["Target"]: labels[BUILT_IMAGE]
+        for one in deployed["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+        if BUILT_IMAGE in (labels := (one.get("VolumeOptions") or {}).get("Labels") or {})
+    }
+    if not before:
+        return spec
+    spec = copy.deepcopy(spec)
+    for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
+        if mount["Target"] in before and "Labels" in mount.get("VolumeOptions", {}):
+            mount["VolumeOptions"]["Labels"][BUILT_IMAGE] = before[mount["Target"]]
     return spec
 
 

@@ -16,7 +16,7 @@ from cli.swarmctl.compose.local_tags import (
     not_rolled_back,
     with_container_label,
 )
-from cli.swarmctl.compose.mounts import with_deployed_binds
+from cli.swarmctl.compose.mounts import with_deployed_binds, with_deployed_image_labels
 from cli.swarmctl.compose.plan import Plan, Present, plan
 from cli.swarmctl.compose.project import Project, is_always_restarted, is_scheduled
 from cli.swarmctl.compose.release import Release, stack_record, unsupported
@@ -236,8 +236,10 @@ class Planner:
 
 def _with_build(spec: Json, image_id: str, found: Json | None) -> Json:
     """The spec with the label of a new build. Without one the label stays: this node's image may be an older build."""
-    before = container_labels(found["Spec"]).get(BUILT_IMAGE, "") if found else ""
-    return with_container_label(spec, BUILT_IMAGE, image_id or before)
+    if found:
+        spec = with_deployed_image_labels(spec, found["Spec"])
+        image_id = image_id or container_labels(found["Spec"]).get(BUILT_IMAGE, "")
+    return with_container_label(spec, BUILT_IMAGE, image_id)
 
 
 def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:

@@ -61,9 +61,7 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
     deploy = service.get("deploy", {})
     parse_reference(service["image"])
     task: Json = {
-        "ContainerSpec": _container(
-            project, service, {**own, **_image_label(name, placed)}, placed
-        ),
+        "ContainerSpec": _container(project, name, own, placed),
         "Resources": _resources(service, deploy),
         "Placement": _placement(project, service, deploy, placed),
         "Networks": _networks(project, name),
@@ -295,13 +293,17 @@ def _other_names(project: Project, name: str) -> Iterator[str]:
 # ---------------------------------------------------------------------------------------- container
 
 
-def _container(
-    project: Project, service: Mapping[str, Any], own: Mapping[str, str], placed: Placed
-) -> Json:
+def _container(project: Project, name: str, own: Mapping[str, str], placed: Placed) -> Json:
+    service = project.services[name]
     environment = service.get("environment", {})
     found: Json = {
         "Image": service["image"],
-        "Labels": {**service.get("labels", {}), **own, **_run_labels(service)},
+        "Labels": {
+            **service.get("labels", {}),
+            **own,
+            **_image_label(name, placed),
+            **_run_labels(service),
+        },
         "Command": service["entrypoint"],
         "Args": service["command"],
         "Env": [

@@ -15,6 +15,7 @@ from cli.swarmctl.compose.build import (
     check_builds,
     with_images,
 )
+from cli.swarmctl.compose.mounts import with_deployed_image_labels
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
 from cli.swarmctl.errors import FailureError
@@ -111,6 +112,21 @@ def test_a_plan_refuses_a_missing_context_of_a_build_that_is_due(folder: Folder)
     check_builds(Node(), project, ["web"])
     with pytest.raises(FailureError, match=r"services.api.build: context .* not found"):
         check_builds(Node(), project, ["api"])
+
+
+def test_mounts_are_the_same_with_and_without_a_build(folder: Folder) -> None:
+    text = "{services: {db: {build: ., volumes: ['data:/data']}}, volumes: {data: {}}}"
+    project = with_images(folder.load(text))
+    built, unbuilt = (
+        stack_of(project, Placed(built={"db": one})).services["shop_db"] for one in ("sha256:1", "")
+    )
+
+    def mounts(spec):
+        return spec["TaskTemplate"]["ContainerSpec"]["Mounts"]
+
+    assert mounts(built) == mounts(unbuilt)
+    mounts(built)[0]["VolumeOptions"]["Labels"]["com.docker.compose.image"] = "sha256:1"  # as 0.2.0
+    assert mounts(with_deployed_image_labels(unbuilt, built)) == mounts(built) != mounts(unbuilt)
 
 
 @pytest.mark.parametrize("everything", [True, False])
