@@ -30,6 +30,8 @@ def is_host_name(text: str) -> bool:
 def _advice(text: str) -> str:
     if not text.isascii():
         return "write an international name in its xn-- form"
+    if "/" in text:
+        return "leave out the scheme and the path"
     if "*" in text:
         return "name each host; wildcards are only for certificates and grants"
     if re.fullmatch(r"[0-9.]+|\[.*", text):

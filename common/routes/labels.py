@@ -132,6 +132,10 @@ def parse_route(text: str) -> Route:
             f"invalid route {text[:_QUOTED_MAX]!r}: leave out the scheme, and {_SYNTAX}"
         )
     name, _, port = text.rpartition(":")
+    if re.search(r":[0-9]+[\s,]", text):
+        raise ValueError(f"invalid route {text[:_QUOTED_MAX]!r}: repeat the flag for each route")
+    if re.search(r":[0-9]+$", name):
+        raise ValueError(f"invalid route {text[:_QUOTED_MAX]!r}: give only one port, and {_SYNTAX}")
     if not (name and re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) <= _PORT_MAX):
         raise ValueError(f"invalid route {text[:_QUOTED_MAX]!r}: {_SYNTAX}")
     host, path = parse_name(name)
@@ -218,6 +222,8 @@ def _allowed(text: str) -> tuple[str, ...]:
 def _message(text: str) -> str:
     if len(text.encode(errors="replace")) > MESSAGE_BYTES_MAX:
         raise ValueError(f"the text is longer than {MESSAGE_BYTES_MAX} bytes")
+    if text.lower() in ("yes", "no", "on", "off", "none"):
+        raise ValueError(f'invalid value "{text}": use true, false, or the text of the page')
     try:
         return MAINTENANCE_MESSAGE if BOOLEAN.parse(text) else ""
     except ValueError:

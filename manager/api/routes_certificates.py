@@ -1,6 +1,7 @@
 """``/swarmd/routes``: users' certificates, the local CA, and retries of ACME orders. Loaded on first use."""
 
 import asyncio
+import re
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
@@ -17,12 +18,11 @@ from common.system.clock import Clock
 from common.text.wording import and_more
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
-from manager.api.parse.annotations import check_name
 from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.routes_list import render_certificate
 from manager.api.version_check import update_in_sequence
-from manager.certificates.pem_files import lacks_intermediate, read_certificate
+from manager.certificates.pem_files import lacks_issuer, read_certificate
 from manager.routes import acme_steps
 from manager.routes.routers import routing_of
 from manager.store.changes import Change, Create, Delete, Update
@@ -62,7 +62,7 @@ class RouteCertificates:
         """``POST /swarmd/routes/certificates/{name}``. It replaces the certificate of that name."""
         store, name = ClientStore(self._node, request), request.match_info["name"]
         require_feature(store.state, "a certificate", ROUTES)
-        check_name(name)
+        _check_name(name)
         files = parse(_Files, body_object(await read_json(request)), "Certificate").files
         if not 0 < len(files) <= FILES_MAX:
             raise InvalidInputError(f"a certificate needs 1 to {FILES_MAX} files")
@@ -75,9 +75,10 @@ class RouteCertificates:
         await update_in_sequence(store, lambda: _stored(store.state, new))
         dropped = [one for one in before.hosts if one not in hosts] if before else []
         warnings = [f"certificate {name} no longer covers {and_more(dropped)}"] if dropped else []
-        if lacks_intermediate(certificate):
+        if lacks_issuer(certificate):
             warnings.append(
-                "no intermediate certificate was given, which most clients need: add the CA's chain file"
+                "no intermediate certificate was given: add the CA's chain file, "
+                f"unless clients trust {certificate.issuer} directly"
             )
         return json_response(_render(new) | {"Replaced": before is not None, "Warnings": warnings})
 
@@ -105,6 +106,17 @@ class RouteCertificates:
         name = name.lower().removesuffix(".")
         await update_in_sequence(store, lambda: _retried(store.state, name, self._clock.now()))
         return web.Response(status=204)
+
+
+def _check_name(name: str) -> None:
+    if name.endswith((".pem", ".crt", ".cer", ".key")):
+        raise InvalidInputError(
+            f"{name[:100]} looks like a file", hint="give the certificate a name before its files"
+        )
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}", name):
+        raise InvalidInputError(
+            f"invalid certificate name {name[:100]!r}", hint="use up to 63 letters, digits and _.-"
+        )
 
 
 def _stored(state: State, new: UserCertificate) -> list[Change]:

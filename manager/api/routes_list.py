@@ -10,7 +10,7 @@ from common.engine_api.http import json_response
 from common.model.engine_json import rfc3339
 from common.model.routes import Certificate, RouteHost, Source
 from common.model.service import Service
-from common.routes.labels import plain_routes
+from common.routes.labels import known_routes, plain_routes
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
 from manager.orchestrator.convergence import is_serving
@@ -56,7 +56,7 @@ def render_certificate(certificate: Certificate) -> dict[str, Any]:
 def _routes_of(view: RouteView, service: Service) -> Iterator[dict[str, Any]]:
     state = view.state
     healthy = sum(is_serving(task, state.nodes) for task in state.tasks_of_service(service.id))
-    for route in plain_routes(service.spec.labels):
+    for route in known_routes(service.spec.labels):
         host = view.host_of(service, route)
         yield {
             "Host": route.host,
@@ -66,6 +66,8 @@ def _routes_of(view: RouteView, service: Service) -> Iterator[dict[str, Any]]:
             "Service": service.spec.name,
             "Stack": stack_of(service.spec),
             "HealthyTasks": healthy,
+            "Redirect": route.redirect,
+            "Maintenance": bool(route.maintenance),
             "Conflict": view.conflict_of(service, route),
             "Certificate": host and host.certificate and render_certificate(host.certificate),
             "ACME": _acme_of(state, host) if host and host.acme_thumbprint else None,

@@ -9,7 +9,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
-from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from common.errors import InvalidInputError
 from common.model.engine_json import rfc3339
@@ -24,7 +24,7 @@ CHAIN_LENGTH_MAX: Final = 20
 BUNDLE_LENGTH_MAX: Final = 100
 RSA_BITS: Final = range(2048, 8193)
 CLOCK_SKEW_SECONDS: Final = 300.0
-_CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+_CURVES: Final = (ec.SECP256R1, ec.SECP384R1)
 _BLOCK: Final = re.compile(
     rb"-----BEGIN ([A-Z0-9 ]{1,40})-----((?:(?!-----).)*)-----END \1-----", re.DOTALL
 )
@@ -63,15 +63,10 @@ def read_certificate(
     return certificate, hosts
 
 
-def lacks_intermediate(certificate: Certificate) -> bool:
-    """Whether it is alone, and says where to download its issuer, as those of public CAs do."""
+def lacks_issuer(certificate: Certificate) -> bool:
+    """Whether it is alone, and not self-signed."""
     leaf, *issuers = x509.load_pem_x509_certificates(certificate.chain)
-    return not issuers and any(
-        access.access_method == AuthorityInformationAccessOID.CA_ISSUERS
-        for extension in leaf.extensions
-        if isinstance(extension.value, x509.AuthorityInformationAccess)
-        for access in extension.value
-    )
+    return not issuers and leaf.issuer != leaf.subject
 
 
 def read_ca_bundle(data: bytes) -> str:

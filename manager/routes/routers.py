@@ -75,10 +75,8 @@ def routed_addresses(state: State) -> tuple[str, ...]:
 
     Those of tasks that have ended are among them: a router that is silent has missed their end.
     """
-    ingress = state.ingress_network()
-    services = {
-        one.id for name in state.services_by_host.keys() for one in state.services_with_host(name)
-    }
+    ingress, hosts = state.ingress_network(), state.services_by_host.keys()
+    services = {one.id for name in hosts for one in state.services_with_host(name)}
     tasks = [task for one in services for task in state.tasks_of_service(one) if task.running_at]
     tasks.sort(key=lambda task: (may_run(task), task.running_at, task.id), reverse=True)
     found = (

@@ -69,13 +69,18 @@ def _row(route: dict[str, Any]) -> Row:
     shown = f"user ({certificate['Name']})" if source == "user" else source
     if acme and source == "local":
         shown += " (order failed)" if acme["Error"] else " (ordering)"
+    target = f"{route['Service']}:{route['Port']}"
+    if route["Redirect"]:
+        target += f" (redirects to {route['Redirect']})"
+    elif route["Maintenance"]:
+        target += " (maintenance)"
     return {
         "Name": route["Host"] + route["Path"].removesuffix("/"),
         "Host": route["Host"],
         "Path": route["Path"],
         "Service": route["Service"],
         "Port": str(route["Port"]),
-        "Target": f"{route['Service']}:{route['Port']}",
+        "Target": target,
         "Stack": route["Stack"],
         "Healthy": str(route["HealthyTasks"]),
         "Certificate": shown,

@@ -56,10 +56,13 @@ def ls(format_: str | None, *, quiet: bool) -> None:
 @command(argument("names", "NAME..."))
 def rm(names: tuple[str, ...]) -> None:
     """Remove certificates; their hosts get one from ACME or the local CA."""
+    with supported():
+        used = {one["Name"]: one["UsedBy"] for one in current_client().get(_CERTIFICATES)}
 
     def remove(name: str) -> None:
-        with supported():
-            current_client().delete(f"{_CERTIFICATES}/{quote(name, safe='')}")
+        current_client().delete(f"{_CERTIFICATES}/{quote(name, safe='')}")
+        if hosts := used.get(name):
+            echo(f"WARNING: certificate {name} was in use for {and_more(hosts)}", err=True)
         echo(name)
 
     exit_on_failure(each(names, remove)[1])

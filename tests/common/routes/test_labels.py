@@ -47,7 +47,9 @@ def test_an_option_for_one_route_overrides_the_one_for_all():
 
 REFUSED = {
     "use HOST[/PATH]:PORT": [labels(one) for one in ("a.test", ":80", "a.test:0", "a.test:65536", "a.test:80/x")],
-    "leave out the scheme": [labels("https://a.test:80")],
+    "leave out the scheme": [labels("https://a.test:80"), labels(redirect="https://a.test")],
+    "only one port": [labels("a.test:80:8000")],
+    "use true, false, or the text": [labels(maintenance="no"), labels(maintenance="Off")],
     "xn--": [labels("bücher.test:80"), labels("\u212a.test:80")],
     "wildcards are only for": [labels("*.a.test:80")],
     "not an address": [labels("10.0.0.1:80"), labels("[::1]:80")],

@@ -5,8 +5,6 @@ import json
 from dataclasses import replace
 
 import pytest
-from cryptography import x509
-from cryptography.x509.oid import AuthorityInformationAccessOID
 
 from common.model.routes import LETS_ENCRYPT, ROUTING_ID, AcmeSettings, Backoff, Routing, Source
 from manager.certificates.local_ca import new_ca
@@ -130,13 +128,30 @@ async def test_a_certificate_is_added_replaced_and_removed(swarm, swarmctl, file
     assert swarm.store.state.user_certificates["own"].certificate.key == new.key_pem
     code, out, err = await swarmctl("route", "cert", "rm", "own", "other")
     assert (code, out, "certificate other not found" in err) == (1, "own\n", True)
+    assert "WARNING: certificate own was in use for shop.test" in err
 
 
-async def test_a_public_certificate_without_its_chain_gets_a_warning(swarmctl, file):
-    where = x509.UniformResourceIdentifier("http://ca.test/issuer")
-    access = x509.AccessDescription(AuthorityInformationAccessOID.CA_ISSUERS, where)
+@pytest.mark.parametrize(
+    ("name", "error"),
+    [("shop.test", ""), ("own.crt", "looks like a file"), ("a b", "invalid certificate name")],
+)
+async def test_the_name_of_a_certificate(swarmctl, file, name, error):
+    code, _, err = await swarmctl("route", "cert", "add", name, file("a", LEAF.pem + LEAF.key_pem))
+    assert (code, error in err) == (bool(error), True)
+
+
+async def test_ls_marks_routes_that_do_not_reach_their_tasks(swarm, swarmctl):
+    options = {"swarmd.route.redirect": "a.test", "swarmd.route.maintenance": "true"}
+    await swarm.add(routed("web", "a.test:80 b.test:80", labels=options))
+    assert (await swarmctl("route", "ls", "--format", "{{.Target}}"))[1].splitlines() == [
+        "web:80 (maintenance)",
+        "web:80 (redirects to a.test)",
+    ]
+
+
+async def test_a_certificate_without_its_chain_gets_a_warning(swarmctl, file):
     middle = made("middle", issuer=made("root"))
-    leaf = made("x", "a.test", issuer=middle, extension=x509.AuthorityInformationAccess([access]))
+    leaf = made("x", "a.test", issuer=middle)
     add = "route", "cert", "add", "own", file("cert", leaf.pem), file("key", leaf.key_pem)
     assert "no intermediate certificate" in (await swarmctl(*add))[2]
     assert (await swarmctl(*add, file("chain", middle.pem)))[::2] == (0, "")

@@ -61,7 +61,7 @@ def test_update(given: dict[str, Any], expected: dict[str, str]) -> None:
     ("given", "message"),
     [
         ({"route-add": ("a.test",)}, "--route-add: invalid route 'a.test'"),
-        ({"route-add": ("b.test:1,c.test:2",)}, "--route-add: invalid host name"),
+        ({"route-add": ("b.test:1,c.test:2",)}, "--route-add: .* repeat the flag"),
         ({"route-add": ("b.test:1", "b.test:2")}, "b.test is listed twice"),
         ({"route-rm": ("https://a.test",)}, "--route-rm: .* leave out the scheme"),
         (
