@@ -11,6 +11,8 @@ from common.protocol.network_records import CertificateRecord, EndpointRecord, H
 from worker.router.pool import Upstream
 
 _IPV4: Final = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,3}){3})(?:/[0-9]+)?")
+_Ports = frozenset[tuple[str, int]]
+"""The name and the port of each route that a task was started with."""
 
 
 @dataclass(slots=True)
@@ -32,8 +34,8 @@ class RouteTable:
         self.certificates: dict[str, bytes] = {}
         self._endpoints: dict[str, EndpointRecord] = {}
         """Of tasks with routes, by key."""
-        self._tasks: defaultdict[str, dict[str, EndpointRecord]] = defaultdict(dict)
-        """The same by service."""
+        self._serving: dict[str, dict[_Ports, dict[str, list[str]]]] = {}
+        """The addresses of those that may get requests: by service, ports and key. Few tasks differ in their ports."""
         self._routes: defaultdict[str, dict[tuple[str, str], int]] = defaultdict(dict)
         """By service, the port of each host and path."""
 
@@ -76,12 +78,19 @@ class RouteTable:
 
     def _put_endpoint(self, key: str, record: Record | None, touched: Touched) -> Iterator[str]:
         if (before := self._endpoints.pop(key, None)) is not None:
-            del self._tasks[before.service_id][key]
-            if not self._tasks[before.service_id]:
-                del self._tasks[before.service_id]
+            if before.is_serving:
+                groups, ports = self._serving[before.service_id], _routed_ports(before)
+                del groups[ports][key]
+                if not groups[ports]:
+                    del groups[ports]
+                if not groups:
+                    del self._serving[before.service_id]
             yield before.service_id
-        if isinstance(record, EndpointRecord) and _routed_ports(record):
-            self._endpoints[key] = self._tasks[record.service_id][key] = record
+        if isinstance(record, EndpointRecord) and (ports := _routed_ports(record)):
+            self._endpoints[key] = record
+            if record.is_serving:
+                groups = self._serving.setdefault(record.service_id, {})
+                groups.setdefault(ports, {})[key] = list(_addresses(record))
             if record.is_lost:
                 touched.lost.update(_addresses(record))
             yield record.service_id
@@ -105,16 +114,18 @@ class RouteTable:
         """
         names = [host + path for host, path in self.routes_to(upstream)]
         found = set[str]()
-        for task in self._tasks.get(upstream.service_id, {}).values():
-            ports = _routed_ports(task)
+        for group, tasks in self._serving.get(upstream.service_id, {}).items():
+            ports = dict(group)
             own = {upstream.port} if upstream.port in ports.values() else set(map(ports.get, names))
-            if task.is_serving and len(own) == 1 and (port := own.pop()):
-                found.update(f"{address}:{port:d}" for address in _addresses(task))
+            if len(own) == 1 and (port := own.pop()):
+                found.update(f"{address}:{port:d}" for task in tasks.values() for address in task)
         return frozenset(found)
 
 
-def _routed_ports(task: EndpointRecord) -> Mapping[str, int]:
-    return {one.name: one.target_port for one in task.ports or () if not one.published_port}
+def _routed_ports(task: EndpointRecord) -> _Ports:
+    return frozenset(
+        (one.name, one.target_port) for one in task.ports or () if not one.published_port
+    )
 
 
 def _addresses(task: EndpointRecord) -> Iterator[str]:
