@@ -23,6 +23,8 @@ TRUSTED_HOPS: Final = 3
 """How many trusted proxies in a row are skipped to find the client."""
 _COOKIE: Final = "swarmd-task"
 _REAL_IP: Final = ("x-real-ip", "x_real_ip", "x-real_ip", "x_real-ip")
+_HOST: Final = "req.fhdr(host,1)"
+"""Without the number, HAProxy would search all headers for a later one."""
 _NEXT: Final = "next"
 """The backend and the socket by which a replaced worker hands requests to the current one."""
 
@@ -107,6 +109,8 @@ def _frontend(machine: Machine, logging: Iterable[str], *, has_trusted: bool) ->
         yield f"bind {address}:80{family}"
         yield f"bind {address}:443{family} ssl crt-list {CERTIFICATE_LIST} alpn h2,http/1.1"
     yield f"bind unix@{CHROOT}/{_NEXT}.sock accept-proxy uid {machine.uid} mode 600"
+    # As text, so that the address is formatted once for a connection, not for each request.
+    yield "tcp-request session set-var(sess.client) src,concat()"
     yield "tcp-request session set-var(sess.proto) str(http)"
     yield "tcp-request session set-var(sess.proto) str(https) if { dst_port 443 }"
     yield from logging
@@ -119,10 +123,13 @@ def _frontend(machine: Machine, logging: Iterable[str], *, has_trusted: bool) ->
     yield "acl grpc_web req.hdr(content-type) -m beg application/grpc-web"
     yield f"use_backend %[var(txn.to)]{GRPC} if grpc !grpc_web"
     yield "use_backend %[var(txn.to)]"
+    is_sticky = "{ var(txn.sticky) -m found }"
+    # The cookie's option "nocache" would do this, but examines the responses of all routes.
+    yield f"http-after-response add-header cache-control private if {is_sticky} {{ res.cook({_COOKIE}) -m found }}"
     # Services that share a host name must not overwrite each other's cookie.
     yield (
         f'http-after-response replace-header set-cookie "^({_COOKIE}=[0-9a-f]*; path=)/(.*)" '
-        '"\\1%[var(txn.sticky)]\\2" if { var(txn.sticky) -m found }'
+        f'"\\1%[var(txn.sticky)]\\2" if {is_sticky}'
     )
 
 
@@ -149,15 +156,15 @@ def _forwarded(*, has_trusted: bool) -> Iterator[str]:
     yield from (f"del-header {name} -m beg" for name in ("x-forwarded", "x_forwarded"))
     yield from (f"del-header {name}" for name in ("forwarded", *_REAL_IP))
     address, scheme = _client(has_trusted=has_trusted)
-    yield f"add-header x-forwarded-for %[{address}]"
+    yield f"add-header x-forwarded-for %[{address if has_trusted else 'var(sess.client)'}]"
     yield f"add-header x-forwarded-proto %[{scheme}]"
-    yield "add-header x-forwarded-host %[req.fhdr(host)]"
+    yield f"add-header x-forwarded-host %[{_HOST}]"
 
 
 def _host_rules(*, has_trusted: bool) -> Iterator[str]:
     address, scheme = _client(has_trusted=has_trusted)
-    host, is_https = "req.fhdr(host),field(1,:),rtrim(.),lower", f"{{ {scheme} -m str https }}"
-    yield f"set-var(txn.to) req.fhdr(host),map_str({maps.HOSTS})"
+    host, is_https = f"{_HOST},field(1,:),rtrim(.),lower", f"{{ {scheme} -m str https }}"
+    yield f"set-var(txn.to) {_HOST},map_str({maps.HOSTS})"
     # Most requests end here.
     yield f"allow if {{ var(txn.to) -m beg b }} {is_https} !{{ path_beg /.well-known/ }}"
     yield f"set-var(txn.to) {host},map_str({maps.HOSTS}) unless {{ var(txn.to) -m found }}"
@@ -169,7 +176,7 @@ def _host_rules(*, has_trusted: bool) -> Iterator[str]:
     yield f"return {_page(200, 'OK')} if {is_health}"
     yield f"return {_page(404, 'Not Found')} unless {{ var(txn.to) -m found }}"
     # Tasks build links from this header.
-    yield f"return {_page(400, 'Bad Request')} if {{ req.fhdr(host) -m reg ':.*[^0-9]' }}"
+    yield f"return {_page(400, 'Bad Request')} if {{ {_HOST} -m reg ':.*[^0-9]' }}"
     yield from (f"set-var(txn.host) {host}", f"set-var(txn.client) {address}")
     thumbprint = f"var(txn.host),map_str({maps.CHALLENGES})"
     yield (
@@ -237,7 +244,7 @@ def _backend(backend: Backend, *, is_grpc: bool) -> Iterator[str]:
         yield "default-server proto h2"
     else:
         # The value is derived from the task's address, so every router understands it.
-        yield f"cookie {_COOKIE} insert indirect nocache httponly secure dynamic"
+        yield f"cookie {_COOKIE} insert indirect httponly secure dynamic"
         yield f"dynamic-cookie-key {_COOKIE}"
         yield "ignore-persist unless { var(txn.sticky) -m found }"
         # A task may close an idle connection just as a request is sent, or crash.
