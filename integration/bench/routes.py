@@ -2,7 +2,7 @@
 
 Requests come from wrk over TLS with keep-alive, and go to one nginx task. The peers run on that task's node and reach
 it at the same address as the router. Each of the many routes has its own service, host name and certificate; these
-services have no tasks, which does not change the router's memory: a backend's slots are allocated in advance.
+services have no tasks, and take as much of HAProxy's memory as with one: a backend's slots are allocated in advance.
 """
 
 import contextlib

@@ -77,7 +77,7 @@ async def test_defaults(lone):
         assert await status_of(name) == 400, name
     status, headers, _ = await send(SHOP, "/a?b=1", secure=False, method="POST")
     assert (status, headers["location"]) == (308, "https://shop.test/a?b=1")
-    assert "set-cookie" not in (await send(SHOP))[1]
+    assert not {"set-cookie", "cache-control"} & (await send(SHOP))[1].keys()
     assert "Uid:\t0" not in Path(f"/proc/{lone.pid()}/status").read_text()
 
     lone.serve("shop", SHOP, [])
@@ -166,6 +166,8 @@ async def test_a_cookie_keeps_a_client_on_its_task(lone):
     _, headers, body = await send(SHOP, "/app")
     cookie, *attributes = headers["set-cookie"].split("; ")
     assert sorted(attributes) == ["HttpOnly", "Secure", "path=/app"]
+    assert headers["cache-control"] == "private"
+    assert "cache-control" not in (await send(SHOP, "/app", headers=[f"Cookie: {cookie}"]))[1]
 
     lone.serve("app", f"{SHOP}/app", range(2, 12), sticky="true")  # in another backend
     await lone.sync()
@@ -240,6 +242,18 @@ async def test_scaling_and_renewals_need_no_reload(lone):
     assert lone.pid() == pid
 
 
+async def test_only_a_get_is_repeated_when_a_task_closes_without_a_response(lone):
+    async def close(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.close()
+
+    async with await asyncio.start_server(close, "250.0.0.200", PORT):
+        lone.serve("shop", SHOP, [1, 200])
+        await lone.sync()
+        assert await tasks_of(SHOP, 4) == {1}
+        assert {await status_of(method="POST") for _ in range(4)} == {200, 502}
+
+
 async def test_a_removed_task_finishes_its_request_and_then_has_no_connection(lone):
     async with session(SHOP) as client:
         slow = asyncio.ensure_future(client.get("/slow"))
@@ -272,7 +286,7 @@ async def test_open_connections_outlast_a_reload_and_get_the_new_routes(lone):
     async with session(SHOP) as idle, session(SHOP) as other, other.ws_connect("/socket") as open_:
         await (await idle.get("/")).read()
         pid = lone.pid()
-        for number in range(41):  # one more than the spare backends of 4 and 16 slots
+        for number in range(41):  # one more than the spare backends of 2 and 4 slots
             lone.serve(f"s{number}", f"s{number}.test", [10 + number])
         await lone.sync()
         assert lone.pid() != pid

@@ -12,8 +12,10 @@ from typing import Final, NamedTuple
 GRPC: Final = "g"
 """The suffix of each backend's twin, which has the same tasks and speaks HTTP/2 to them."""
 UNUSED: Final = "0.0.0.1:1"
-SPARES_MIN: Final = {4: 32, 16: 8, 64: 2, 256: 1}
-"""Spare backends by their number of slots. A reload leaves at least half as many as are in use."""
+SPARES_MIN: Final = {2: 16, 4: 24, 16: 8, 64: 2, 256: 1}
+"""Spare backends by their number of slots. With its twin, a backend takes 23 KiB and each slot 11 KiB."""
+USED_PER_SPARE: Final = 4
+"""A reload leaves at least one spare for this many backends in use. Fewer spares would mean more reloads."""
 QUARANTINE_SECONDS: Final = 30.0
 _GROWTH: Final = 4
 
@@ -57,7 +59,7 @@ class Commands(NamedTuple):
 
 def size_for(tasks: int) -> int:
     """The slots of a backend for these tasks, with room for an update that starts a task first."""
-    size = min(SPARES_MIN)
+    size = min((one for one in SPARES_MIN if one > tasks), default=max(SPARES_MIN))
     while size <= tasks:
         size *= _GROWTH
     return size
@@ -78,7 +80,7 @@ class Pool:
             backend.owner, backend.released_at = upstream, None
         used = Counter(len(backend.slots) for backend in self.backends)
         for size in sorted({*SPARES_MIN, *used}):
-            for _ in range(max(SPARES_MIN.get(size, 0), used[size] // 2)):
+            for _ in range(max(SPARES_MIN.get(size, 0), used[size] // USED_PER_SPARE)):
                 self._spares[self._new(size)] = None
 
     def _new(self, size: int) -> Backend:

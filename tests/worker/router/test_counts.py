@@ -7,7 +7,7 @@ import pytest
 from common.metrics.series import INTERVALS_MAX, unpack
 from tests.support.fake_clock import FakeClock
 from worker.router.counts import Counts
-from worker.router.pool import QUARANTINE_SECONDS, Commands, Pool, Upstream
+from worker.router.pool import QUARANTINE_SECONDS, SPARES_MIN, Commands, Pool, Upstream
 
 WEB, API = Upstream("web", 80), Upstream("api", 80)
 HEAD = "# pxname,svname,hrsp_1xx,hrsp_2xx,hrsp_3xx,hrsp_4xx,hrsp_5xx,hrsp_other,rtime,ttime,\n"
@@ -54,7 +54,7 @@ async def test_a_backend_that_changes_hands_leaves_its_counts_behind(counts):
     pool.release(WEB, 0, out)
     pool.free_slots({"b0/s0": (0, 0), "b0g/s0": (0, 0)})
     haproxy.rows["b0"] = (7, 1, 0)
-    for number in range(32):  # the other spares are used first
+    for number in range(SPARES_MIN[2]):  # the other spares are used first
         pool.assign(Upstream("other", number), [], QUARANTINE_SECONDS, out)
     await counts.reassign()
     assert haproxy.asked == 0

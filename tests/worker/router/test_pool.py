@@ -9,7 +9,7 @@ from common.model.endpoint import PortConfig
 from common.protocol.network_records import EndpointRecord, HostRecord, ServedRoute, record_key
 from common.routes.labels import listed_routes
 from worker.router.maps import address_prefixes
-from worker.router.pool import GRPC, Commands, Pool, PoolExhaustedError, Upstream
+from worker.router.pool import GRPC, Commands, Pool, PoolExhaustedError, Upstream, size_for
 from worker.router.table import RouteTable
 
 
@@ -93,16 +93,48 @@ def test_a_released_backend_rests_before_another_service_gets_it():
     assert pool.name_of(Upstream("late", 80)) == name
 
 
-def test_an_old_task_serves_a_route_at_its_old_port_but_no_new_route():
-    def task(number, routes):
-        ports = tuple(
-            PortConfig(name=one.name, target_port=one.port) for one in listed_routes(routes)
-        )
-        return EndpointRecord(
-            task_id=str(number), network_id="i", node_id="n", service_id="s",
-            addresses=(f"10.0.0.{number}/24",), is_serving=True, ports=ports,
-        )  # fmt: skip
+def test_a_backend_has_room_for_one_more_task():
+    sizes = {0: 2, 1: 2, 2: 4, 3: 4, 4: 16, 15: 16, 16: 64, 255: 256, 256: 1024, 1024: 4096}
+    assert {tasks: size_for(tasks) for tasks in sizes} == sizes
 
+
+def test_routes_added_one_by_one_cause_few_reloads_and_leave_few_spares():
+    wanted, pool, reloads = {}, Pool({}), 0
+    for number in range(1000):
+        wanted[upstream := Upstream(str(number), 80)] = ["250.0.0.1:80"]
+        try:
+            pool.assign(upstream, wanted[upstream], 0.0, Commands([], []))
+        except PoolExhaustedError:
+            pool, reloads = Pool(wanted), reloads + 1
+    assert reloads <= 12
+    assert sum(len(one.slots) for one in Pool(wanted).backends) <= 3200
+
+
+def task(number, routes, *, is_serving=True):
+    ports = tuple(PortConfig(name=one.name, target_port=one.port) for one in listed_routes(routes))
+    return EndpointRecord(
+        task_id=str(number), network_id="i", node_id="n", service_id="s",
+        addresses=(f"10.0.0.{number}/24",), is_serving=is_serving, ports=ports,
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_targets_follow_each_change_of_a_task(seed):
+    rng, table, wanted = random.Random(seed), RouteTable(), {}
+    (route,) = listed_routes("a.test:80")
+    host = HostRecord(host="a.test", routes=(ServedRoute(route=route, service_id="s"),))
+    table.update({record_key(host): host}, [record_key(host)])
+    for _ in range(100):
+        number, port = rng.randrange(4), rng.choice((80, 81))
+        state = rng.choice(("serving", "starting", "removed"))
+        record = task(number, f"a.test:{port}", is_serving=state == "serving")
+        key = record_key(record)
+        table.update({} if state == "removed" else {key: record}, [key])
+        wanted[number] = f"250.0.0.{number}:{port}" if state == "serving" else None
+        assert table.targets(Upstream("s", 80)) == set(wanted.values()) - {None}
+
+
+def test_an_old_task_serves_a_route_at_its_old_port_but_no_new_route():
     now = "a.test:81 a.test/admin:90"
     routes = tuple(ServedRoute(route=one, service_id="s") for one in listed_routes(now))
     records = [HostRecord(host="a.test", routes=routes), task(1, "a.test:80"), task(2, now)]
