@@ -72,10 +72,21 @@ def routes_of(labels: Mapping[str, str]) -> tuple[Route, ...]:
         raise ValueError(
             f"{table.ROUTE_ALLOW.name}: the routes of a service can allow at most {ADDRESSES_MAX} subnets in total"
         )
-    return tuple(
+    found = tuple(
         replace(route, redirect="") if route.redirect == route.host else route
         for route in routes.values()
     )
+    _check_redirects(found)
+    return found
+
+
+def _check_redirects(routes: tuple[Route, ...]) -> None:
+    targets = {route.name: route.redirect + route.path for route in routes if route.redirect}
+    for first in targets:
+        name = first
+        for _ in targets:
+            if (name := targets.get(name, "")) == first:
+                raise ValueError(f"{table.ROUTE_REDIRECT.name}: {first} redirects back to itself")
 
 
 def known_routes(labels: Mapping[str, str]) -> tuple[Route, ...]:

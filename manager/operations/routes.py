@@ -1,21 +1,20 @@
 """Decides whether the routes of deployed services are served, which a deploy's success includes. Pure."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from common.model.node import Node, node_name
+from common.model.node import node_name
 from common.model.routes import Source
 from common.model.service import Service
 from common.routes.labels import plain_routes
 from common.text.wording import and_more
 from manager.routes.claims import conflict_text, rival_of, stack_of
-from manager.routes.routers import fault_of, is_serving, obstacle_of, selected_nodes
+from manager.routes.routers import Sees, fault_of, is_serving, selected_nodes
 from manager.store.state import State
 
 WAIT_SECONDS: Final = 30.0
 """How long a certificate and a first router may take, after the last change of the service or its tasks."""
 WARNINGS_MAX: Final = 5
-Sees = Callable[[Service], bool]
 
 
 class RouteVerdict(NamedTuple):
@@ -34,9 +33,9 @@ def judge_routes(
     if conflict := next(iter(_conflicts(state, services, sees)), ""):
         return RouteVerdict(failure=conflict)
     nodes = selected_nodes(state)
-    faults = {node_name(node): text for node in nodes if (text := _fault(state, node, sees))}
+    faults = {node_name(node): text for node in nodes if (text := fault_of(state, node, sees))}
     is_served = any(is_serving(state, node) for node in nodes)
-    if not is_served and all(fault_of(state, node) for node in nodes):
+    if not is_served and all(fault_of(state, node, sees) for node in nodes):
         causes = and_more([f"{name}: {text}" for name, text in sorted(faults.items())])
         cause = causes or "no node that is up satisfies the constraints for routers"
         return RouteVerdict(failure=f"no node serves routes ({cause})")
@@ -66,14 +65,7 @@ def _conflicts(state: State, services: Sequence[Service], sees: Sees) -> Iterabl
                 state.services_with_host(route.host),
             )
             if (rival := rival_of(service.spec, route, host, claimants)) is not None:
-                hidden = f"host name {route.host} belongs to another stack"
-                yield conflict_text(service.spec, route, rival) if sees(rival) else hidden
-
-
-def _fault(state: State, node: Node, sees: Sees) -> str:
-    obstacle = obstacle_of(state, node)
-    is_hidden = obstacle is not None and obstacle.service is not None and not sees(obstacle.service)
-    return "another stack publishes port 80 or 443" if is_hidden else fault_of(state, node)
+                yield conflict_text(service.spec, route, rival, is_seen=sees(rival))
 
 
 def _without_certificate(state: State, services: Sequence[Service]) -> str:

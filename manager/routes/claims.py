@@ -74,8 +74,10 @@ def rival_of(
     return None
 
 
-def conflict_text(spec: ServiceSpec, route: Route, rival: Service) -> str:
-    """Why a route of the spec cannot be served."""
+def conflict_text(spec: ServiceSpec, route: Route, rival: Service, *, is_seen: bool = True) -> str:
+    """Why a route of the spec cannot be served. It names the rival only if the client sees it."""
+    if not is_seen:
+        return f"host name {route.host} belongs to another stack"
     stack, name = stack_of(rival.spec), rival.spec.name
     if stack == stack_of(spec):
         return f"route {route.name} is already in use by service {name}"

@@ -1,5 +1,6 @@
 """Decides which nodes are routers: they run the proxy, and get the keys of the certificates. Pure."""
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from common.features import ROUTES, supports
@@ -16,6 +17,8 @@ PORTS: Final = (80, 443)
 FAULT_CHARACTERS_MAX: Final = 300
 ROUTED_ADDRESSES_MAX: Final = 1000
 _DEFAULTS: Final = Routing(id=ROUTING_ID)
+Sees = Callable[[Service], bool]
+"""Whether a text for the client may name a service."""
 
 
 class Obstacle(NamedTuple):
@@ -101,10 +104,11 @@ def selected_nodes(state: State) -> list[Node]:
     return [node for node in nodes if is_selected(state, node)]
 
 
-def fault_of(state: State, node: Node) -> str:
+def fault_of(state: State, node: Node, sees: Sees) -> str:
     """Why a selected node does not serve routes; "" if it does, or is about to."""
     if (obstacle := obstacle_of(state, node)) is not None:
-        return obstacle.reason
+        is_hidden = obstacle.service is not None and not sees(obstacle.service)
+        return "another stack publishes port 80 or 443" if is_hidden else obstacle.reason
     fault = node.description.router.fault[:FAULT_CHARACTERS_MAX]
     return "".join(one if one.isprintable() else " " for one in fault)
 

@@ -7,7 +7,7 @@ from common.model.routes import RouteHost
 from common.model.service import Service
 from common.routes.labels import Route
 from manager.routes.claims import conflict_text, rival_of, served_routes, stack_of
-from manager.routes.routers import fault_of, obstacle_of
+from manager.routes.routers import fault_of
 from manager.store.filtered import unfiltered
 from manager.store.state import State
 
@@ -44,16 +44,14 @@ class RouteView:
         rival = rival_of(service.spec, route, self.state.route_hosts.get(route.host), claimants)
         if rival is None:
             return ""
-        if rival.id not in self._visible.services:
-            return f"host name {route.host} belongs to another stack"
-        return conflict_text(service.spec, route, rival)
+        return conflict_text(service.spec, route, rival, is_seen=self._sees(rival))
 
     def fault_of(self, node: Node) -> str:
         """As ``routers.fault_of``."""
-        obstacle = obstacle_of(self.state, node)
-        if obstacle and obstacle.service and obstacle.service.id not in self._visible.services:
-            return "another stack publishes port 80 or 443"
-        return fault_of(self.state, node)
+        return fault_of(self.state, node, self._sees)
+
+    def _sees(self, service: Service) -> bool:
+        return service.id in self._visible.services
 
     def _is_served(self, service: Service, route: Route) -> bool:
         found = self._served_at(route.host).get(route.path)

@@ -23,8 +23,8 @@ _HINTS: Final = {
     "a network alias can keep the old name",
     ErrorCode.NAME_TOO_LONG: "that includes the name of the stack; a network alias can keep the long name",
     ErrorCode.PORT_IN_USE: "remove the port from that service, or use another port",
-    ErrorCode.ROUTE_IN_USE: "remove the route from that service, or use another name; if the service has left the "
-    "files, remove it with `stack deploy --prune` or `compose up --remove-orphans`",
+    ErrorCode.ROUTE_IN_USE: "remove the route from that service, or use another name; `stack deploy --prune` "
+    "removes a service that has left this stack's files",
     ErrorCode.MODE_CHANGE: "remove the service first",
 }
 """For errors that the manager sends without a hint."""

@@ -48,6 +48,9 @@ def test_an_option_for_one_route_overrides_the_one_for_all():
 REFUSED = {
     "use HOST[/PATH]:PORT": [labels(one) for one in ("a.test", ":80", "a.test:0", "a.test:65536", "a.test:80/x")],
     "leave out the scheme": [labels("https://a.test:80"), labels(redirect="https://a.test")],
+    "a.test redirects back to itself": [
+        labels("a.test:80 b.test:80", **{"redirect.a.test": "b.test", "redirect.b.test": "a.test"})
+    ],
     "only one port": [labels("a.test:80:8000")],
     "use true, false, or the text": [labels(maintenance="no"), labels(maintenance="Off")],
     "xn--": [labels("bücher.test:80"), labels("\u212a.test:80")],
