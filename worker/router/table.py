@@ -116,7 +116,8 @@ class RouteTable:
         found = set[str]()
         for group, tasks in self._serving.get(upstream.service_id, {}).items():
             ports = dict(group)
-            own = {upstream.port} if upstream.port in ports.values() else set(map(ports.get, names))
+            former = {ports[name] for name in names if name in ports}
+            own = {upstream.port} if upstream.port in ports.values() else former
             if len(own) == 1 and (port := own.pop()):
                 found.update(f"{address}:{port:d}" for task in tasks.values() for address in task)
         return frozenset(found)

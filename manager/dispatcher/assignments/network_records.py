@@ -39,7 +39,7 @@ from common.protocol.network_records import (
     record_key,
 )
 from common.protocol.record_checksums import RecordSum
-from common.routes.labels import plain_routes
+from common.routes.labels import LABEL
 from common.services.service_labels import client_address_of, is_sticky
 from common.services.template import expand, facts_of
 from manager.dispatcher.assignments import route_records
@@ -90,6 +90,8 @@ class RecordTable:
         self._ingress_id = ""
         self._hosts_of: dict[str, Collection[str]] = {}
         """The host names of each service with routes, as last seen."""
+        self._routes_of: dict[str, str] = {}
+        """Likewise, its label with the routes."""
         self._see_everything()
         self._touched = {}
 
@@ -100,6 +102,7 @@ class RecordTable:
         self._sums.clear()
         self._diffs.clear()
         self._hosts_of.clear()
+        self._routes_of.clear()
         self._ingress_id = ""
         self._see_everything()
         self._touched = {}
@@ -237,8 +240,12 @@ class RecordTable:
         if ("service", service_id) in self._keys_of or (service and _has_networks(service)):
             self._renew("service", service_id, _of_service(service, self._state))
         before, now = self._hosts_of.pop(service_id, ()), set(hosts_of(service) if service else ())
-        if now:
+        routes = self._routes_of.pop(service_id, "")
+        if service is not None and now:
             self._hosts_of[service_id] = now
+            self._routes_of[service_id] = service.spec.labels[LABEL]
+        if routes != self._routes_of.get(service_id, ""):
+            self._see_known_tasks(self._state.tasks_of_service(service_id))
         for name in sorted(now.union(before)):
             self._see_host(name)
         if (ROUTER_KEY in self.of(ROUTERS)) != bool(self._hosts_of):
@@ -426,15 +433,15 @@ def _of_task(task: Task | None, state: State) -> Iterator[Record]:
             addresses=attachment.addresses,
             names=_names(task, attachment, state),
             is_serving=is_serving(task, state),
-            ports=_ports_of_task(task) if is_ingress else None,
+            ports=_ports_of_task(task, state) if is_ingress else None,
             is_lost=_is_down(state.nodes.get(task.node_id)),
         )
 
 
-def _ports_of_task(task: Task) -> _Ports:
+def _ports_of_task(task: Task, state: State) -> _Ports:
     """A route's port is one that is not published, so that nodes of every release let the routers in."""
     published = _ports(task.ports, task.service_labels)
-    routes = plain_routes(task.service_labels)
+    routes = route_records.routes_of_task(task, state)
     routed = (PortConfig(name=route.name, target_port=route.port) for route in routes)
     return (*published, *routed) if routes else published
 

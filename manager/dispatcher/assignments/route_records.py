@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from common.errors import InvalidInputError
 from common.model.node import Availability
 from common.model.service import Service
+from common.model.task import Task
 from common.protocol.network_records import (
     CertificateRecord,
     HostRecord,
@@ -12,8 +13,9 @@ from common.protocol.network_records import (
     RouterRecord,
     ServedRoute,
 )
-from common.routes.labels import Route
+from common.routes.labels import Route, plain_routes, routed_ports
 from common.routes.passwords import digest_of, salt_of
+from common.services.revisions import revision_of_task, spec_of
 from manager.routes.basic_auth import users_of
 from manager.routes.claims import served_routes
 from manager.routes.routers import routing_of
@@ -44,6 +46,17 @@ def of_host(state: State, name: str) -> Iterator[Record]:
         routes=tuple(_served(state, *routes[path]) for path in sorted(routes)),
         acme_thumbprint=host.acme_thumbprint,
     )
+
+
+def routes_of_task(task: Task, state: State) -> tuple[Route, ...]:
+    """The routes as they last were for its revision: their names change without replacing it."""
+    own = plain_routes(task.service_labels)
+    service = state.services.get(task.service_id) if own else None
+    if service is None or (revision := revision_of_task(service, task)) is None:
+        return own
+    labels = spec_of(service, revision).labels
+    is_alike = routed_ports(labels) == routed_ports(task.service_labels)
+    return plain_routes(labels) if is_alike else own
 
 
 def _served(state: State, service: Service, route: Route) -> ServedRoute:

@@ -8,12 +8,23 @@ import pytest
 from common.model.endpoint import PortConfig, PublishMode
 from common.model.node import Availability
 from common.model.routes import ROUTING_ID, Routing, Source
+from common.model.service import Revision
+from common.model.task import NetworkAttachment
 from common.protocol.network_records import ROUTER_KEY, ROUTERS, as_saved
 from manager.dispatcher.assignments.network_records import RecordTable
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.routes.claims import RELEASED_SECONDS, ClaimLoop, decide, served_routes
 from manager.store.watch import Changed
-from tests.support.builders import NOW, applied, secret, service, template, template_with
+from tests.support.builders import (
+    NOW,
+    applied,
+    ingress,
+    secret,
+    service,
+    task,
+    template,
+    template_with,
+)
 from tests.support.routes import CERTIFICATE, host, routed, router, swarm_of
 
 NAME = "shop.test"
@@ -127,6 +138,28 @@ def test_passwords_reach_no_node_and_keys_no_disk():
 
     (closed,) = records_of(swarm_of(router(), host(), shop))[f"host/{NAME}"].routes
     assert (bool(closed.salt), closed.users) == (True, ())
+
+
+def test_an_old_task_has_the_last_routes_of_its_revision():
+    def relabelled(one, routes):
+        return replace(one, spec=replace(one.spec, labels={"swarmd.route": routes}))
+
+    first = routed("shop", "old.test:80")
+    place = NetworkAttachment(network_id="ingress", addresses=("10.0.0.5/24",))
+    running = task(of=first, service_labels=first.spec.labels, networks=(place,))
+    state = swarm_of(ingress(), router(), first, running)
+    table = RecordTable(state)
+    renamed, moved = relabelled(first, "new.test:80"), relabelled(first, "new.test:81")
+    revisions = (
+        Revision(number=1, version=first.spec_version, spec=renamed.spec),
+        Revision(number=2, version=99),
+    )
+    for change in (Changed(first, renamed), Changed(renamed, replace(moved, revisions=revisions))):
+        state.put(state.index + 1, [change])
+        table.see([change])
+        ports = table.of("ingress")[f"endpoint/ingress/{running.id}"].ports
+        assert ports == (PortConfig(name="new.test", target_port=80),)
+        assert dict(table.of("ingress")) == dict(RecordTable(state).of("ingress"))
 
 
 @pytest.mark.parametrize("seed", range(20))

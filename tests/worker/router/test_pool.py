@@ -135,7 +135,7 @@ def test_the_targets_follow_each_change_of_a_task(seed):
 
 
 def test_an_old_task_serves_a_route_at_its_old_port_but_no_new_route():
-    now = "a.test:81 a.test/admin:90"
+    now = "a.test:81 a.test/new:81 a.test/admin:90"
     routes = tuple(ServedRoute(route=one, service_id="s") for one in listed_routes(now))
     records = [HostRecord(host="a.test", routes=routes), task(1, "a.test:80"), task(2, now)]
     table, by_key = RouteTable(), {record_key(one): one for one in records}
