@@ -8,7 +8,15 @@ import traceback
 from collections.abc import Callable
 from contextlib import nullcontext
 
-from integration.real_hosts import arm64, cluster, containers, debian13, firewalls, lifecycle
+from integration.real_hosts import (
+    arm64,
+    cluster,
+    containers,
+    debian13,
+    firewalls,
+    lifecycle,
+    routes,
+)
 from integration.real_hosts.machines import Machines
 
 Case = Callable[[Machines], str | None]
@@ -17,7 +25,7 @@ CASES: dict[str, Case] = {
     for case in (
         lifecycle.install, lifecycle.reboot, lifecycle.power_cut, firewalls.ufw, firewalls.dockerd,
         firewalls.firewalld, firewalls.ufw_swarm, firewalls.firewalld_swarm, containers.own_cgroups,
-        containers.traefik, containers.apparmor, lifecycle.uninstall, lifecycle.quickstart,
+        containers.traefik, containers.apparmor, routes.routes, lifecycle.uninstall, lifecycle.quickstart,
         cluster.cluster_create, cluster.cluster_upgrade, debian13.debian13_install,
         debian13.debian13_upgrade, arm64.arm64,
     )

@@ -69,11 +69,11 @@ class Release:
 
 DEBIAN_12 = Release(
     "debian", SUITE, "3.11", KERNEL,
-    ("busybox-static", "docker.io", "firewalld", "iptables", "python3-venv", "tcpdump", "ufw"),
+    ("busybox-static", "docker.io", "firewalld", "haproxy", "iptables", "python3-venv", "tcpdump", "ufw"),
 )  # fmt: skip
 DEBIAN_13 = Release(
     "debian13", "trixie", "3.13", f"{KERNEL}/trixie-backports",
-    ("needrestart", "python3-venv", "restic", "tcpdump"),
+    ("haproxy", "needrestart", "python3-venv", "restic", "tcpdump"),
 )  # fmt: skip
 """With the kernel from backports: AppArmor mediates unix sockets since Linux 6.17."""
 
