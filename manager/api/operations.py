@@ -111,7 +111,7 @@ class Operations:
             state=OperationState.RUNNING, reason="", look_again_at=now + ROUTE_SECONDS
         )
         if routes.waits_for:
-            return waiting._replace(notes=(*status.notes, f"Waiting for {routes.waits_for}."))
+            return waiting._replace(waits_for=(*status.waits_for, routes.waits_for))
         silent = await manager.confirmations.unconfirmed(
             [one.id for one in services], routes.version, seconds=CONFIRM_SECONDS
         )

@@ -309,6 +309,6 @@ def _unreachable(url: URL, error: requests.RequestException) -> str:
             "for a private CA, set --acme-ca"
         )
     if isinstance(error, requests.Timeout):
-        return f"no response from {url.host} within {REQUEST_SECONDS_MAX} s"
+        return f"no response from the CA at {url.host} within {REQUEST_SECONDS_MAX} s"
     reason = cause.strerror if isinstance(cause, OSError) else None
     return f"cannot reach the CA at {url.host}: {(reason or type(error).__name__).lower()}"
