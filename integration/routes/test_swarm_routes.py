@@ -128,6 +128,13 @@ def test_a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
     swarm.ctl("stack", "rm", "pr1")
 
 
+def test_a_deploy_warns_while_a_name_waits_for_its_order(swarm):
+    swarm.ctl("swarm", "update", "--acme-email=ops@shop.test", "--acme-directory=https://[::1]:9/")
+    done = swarm.ctl("service", "update", "--quiet", "--route-add=waits.test:80", "chat")
+    swarm.ctl("swarm", "update", "--acme-email=none")
+    assert "WARNING: waits.test has a certificate of the local CA" in done.stderr
+
+
 def test_the_proxy_is_unprivileged_outlives_swarmd_and_is_restarted(swarm):
     host = swarm.cluster["w1"]
     (pid,) = wait_for("one proxy", lambda: len(found := proxies(host)) == 1 and found)

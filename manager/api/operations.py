@@ -74,8 +74,8 @@ class Operations:
                     await store.up_to_date()
                     is_current = True
                     continue
-                status = await self._with_routes(request, kind, query, status)
                 status = await self._confirmed(request, kind, query, status)
+                status = await self._with_routes(request, kind, query, status)
                 is_news = status.has_ended or _tag(request, status) != request.query.get("after")
                 if is_news or clock.monotonic() >= deadline or not is_connected(request):
                     return status
