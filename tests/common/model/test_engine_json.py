@@ -19,6 +19,7 @@ from common.model.node import (
     NodeSpec,
     OverlayReport,
     Role,
+    RouterReport,
     TlsInfo,
 )
 from common.model.policies import UpdateConfig
@@ -72,6 +73,7 @@ def without_kept_back(value: Any) -> Any:
                 restic=None,
                 addresses=NodeAddresses(),
                 overlay=OverlayReport(),
+                router=RouterReport(),
                 image_port=0,
                 features=(),
             )
