@@ -20,7 +20,7 @@ from typing import Any
 from common.metrics.series import INTERVAL_SECONDS
 from common.network.data_path import stand_in_text
 from common.routes.labels import LABEL
-from integration.bench import processes, routes_peers
+from integration.bench import processes, routes_load, routes_peers
 from integration.bench.engine import Engine, EngineError, wait
 from integration.bench.fresh_process import pss_bytes
 from integration.bench.optional_peer import if_it_runs
@@ -35,15 +35,13 @@ BENCH = "routes"
 MANAGER, SITE_NODE, WORKER = NODES = ("m1", "w1", "w2")
 SITE = "site.test"
 HTTPS_PORT = 443
-CONNECTIONS = 32
+BY_HAND, WITH_RETRIES = "HAProxy by hand", "HAProxy by hand, with retries"
 POLL_SECONDS = 0.01
 MIB = 1024 * 1024
 ROUTER_MODULE = re.compile(
     r"^import '(worker\.router[\w.]*|manager\.certificates\.(?!driver')\w+|acme)'", re.MULTILINE
 )
 """In the output of ``python -v``. The driver is always loaded: it waits for the first host name."""
-NO_REQUESTS = "function delay() return 3600000 end"
-"""A script with which wrk only connects."""
 NGINX_CONFIG = f"""
 daemon off; user root; pid /nginx.pid; events {{}}
 http {{ access_log off; keepalive_requests 1000000000; server {{ listen 80; return 200 {"x" * 1024}; }} }}
@@ -56,15 +54,16 @@ class Size:
 
     load_samples: int
     load_seconds: int
+    """Of one sample, for all proxies together. In a short one, the handshakes weigh too much."""
     new_routes: int
     routes: int
     idle_seconds: float
 
 
 FULL = Size(
-    load_samples=15, load_seconds=2, new_routes=10, routes=1000, idle_seconds=INTERVAL_SECONDS
+    load_samples=3, load_seconds=30, new_routes=10, routes=1000, idle_seconds=INTERVAL_SECONDS
 )
-QUICK = Size(load_samples=5, load_seconds=1, new_routes=3, routes=1000, idle_seconds=1)
+QUICK = Size(load_samples=1, load_seconds=10, new_routes=3, routes=1000, idle_seconds=1)
 
 
 def measure(size: Size | None = None) -> Iterator[Row]:
@@ -218,27 +217,25 @@ def _local_ca(manager: Host) -> str:
 
 
 def _requests(cluster: Cluster, engine: Engine, size: Size) -> Iterator[Row]:
-    """The proxies take turns, so that a slow period of the machine affects all of them."""
     host = cluster[SITE_NODE]
     task = _start_site(cluster, engine)
+    daemons = (_daemon(host), _daemon(cluster[MANAGER]))
     with contextlib.ExitStack() as stack:
         proxies = {
-            "swarmd": Proxy(
-                HTTPS_PORT, [*_proxies(host), _daemon(host), _daemon(cluster[MANAGER])]
-            ),
-            "HAProxy by hand": stack.enter_context(routes_peers.haproxy(host, SITE, task)),
+            "swarmd": Proxy(HTTPS_PORT, _proxies(host), daemons),
+            BY_HAND: stack.enter_context(routes_peers.haproxy(host, SITE, task)),
+            WITH_RETRIES: stack.enter_context(routes_peers.haproxy(host, SITE, task, retries=True)),
         }
         if routes_peers.TRAEFIK.exists() and (
             traefik := if_it_runs("Traefik", routes_peers.traefik(host, SITE, task), stack)
         ):
             proxies["Traefik"] = traefik
-        rates: dict[str, list[float]] = {name: [] for name in proxies}
-        handshakes = {name: _handshake_seconds(host, proxy) for name, proxy in proxies.items()}
-        for _ in range(size.load_samples):
-            for name, proxy in proxies.items():
-                requests, used = _load(host, proxy, size.load_seconds)
-                rates[name].append(requests / (used - handshakes[name]))
-    for name in ("HAProxy by hand", "Traefik"):
+        samples = [
+            routes_load.rates(host, SITE, proxies, size.load_seconds)
+            for _ in range(size.load_samples)
+        ]
+    rates = {name: [sample[name] for sample in samples] for name in proxies}
+    for name in (BY_HAND, WITH_RETRIES, "Traefik"):
         peer = Peer(name=name, samples=rates.get(name, ()))
         yield row(BENCH, "requests per CPU second", "requests/s", rates["swarmd"], peer)
 
@@ -258,27 +255,6 @@ def _start_site(cluster: Cluster, engine: Engine) -> str:
     (task,) = wait_for("the site's task", lambda: engine.running("site"))
     address = task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0]
     return f"{stand_in_text(address)}:80"
-
-
-def _handshake_seconds(host: Host, proxy: Proxy) -> float:
-    """The CPU time for opening wrk's connections, which would be a fifth of a short sample."""
-    script = host.directory / "no-requests.lua"
-    script.write_text(NO_REQUESTS)
-    return min(_load(host, proxy, 1, "--script", str(script))[1] for _ in range(2))
-
-
-def _load(host: Host, proxy: Proxy, seconds: int, *options: str) -> tuple[int, float]:
-    """The requests of one run of wrk, and the proxy's CPU time."""
-    used = processes.cpu_seconds(proxy.pids)
-    report = host.from_client(
-        "wrk", "--threads", "1", "--connections", str(CONNECTIONS), "--duration", f"{seconds}s",
-        "--header", f"Host: {SITE}", *options, f"https://{host.address}:{proxy.port}/",
-    ).stdout  # fmt: skip
-    used = processes.cpu_seconds(proxy.pids) - used
-    count = re.search(r"(\d+) requests in", report)
-    assert count is not None, report
-    assert not re.search("Non-2xx|Socket errors", report), report
-    return int(count[1]), used
 
 
 # ---------------------------------------------------------------------------------------- many routes

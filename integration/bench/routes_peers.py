@@ -16,7 +16,7 @@ from worker.router.workers import find_program
 
 TRAEFIK = Path(sys.prefix, "traefik/bin/traefik")
 """``./test.sh bench`` installs it."""
-HAPROXY_PORT, TRAEFIK_PORT = 8443, 9443
+HAPROXY_PORT, RETRYING_PORT, TRAEFIK_PORT = 8443, 8444, 9443
 HAPROXY_CONFIG = """
 defaults
   mode http
@@ -32,6 +32,8 @@ frontend public
 backend site
   server task {task}
 """
+RETRIES = "  retry-on conn-failure empty-response\n"
+"""As in the router. HAProxy then copies its buffer of 16 KiB for each request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,14 +43,18 @@ class Proxy:
     port: int
     pids: list[int]
     """The processes whose CPU time counts."""
+    daemons: tuple[int, ...] = ()
+    """Those whose CPU time counts only while this proxy gets requests."""
 
 
-def haproxy(host: Host, name: str, task: str) -> contextlib.AbstractContextManager[Proxy]:
+def haproxy(
+    host: Host, name: str, task: str, *, retries: bool = False
+) -> contextlib.AbstractContextManager[Proxy]:
     """The router's own HAProxy program with the least configuration. ``task`` is ``ADDRESS:PORT``."""
-    config = host.directory / "peer-haproxy.cfg"
-    pem = _certificate(host, name)
-    config.write_text(HAPROXY_CONFIG.format(port=HAPROXY_PORT, pem=pem, name=name, task=task))
-    return _running(host, [find_program(), "-f", str(config)], name, HAPROXY_PORT)
+    port, more = (RETRYING_PORT, RETRIES) if retries else (HAPROXY_PORT, "")
+    config, pem = host.directory / f"peer-{port}.cfg", _certificate(host, name)
+    config.write_text(HAPROXY_CONFIG.format(port=port, pem=pem, name=name, task=task) + more)
+    return _running(host, [find_program(), "-f", str(config)], name, port)
 
 
 def traefik(host: Host, name: str, task: str) -> contextlib.AbstractContextManager[Proxy]:

@@ -163,9 +163,13 @@ def test_a_fleet_and_its_pipeline_are_measured(monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.exhaustive
 def test_routes_are_measured_and_cost_nothing_until_one_exists() -> None:
-    size = routes.Size(load_samples=1, load_seconds=1, new_routes=1, routes=50, idle_seconds=1)
+    size = routes.Size(load_samples=1, load_seconds=4, new_routes=1, routes=50, idle_seconds=1)
     rows = list(routes.measure(size))
     unused = {row.name: row.value for row in rows if row.name.startswith("no route")}
     assert unused == {"no route: proxy processes": 0, "no route: router modules loaded": 0}
-    assert [row.peer for row in rows if row.peer] == ["HAProxy by hand", "Traefik"]
+    assert [row.peer for row in rows if row.peer] == [
+        routes.BY_HAND,
+        routes.WITH_RETRIES,
+        "Traefik",
+    ]
     assert min(row.value for row in rows if row.unit in ("requests/s", "MiB", "ms")) > 0
