@@ -25,8 +25,9 @@ from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
 from manager.certificates.keys import new_key, pem_of, thumbprint_of
 from manager.certificates.pem_files import read_ca_bundle
-from manager.routes.routers import routing_of, selected_nodes
+from manager.routes.routers import has_routes, routing_of, selected_nodes
 from manager.store.changes import Change, Create, Update
+from manager.store.state import State
 
 CONSTRAINTS_MAX: Final = 20
 TRUSTED_PROXIES_MAX: Final = 200
@@ -80,6 +81,7 @@ class RouteSettings:
             old = routing_of(store.state)
             if (new := _changed(old, wanted)) == old:
                 return []
+            _check_routers_remain(store.state, new)
             return [Update(object=new) if old.version else Create(object=new)]
 
         await update_in_sequence(store, decide)
@@ -91,6 +93,16 @@ class RouteSettings:
         if any(one.endswith("/0") for one in _subnets(wanted.add_trusted_proxies)):
             warnings.append("every client is now a trusted proxy, and can forge its address")
         return json_response(_render(routing) | {"Warnings": warnings})
+
+
+def _check_routers_remain(state: State, new: Routing) -> None:
+    """A mistyped constraint must not take all sites down."""
+    if not has_routes(state) or not selected_nodes(state) or selected_nodes(state, new):
+        return
+    raise InvalidInputError(
+        f"no node that is up satisfies {', '.join(new.constraints)}, so no route would be served",
+        hint="label a node first, with `swarmctl node update --label-add`",
+    )
 
 
 def _changed(old: Routing, wanted: _Settings) -> Routing:

@@ -39,9 +39,9 @@ def has_routes(state: State) -> bool:
     return bool(state.services_by_host.keys())
 
 
-def is_selected(state: State, node: Node) -> bool:
+def is_selected(state: State, node: Node, routing: Routing | None = None) -> bool:
     """Whether the node satisfies the constraints for routers."""
-    return node_satisfies(parse_constraints(routing_of(state).constraints), node)
+    return node_satisfies(parse_constraints((routing or routing_of(state)).constraints), node)
 
 
 def obstacle_of(state: State, node: Node) -> Obstacle | None:
@@ -98,10 +98,10 @@ def choice_of(state: State) -> object:
     return routing_of(state).constraints, [(one.id, one.version) for one in holders]
 
 
-def selected_nodes(state: State) -> list[Node]:
-    """The selected nodes that are not down."""
+def selected_nodes(state: State, routing: Routing | None = None) -> list[Node]:
+    """The nodes that are not down and that the settings select; by default the stored ones."""
     nodes = (one for one in state.nodes.values() if one.status.state is not NodeState.DOWN)
-    return [node for node in nodes if is_selected(state, node)]
+    return [node for node in nodes if is_selected(state, node, routing)]
 
 
 def fault_of(state: State, node: Node, sees: Sees) -> str:

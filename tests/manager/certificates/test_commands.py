@@ -12,7 +12,7 @@ from manager.store.changes import Update
 from tests.support.acme_world import PRIVATE, certificate
 from tests.support.api_swarm import NOW, api_swarm, task_of
 from tests.support.pem_certificates import made
-from tests.support.routes import host, routed
+from tests.support.routes import host, routed, router
 from tests.support.two_stacks import VIEWER, two_stacks
 
 HMAC = "c2VjcmV0LWhtYWMta2V5LWNhbmFyeQ"
@@ -106,6 +106,14 @@ async def test_a_refused_setting_changes_nothing(swarm, update, flags, cause):
     index = swarm.store.state.index
     code, _, error = await update("--task-history-limit", "9", *flags)
     assert (code != 0, cause in error, swarm.store.state.index) == (True, True, index), error
+
+
+async def test_a_constraint_cannot_remove_the_last_router(swarm, update):
+    await swarm.add(router("edge", labels={"edge": "true"}), routed("web", "shop.test:80"))
+    code, _, error = await update("--route-constraint-add", "node.labels.egde==true")
+    assert (code, "no route would be served" in error) == (1, True)
+    assert not swarm.store.state.routings
+    assert (await update("--route-constraint-add", "node.labels.edge==true"))[::2] == (0, "")
 
 
 async def test_a_certificate_is_added_replaced_and_removed(swarm, swarmctl, file):
