@@ -61,7 +61,7 @@ class Size:
 
 
 FULL = Size(
-    load_samples=3, load_seconds=30, new_routes=10, routes=1000, idle_seconds=INTERVAL_SECONDS
+    load_samples=3, load_seconds=25, new_routes=10, routes=1000, idle_seconds=INTERVAL_SECONDS
 )
 QUICK = Size(load_samples=1, load_seconds=10, new_routes=3, routes=1000, idle_seconds=1)
 
@@ -295,6 +295,8 @@ def _has_certificates(host: Host, count: int) -> bool:
 
 def _memory(cluster: Cluster, title: str, before: dict[str, int]) -> Iterator[Row]:
     """HAProxy's resident memory, the router's files, which are in memory, and the growth of swarmd."""
+    hosts = cluster.hosts.values()
+    wait_for("the end of a reload", lambda: all(len(_proxies(host)) == 1 for host in hosts))
     for role, name in (("worker", WORKER), ("manager", MANAGER)):
         host = cluster[name]
         proxy = sum(pss_bytes(pid, "Rss") for pid in _proxies(host))
