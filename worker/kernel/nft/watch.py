@@ -4,7 +4,8 @@ import asyncio
 import errno
 import socket
 import struct
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Iterator
+from itertools import takewhile
 
 from worker.kernel.net.netlink_socket import (
     SOL_NETLINK,
@@ -42,7 +43,7 @@ def table_losses(own_ports: Collection[int]) -> AsyncIterator[None]:
     Args:
         own_ports: of the netlink sockets by which we ourselves change it: those deletions are meant.
     """
-    return _changes(lambda message: is_loss(message, own_ports))
+    return _changes(own_ports, is_loss)
 
 
 def forward_changes(
@@ -54,10 +55,12 @@ def forward_changes(
         own_ports: port ids of the netlink sockets that make our own changes.
         names: chains whose rules matter, in any table.
     """
-    return _changes(lambda message: is_forward_change(message, own_ports, names()))
+    return _changes(own_ports, lambda message: is_forward_change(message, names()))
 
 
-async def _changes(matters: Callable[[Received], bool]) -> AsyncIterator[None]:
+async def _changes(
+    own_ports: Collection[int], matters: Callable[[Received], bool]
+) -> AsyncIterator[None]:
     loop = asyncio.get_running_loop()
     with open_socket(socket.SOCK_NONBLOCK) as kernel:
         kernel.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, BUFFER_BYTES)
@@ -65,11 +68,13 @@ async def _changes(matters: Callable[[Received], bool]) -> AsyncIterator[None]:
         yield
         while True:
             await _readable(loop, kernel)
-            if _read(kernel, matters):
+            if _read(kernel, own_ports, matters):
                 yield
 
 
-def _read(kernel: socket.socket, matters: Callable[[Received], bool]) -> bool:
+def _read(
+    kernel: socket.socket, own_ports: Collection[int], matters: Callable[[Received], bool]
+) -> bool:
     """Reads all pending messages; returns whether one of them matters."""
     found = False
     for _ in range(READ_MAX):
@@ -82,8 +87,16 @@ def _read(kernel: socket.socket, matters: Callable[[Received], bool]) -> bool:
                 raise
             found = True  # More happened than fits: it may have been among that.
         else:
-            found = found or any(map(matters, messages(news)))
+            found = found or any(map(matters, foreign_messages(news, own_ports)))
     return found
+
+
+def foreign_messages(datagram: bytes, own_ports: Collection[int]) -> Iterator[Received]:
+    """The messages of a datagram, unless we made these changes.
+
+    A datagram belongs to one transaction, so its first message decides. Ours have one for each backend of a port.
+    """
+    return takewhile(lambda message: message.port not in own_ports, messages(datagram))
 
 
 async def _readable(loop: asyncio.AbstractEventLoop, kernel: socket.socket) -> None:
@@ -95,19 +108,17 @@ async def _readable(loop: asyncio.AbstractEventLoop, kernel: socket.socket) -> N
         loop.remove_reader(kernel)
 
 
-def is_loss(message: Received, own_ports: Collection[int]) -> bool:
-    """Whether another program has deleted something of our table."""
-    if message.type not in _DELETED or message.port in own_ports:
+def is_loss(message: Received) -> bool:
+    """Whether something of our table was deleted."""
+    if message.type not in _DELETED:
         return False
     name = attributes(message.body, _GENERIC_BYTES).get(_NAME, b"")
     return f"inet {name.rstrip(bytes(1)).decode(errors='replace')}" == TABLE
 
 
-def is_forward_change(
-    message: Received, own_ports: Collection[int], names: Collection[str]
-) -> bool:
-    """Whether another program has changed a base chain of the forward hook, or a chain of these names."""
-    if message.port in own_ports or message.type not in _CHAINS | _RULES:
+def is_forward_change(message: Received, names: Collection[str]) -> bool:
+    """Whether a base chain of the forward hook was changed, or a chain of these names."""
+    if message.type not in _CHAINS | _RULES:
         return False
     found = attributes(message.body, _GENERIC_BYTES)
     hook = b""

@@ -1,9 +1,10 @@
+import struct
 from collections.abc import Mapping
 
 import pytest
 
 from worker.kernel.net.netlink_socket import Received, attribute, nested, text
-from worker.kernel.nft.watch import is_forward_change, is_loss
+from worker.kernel.nft.watch import foreign_messages, is_forward_change, is_loss
 
 NEW_RULE, DELETED_TABLE, DELETED_CHAIN, DELETED_RULE, DELETED_ELEMENT = (
     0xA00 | kind for kind in (6, 2, 5, 8, 14)
@@ -13,6 +14,18 @@ OURS, THEIRS = 3_464_448_076, 17_976
 
 def told(kind: int, table: str = "swarmd", port: int = THEIRS) -> Received:
     return Received(kind, port, b"\1\0\0\0" + text(1, table))
+
+
+def datagram(*sent: Received) -> bytes:
+    return b"".join(
+        struct.pack("=IHHII", 16 + len(one.body), one.type, 0, 0, one.port) + one.body
+        for one in sent
+    )
+
+
+def test_every_message_of_a_foreign_transaction_is_read() -> None:
+    sent = [told(NEW_RULE), told(DELETED_RULE), told(DELETED_CHAIN)]
+    assert list(foreign_messages(datagram(*sent), {OURS})) == sent
 
 
 CASES: Mapping[str, tuple[Received, bool]] = {
@@ -29,7 +42,7 @@ CASES: Mapping[str, tuple[Received, bool]] = {
 
 @pytest.mark.parametrize(("message", "expected"), CASES.values(), ids=CASES)
 def test_a_deletion_by_others_is_a_loss(message: Received, *, expected: bool) -> None:
-    assert is_loss(message, {OURS}) is expected
+    assert any(map(is_loss, foreign_messages(datagram(message), {OURS}))) is expected
 
 
 NEW_CHAIN = 0xA03
@@ -59,4 +72,5 @@ FORWARD_CASES: Mapping[str, tuple[Received, bool]] = {
 
 @pytest.mark.parametrize(("message", "expected"), FORWARD_CASES.values(), ids=FORWARD_CASES)
 def test_what_changes_the_packets_that_others_forward(message: Received, *, expected: bool) -> None:
-    assert is_forward_change(message, {OURS}, {"FORWARD", "DOCKER-USER"}) is expected
+    foreign = foreign_messages(datagram(message), {OURS})
+    assert any(is_forward_change(one, {"FORWARD", "DOCKER-USER"}) for one in foreign) is expected
