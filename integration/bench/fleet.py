@@ -9,7 +9,8 @@ of its daemon, supervisor, userland proxy and the daemon's child processes. That
 containers' processes, including their setup before exec, so the nodes do not add up to the machine.
 
 The node without tasks is an additional one, so that "2 hosts" means two that run tasks. Its CPU time is subtracted from
-the machine's, and so is that of this program.
+the machine's, and so is that of this program. It includes what the node uses at rest, for heartbeats, probes and
+periodic checks, so that is also measured alone.
 """
 
 import contextlib
@@ -53,10 +54,12 @@ class Plan:
     tasks: int
     teardown_seconds_max: float
     """Other work on the machine can keep the kernel from ever being quiet."""
+    rest_seconds: float
+    """The data path is checked every 30 s."""
 
 
-FULL = Plan(hosts=(2, 6, 20), tasks=60, teardown_seconds_max=10)
-QUICK = Plan(hosts=(2,), tasks=4, teardown_seconds_max=1)
+FULL = Plan(hosts=(2, 6, 20), tasks=60, teardown_seconds_max=10, rest_seconds=30)
+QUICK = Plan(hosts=(2,), tasks=4, teardown_seconds_max=1, rest_seconds=0.5)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,6 +98,9 @@ def _measure_hosts(plan: Plan, hosts: int) -> Iterator[Row]:
             sample = take()
             check_port(cluster, names, service.version)
             yield from _rows(f"{title}: {step}", sample, names[1:])
+        at_rest = _percent_at_rest(cluster[SPARE], plan.rest_seconds)
+        name = f"{title}: at rest, CPU of a node without tasks"
+        yield row("fleet", name, "% of a processor", [at_rest])
         # Only now, because a connection through the spare could give it work.
         check_port(cluster, [SPARE], service.version)
         swarm.remove(SERVICE)
@@ -206,6 +212,13 @@ def _node_seconds(nodes: Mapping[str, Host]) -> dict[str, dict[int, float]]:
         found[name] = {pid: processes.total_cpu_seconds([pid]) for pid in detached}
         found[name][host.process.pid] = processes.total_cpu_seconds(family, with_reaped=True)
     return found
+
+
+def _percent_at_rest(host: Host, seconds: float) -> float:
+    pids = [pid for pid, _ in host.processes()]
+    before = processes.cpu_seconds(pids)
+    time.sleep(seconds)
+    return 100 * (processes.cpu_seconds(pids) - before) / seconds
 
 
 def _wait_for_kernel(seconds_max: float) -> None:

@@ -12,6 +12,7 @@ MODULES: Mapping[str, str] = {
     "runtime": "integration.bench.runtime",
     "service": "integration.bench.service",
     "fleet": "integration.bench.fleet",
+    "floors": "integration.bench.floors",
     "jobs": "integration.bench.jobs",
     "api": "integration.bench.api",
     "raft": "integration.bench.raft",

@@ -6,6 +6,7 @@ from integration.bench import (
     api,
     build,
     fleet,
+    floors,
     growth_manager,
     images,
     jobs,
@@ -157,8 +158,18 @@ def test_a_fleet_and_its_pipeline_are_measured(monkeypatch: pytest.MonkeyPatch) 
     busy = ("CPU of the machine", "CPU of the leader", "CPU of a node with tasks")
     positive = {f"{step}, {what}" for step in steps for what in (*ends, *busy)}
     positive |= {f"2 hosts, 2 tasks: pipeline, {end}" for end in ends}
+    positive.add("2 hosts, 4 tasks: at rest, CPU of a node without tasks")
     assert rows.keys() == positive | {f"{step}, CPU of a node without tasks" for step in steps}
     assert min(rows[name] for name in positive) > 0
+
+
+@pytest.mark.exhaustive
+def test_the_floors_of_memory_and_cpu_time_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(QUICK_VARIABLE, "1")
+    rows = list(floors.measure())
+    python, libraries, daemon = (row.value for row in rows if row.name.endswith("anonymous"))
+    assert 0 < python < libraries < daemon
+    assert [row.n for row in rows if row.unit == "ms"] == [floors.QUICK_BATCHES] * 5
 
 
 @pytest.mark.exhaustive
