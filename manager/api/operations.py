@@ -74,8 +74,8 @@ class Operations:
                     await store.up_to_date()
                     is_current = True
                     continue
-                status = await self._with_routes(request, kind, query, status)
                 status = await self._confirmed(request, kind, query, status)
+                status = await self._with_routes(request, kind, query, status)
                 is_news = status.has_ended or _tag(request, status) != request.query.get("after")
                 if is_news or clock.monotonic() >= deadline or not is_connected(request):
                     return status
@@ -111,7 +111,7 @@ class Operations:
             state=OperationState.RUNNING, reason="", look_again_at=now + ROUTE_SECONDS
         )
         if routes.waits_for:
-            return waiting._replace(notes=(*status.notes, f"Waiting for {routes.waits_for}."))
+            return waiting._replace(waits_for=(*status.waits_for, routes.waits_for))
         silent = await manager.confirmations.unconfirmed(
             [one.id for one in services], routes.version, seconds=CONFIRM_SECONDS
         )

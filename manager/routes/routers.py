@@ -1,5 +1,6 @@
 """Decides which nodes are routers: they run the proxy, and get the keys of the certificates. Pure."""
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from common.features import ROUTES, supports
@@ -7,13 +8,17 @@ from common.model.endpoint import Protocol, PublishMode
 from common.model.node import Node, NodeState
 from common.model.routes import ROUTING_ID, Routing
 from common.model.service import Service
+from common.model.task import may_run
 from common.services.constraints import node_satisfies, parse_constraints
 from manager.store.indexes import host_ports_of, ports_of
 from manager.store.state import State
 
 PORTS: Final = (80, 443)
 FAULT_CHARACTERS_MAX: Final = 300
+ROUTED_ADDRESSES_MAX: Final = 1000
 _DEFAULTS: Final = Routing(id=ROUTING_ID)
+Sees = Callable[[Service], bool]
+"""Whether a text for the client may name a service."""
 
 
 class Obstacle(NamedTuple):
@@ -34,9 +39,9 @@ def has_routes(state: State) -> bool:
     return bool(state.services_by_host.keys())
 
 
-def is_selected(state: State, node: Node) -> bool:
+def is_selected(state: State, node: Node, routing: Routing | None = None) -> bool:
     """Whether the node satisfies the constraints for routers."""
-    return node_satisfies(parse_constraints(routing_of(state).constraints), node)
+    return node_satisfies(parse_constraints((routing or routing_of(state)).constraints), node)
 
 
 def obstacle_of(state: State, node: Node) -> Obstacle | None:
@@ -68,22 +73,42 @@ def is_router(state: State, node_id: str) -> bool:
     return node is not None and is_selected(state, node) and obstacle_of(state, node) is None
 
 
+def routed_addresses(state: State) -> tuple[str, ...]:
+    """The addresses on the ingress network that a router may know, those of running tasks first.
+
+    Those of tasks that have ended are among them: a router that is silent has missed their end.
+    """
+    ingress, hosts = state.ingress_network(), state.services_by_host.keys()
+    services = {one.id for name in hosts for one in state.services_with_host(name)}
+    tasks = [task for one in services for task in state.tasks_of_service(one) if task.running_at]
+    tasks.sort(key=lambda task: (may_run(task), task.running_at, task.id), reverse=True)
+    found = (
+        address
+        for task in tasks
+        for attachment in task.networks
+        if ingress is not None and attachment.network_id == ingress.id
+        for address in attachment.addresses
+    )
+    return tuple(dict.fromkeys(found))[:ROUTED_ADDRESSES_MAX]
+
+
 def choice_of(state: State) -> object:
     """All that ``is_router`` depends on, apart from the node and the routes."""
     holders = (one for port in PORTS for one in state.services_with_port(Protocol.TCP, port))
     return routing_of(state).constraints, [(one.id, one.version) for one in holders]
 
 
-def selected_nodes(state: State) -> list[Node]:
-    """The selected nodes that are not down."""
+def selected_nodes(state: State, routing: Routing | None = None) -> list[Node]:
+    """The nodes that are not down and that the settings select; by default the stored ones."""
     nodes = (one for one in state.nodes.values() if one.status.state is not NodeState.DOWN)
-    return [node for node in nodes if is_selected(state, node)]
+    return [node for node in nodes if is_selected(state, node, routing)]
 
 
-def fault_of(state: State, node: Node) -> str:
+def fault_of(state: State, node: Node, sees: Sees) -> str:
     """Why a selected node does not serve routes; "" if it does, or is about to."""
     if (obstacle := obstacle_of(state, node)) is not None:
-        return obstacle.reason
+        is_hidden = obstacle.service is not None and not sees(obstacle.service)
+        return "another stack publishes port 80 or 443" if is_hidden else obstacle.reason
     fault = node.description.router.fault[:FAULT_CHARACTERS_MAX]
     return "".join(one if one.isprintable() else " " for one in fault)
 

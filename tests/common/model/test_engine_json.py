@@ -19,6 +19,7 @@ from common.model.node import (
     NodeSpec,
     OverlayReport,
     Role,
+    RouterReport,
     TlsInfo,
 )
 from common.model.policies import UpdateConfig
@@ -72,12 +73,14 @@ def without_kept_back(value: Any) -> Any:
                 restic=None,
                 addresses=NodeAddresses(),
                 overlay=OverlayReport(),
+                router=RouterReport(),
                 image_port=0,
                 features=(),
             )
             return replace(
                 value,
                 description=description,
+                status=replace(value.status, routed_addresses=()),
                 number=0,
                 spec_version=0,
                 has_abandoned_volumes=False,

@@ -5,8 +5,6 @@ import json
 from dataclasses import replace
 
 import pytest
-from cryptography import x509
-from cryptography.x509.oid import AuthorityInformationAccessOID
 
 from common.model.routes import LETS_ENCRYPT, ROUTING_ID, AcmeSettings, Backoff, Routing, Source
 from manager.certificates.local_ca import new_ca
@@ -14,7 +12,7 @@ from manager.store.changes import Update
 from tests.support.acme_world import PRIVATE, certificate
 from tests.support.api_swarm import NOW, api_swarm, task_of
 from tests.support.pem_certificates import made
-from tests.support.routes import host, routed
+from tests.support.routes import host, routed, router
 from tests.support.two_stacks import VIEWER, two_stacks
 
 HMAC = "c2VjcmV0LWhtYWMta2V5LWNhbmFyeQ"
@@ -110,6 +108,14 @@ async def test_a_refused_setting_changes_nothing(swarm, update, flags, cause):
     assert (code != 0, cause in error, swarm.store.state.index) == (True, True, index), error
 
 
+async def test_a_constraint_cannot_remove_the_last_router(swarm, update):
+    await swarm.add(router("edge", labels={"edge": "true"}), routed("web", "shop.test:80"))
+    code, _, error = await update("--route-constraint-add", "node.labels.egde==true")
+    assert (code, "no route would be served" in error) == (1, True)
+    assert not swarm.store.state.routings
+    assert (await update("--route-constraint-add", "node.labels.edge==true"))[::2] == (0, "")
+
+
 async def test_a_certificate_is_added_replaced_and_removed(swarm, swarmctl, file):
     added = await swarmctl(
         "route", "cert", "add", "own", file("c", LEAF.pem), file("k", LEAF.key_pem)
@@ -130,13 +136,30 @@ async def test_a_certificate_is_added_replaced_and_removed(swarm, swarmctl, file
     assert swarm.store.state.user_certificates["own"].certificate.key == new.key_pem
     code, out, err = await swarmctl("route", "cert", "rm", "own", "other")
     assert (code, out, "certificate other not found" in err) == (1, "own\n", True)
+    assert "WARNING: certificate own was in use for shop.test" in err
 
 
-async def test_a_public_certificate_without_its_chain_gets_a_warning(swarmctl, file):
-    where = x509.UniformResourceIdentifier("http://ca.test/issuer")
-    access = x509.AccessDescription(AuthorityInformationAccessOID.CA_ISSUERS, where)
+@pytest.mark.parametrize(
+    ("name", "error"),
+    [("shop.test", ""), ("own.crt", "looks like a file"), ("a b", "invalid certificate name")],
+)
+async def test_the_name_of_a_certificate(swarmctl, file, name, error):
+    code, _, err = await swarmctl("route", "cert", "add", name, file("a", LEAF.pem + LEAF.key_pem))
+    assert (code, error in err) == (bool(error), True)
+
+
+async def test_ls_marks_routes_that_do_not_reach_their_tasks(swarm, swarmctl):
+    options = {"swarmd.route.redirect": "a.test", "swarmd.route.maintenance": "true"}
+    await swarm.add(routed("web", "a.test:80 b.test:80", labels=options))
+    assert (await swarmctl("route", "ls", "--format", "{{.Target}}"))[1].splitlines() == [
+        "web:80 (maintenance)",
+        "web:80 (redirects to a.test)",
+    ]
+
+
+async def test_a_certificate_without_its_chain_gets_a_warning(swarmctl, file):
     middle = made("middle", issuer=made("root"))
-    leaf = made("x", "a.test", issuer=middle, extension=x509.AuthorityInformationAccess([access]))
+    leaf = made("x", "a.test", issuer=middle)
     add = "route", "cert", "add", "own", file("cert", leaf.pem), file("key", leaf.key_pem)
     assert "no intermediate certificate" in (await swarmctl(*add))[2]
     assert (await swarmctl(*add, file("chain", middle.pem)))[::2] == (0, "")
