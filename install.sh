@@ -150,6 +150,7 @@ warn_of_lost_features() {
             metrics) lost="this node reports no metrics and no resource usage" ;;
             outcomes) lost="failures on this node are recorded without their last log lines and healthcheck output" ;;
             routes) lost="this node serves no routes, and gets no tasks of services that have one" ;;
+            standby) lost="this node keeps no standbys, and those of its own volumes are no longer updated" ;;
             *) lost="tasks that need it no longer run on this node" ;;
         esac
         say "warning: $1 lacks the feature $feature: $lost"

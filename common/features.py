@@ -27,6 +27,8 @@ RECOVERY: Final = "recovery"
 """Managers store the histories of volumes, and recoveries; agents remember histories and set replaced data aside."""
 ROUTES: Final = "routes"
 """Managers store host names and their certificates; agents run the proxy that serves routes."""
+STANDBY: Final = "standby"
+"""Managers store standbys, and fail over to them; agents copy volumes to standbys, and promote those."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -38,6 +40,7 @@ _SINCE: Final = {
     OUTCOMES: (0, 3, 0),
     RECOVERY: (0, 3, 0),
     ROUTES: (0, 3, 0),
+    STANDBY: (0, 3, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

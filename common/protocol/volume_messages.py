@@ -13,6 +13,7 @@ from common.model.backup import PartDump, PartPhase, PartProgress
 from common.model.fields import Seconds, Timestamp
 from common.model.history import Lineage
 from common.model.restore import AssignedRestore, RestoreProgress
+from common.model.standby import StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, VolumeFacts
 from common.restic.repository import Repository
 
@@ -21,7 +22,7 @@ PROTOCOL_OF_VOLUMES: Final = 6
 INVENTORY_MAX: Final = 10_000
 """Volumes in one ``VolumeInventory``."""
 MOVE_REPORTS_MAX: Final = 256
-"""Moves, backup parts and restores in one ``MoveReports``, each."""
+"""Moves, backup parts, restores and standbys in one ``MoveReports``, each."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +43,8 @@ class MoveReports:
     moves: Mapping[str, MoveProgress] = field(default_factory=dict)
     parts: Mapping[str, PartProgress] = field(default_factory=dict)
     restores: Mapping[str, RestoreProgress] = field(default_factory=dict)
+    standbys: Mapping[str, StandbyProgress] = field(default_factory=dict)
+    """A target lists one only after it has read its state from disk, and a promotion after the inventory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,6 +98,35 @@ class AssignedMove:
     source_address: str = ""
     """``host:port`` at which the source serves other nodes; "": only through the managers."""
     images: tuple[MoveImage, ...] = ()
+    standby_id: str = ""
+    """The target has this standby of the same volumes, so only the difference is sent."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedPromotion:
+    """Asks the target to make a standby its volumes. Each gets the standby's id as its ``restore_id``."""
+
+    id: str
+    keeps_as: Mapping[str, str]
+    """The volumes to install, each with the name under which the data that it replaces is kept; "": it is deleted."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedStandby:
+    """A standby in which the node takes part. Both nodes delete what they have of one that is no longer listed."""
+
+    id: str
+    volumes: Mapping[str, Timestamp]
+    """The creation time of each volume on the source."""
+    source_id: str
+    """It changes when the volumes move to a third node."""
+    target_id: str
+    source_address: str = ""
+    """As in ``AssignedMove``."""
+    pass_id: str = ""
+    """The pass to make, once. It permits the target to read the volumes. Another id or "" cancels the previous pass."""
+    images: tuple[MoveImage, ...] = ()
+    promotion: AssignedPromotion | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,6 +153,7 @@ class VolumeAssignments:
     moves: tuple[AssignedMove, ...] = ()
     parts: tuple[AssignedPart, ...] = ()
     restores: tuple[AssignedRestore, ...] = ()
+    standbys: tuple[AssignedStandby, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,6 +162,7 @@ class SendVolumes:
 
     request_id: str
     move_id: str
+    """Or the id of a standby."""
 
 
 tagged(VolumeInventory, MoveReports, VolumeAssignments, SendVolumes)
