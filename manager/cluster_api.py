@@ -94,7 +94,7 @@ class ManagerRoutes:
         self._blobs = BlobRelay(manager.dial_backs, lambda: manager.dispatcher.images)
         self._volume_relay = VolumeRelay(
             manager.dial_backs,
-            lambda: manager.store.state.moves,
+            lambda: manager.store.state,
             self._ask_source,
         )
 

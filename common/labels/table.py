@@ -322,6 +322,28 @@ VOLUME_PIN: Final = Label(
     flag="volume-pin",
     manual="volumes.md",
 )
+VOLUME_STANDBY: Final = Label(
+    "swarmd.volume.standby",
+    _SERVICE,
+    values.duration_between(min_seconds=1, max_hours=24),
+    Allowed.ANY_VALUE,
+    "keep a copy of the service's volumes on another node, and update it at this interval",
+    default="no standby",
+    flag="standby",
+    manual="standby.md",
+    conflicts_with=((DISCONNECT_REPLACE.name, "true"),),
+)
+VOLUME_FAILOVER_MAX_LOSS: Final = Label(
+    "swarmd.volume.failover-max-loss",
+    _SERVICE,
+    # Below the day after which a task without a lease is marked as orphaned, although it may still run.
+    values.duration_between(min_seconds=1, max_hours=12),
+    Allowed.ANY_VALUE,
+    "switch to the standby when the node is lost, if that loses at most this period of writes",
+    default="wait for the node",
+    flag="failover-max-loss",
+    manual="standby.md#automatic-failover",
+)
 VOLUME_KEEP_ANONYMOUS: Final = Label(
     "swarmd.volume.keep-anonymous",
     _SERVICE,

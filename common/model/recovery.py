@@ -1,11 +1,11 @@
-"""A recovery: gives the services of a lost node their data back, from backups or from copies on other nodes."""
+"""A recovery: gives the services of a lost node their data back, from standbys, backups or copies on other nodes."""
 
 from dataclasses import dataclass
 from enum import StrEnum
 
 from common.model.fields import Timestamp
 from common.model.meta import Stored
-from common.model.volume import VolumeUser
+from common.model.volume import Failover, VolumeUser
 
 
 class SourceKind(StrEnum):
@@ -14,6 +14,7 @@ class SourceKind(StrEnum):
     BACKUP = "backup"
     COPY = "copy"
     EMPTY = "empty"
+    STANDBY = "standby"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,7 +26,7 @@ class RecoveredVolume:
     """The slots that claim the recovered copy."""
     source: SourceKind
     source_id: str = ""
-    """Of the backup, or of the node with the copy."""
+    """Of the backup, or of the node with the copy or the standby."""
     history_id: str = ""
     data_at: Timestamp = 0.0
 
@@ -43,6 +44,10 @@ class RecoveredGroup:
     switched_at: Timestamp = 0.0
     error: str = ""
     """Why it was not switched. Its claims are then unchanged."""
+    standby_id: str = ""
+    promotion_id: str = ""
+    failover: Failover | None = None
+    """Set if the managers have started it by themselves."""
 
     @property
     def is_open(self) -> bool:

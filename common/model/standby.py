@@ -4,6 +4,7 @@ The leader requests every pass, and the source reads the volumes only after that
 bound for the time of the data, and no node's clock is trusted.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from common.model.fields import Seconds, Timestamp
@@ -42,6 +43,26 @@ class StandbyVolume:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ReplacedData:
+    """What the target has under the name of a volume before a promotion."""
+
+    keeps_as: str = ""
+    """The name under which it is kept; "": it is deleted."""
+    history: History | None = None
+    data_at: Timestamp = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Promotion:
+    """One attempt of a recovery to make a standby the volumes of its target."""
+
+    id: str
+    started_at: Timestamp
+    replaced: Mapping[str, ReplacedData]
+    """By the name of each volume to install."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Standby(Stored):
     """One standby of a group of volumes. A group has a second one while the first is being replaced."""
 
@@ -51,8 +72,34 @@ class Standby(Stored):
     source: StandbyProgress = field(default_factory=StandbyProgress)
     target: StandbyProgress = field(default_factory=StandbyProgress)
     """This and ``source`` are written by the dispatcher."""
+    data_at: Timestamp = 0.0
+    """It has every write that was acknowledged before this time: the start of the last pass that succeeded."""
+    pass_id: str = ""
+    """The pass in progress."""
+    started_at: Timestamp = 0.0
+    ended_at: Timestamp = 0.0
+    """When a pass last started, and when one last ended."""
+    failures: int = 0
+    """Consecutive failed passes."""
+    error: str = ""
+    """Why the last pass failed."""
+    avoided: Mapping[str, Timestamp] = field(default_factory=dict)
+    """The nodes on which other standbys of these volumes have failed recently, and when."""
+    fenced_at: Timestamp = 0.0
+    """Since when the source is down and no task can write there; 0.0: one can."""
+    promotion: Promotion | None = None
+    """Once it is set there is no further pass: the target may have installed some volumes."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the target has the data of a whole pass."""
+        return bool(self.data_at) and self.target.has_data
 
     @property
     def names(self) -> tuple[str, ...]:
         """The names of the volumes, sorted."""
         return tuple(volume.name for volume in self.volumes)
+
+    def volume(self, name: str) -> StandbyVolume:
+        """One of its volumes."""
+        return self.volumes[self.names.index(name)]

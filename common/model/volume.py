@@ -35,6 +35,14 @@ class StaleReason(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Failover:
+    """What the managers have given up by switching to a standby: at most the writes between these times."""
+
+    data_at: Timestamp
+    fenced_at: Timestamp
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Staleness:
     """Why and since when a copy is stale."""
 
@@ -44,6 +52,7 @@ class Staleness:
     """The name of the node that had the current copy at that time."""
     is_expired: bool = False
     """The source of a move has been kept long enough: its agent removes it."""
+    failover: Failover | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +78,7 @@ class VolumeFacts:
     stack: str = ""
     """The value of its stack label; "" without one, and from agents of release 0.2.0 and earlier."""
     restore_id: str = ""
-    """The ``VolumeRestore`` that installed it. This and the next field become its history, and are not stored."""
+    """The restore or standby that it came from. This and the next field become its history, and are not stored."""
     is_imported: bool = False
     lineage: Lineage | None = None
     """Stored only if it has something that the swarm's state has lost."""
@@ -201,6 +210,8 @@ class VolumeMove(Stored):
     """Why it failed."""
     progress: MoveProgress = field(default_factory=MoveProgress)
     """Written by the dispatcher."""
+    standby_id: str = ""
+    """The standby on the target from which it starts."""
 
     @property
     def is_active(self) -> bool:

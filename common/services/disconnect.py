@@ -105,7 +105,9 @@ def is_leased(task: Task) -> bool:
 def silence_seconds_until_stopped(task: Task) -> float | None:
     """After how long without contact to its node the task has certainly stopped; None if never certain."""
     after = stop_after_seconds(task.service_labels)
-    if after is None:
-        return None
-    grace = stop_grace_seconds(task.spec.container_spec)
-    return (after + grace) * (1 + CLOCK_DRIFT) + SLACK_SECONDS
+    return None if after is None else fence_seconds(after, task.spec.container_spec)
+
+
+def fence_seconds(lease: float, container: ContainerSpec | None) -> float:
+    """After how long without contact a container with this lease has certainly stopped."""
+    return (lease + stop_grace_seconds(container)) * (1 + CLOCK_DRIFT) + SLACK_SECONDS

@@ -1,5 +1,7 @@
 """Lengths of time in messages."""
 
+import math
+
 _STEPS = (
     (60, 1, "second"),
     (3600, 60, "minute"),
@@ -30,3 +32,10 @@ def span(seconds: float) -> str:
         if seconds < 2 * _YEAR
         else f"{int(seconds / _YEAR)} years"
     )
+
+
+def exact_span(seconds: float) -> str:
+    """A length of time as flags take it ("2m5s"), rounded up to a second."""
+    minutes, rest = divmod(math.ceil(max(seconds, 0.0)), 60)
+    parts = zip((*divmod(minutes, 60), rest), "hms", strict=True)
+    return "".join(f"{count}{unit}" for count, unit in parts if count) or "0s"

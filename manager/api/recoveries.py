@@ -27,7 +27,14 @@ from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
 from manager.data.backups.catalog import later_backups
 from manager.data.backups.records import LATEST, find_backup
-from manager.data.recovery.plan import Plan, Wanted, find_lost_node, plan, recovery_of
+from manager.data.recovery.plan import (
+    Plan,
+    Wanted,
+    find_lost_node,
+    plan,
+    plan_in_progress,
+    recovery_of,
+)
 from manager.data.recovery.start import start
 from manager.metrics.current_usage import CurrentUsage
 from manager.metrics.node_reports import NodeReports
@@ -78,10 +85,7 @@ class Recoveries:
         def decide() -> Sequence[Change]:
             nonlocal planned, is_started
             if (last := recovery_of(state, node_id)) is not None and last.is_active:
-                planned, is_started = (
-                    Plan(node_id=node_id, node_name=last.node_name, groups=last.groups),
-                    True,
-                )
+                planned, is_started = plan_in_progress(state, last), True
                 return ()
             planned = _planned(state, node_id, body, free)
             is_started = bool(planned.groups) and not body.dry_run

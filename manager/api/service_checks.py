@@ -9,6 +9,7 @@ from common.services.disconnect import STOP_AFTER_LABEL, stop_after_seconds
 from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.api.parse.references import check_named_exist
 from manager.api.route_checks import check_routes
+from manager.api.standby_checks import check_standby
 from manager.orchestrator.dependencies import circle
 from manager.store.state import State
 
@@ -27,6 +28,7 @@ def check_service(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
     _check_ports(state, spec, own_id=own_id)
     check_routes(state, spec, state.services.get(own_id) or state.service_named(spec.name))
     _check_lease(state, spec)
+    check_standby(state.cluster(), spec)
     _check_dependencies(state, spec)
     check_named_exist(state, spec.task_template.container_spec)
 

@@ -15,6 +15,7 @@ from common.ids import id_source
 from common.model.engine_json import parse, rfc3339
 from common.model.fields import called
 from common.model.node import node_name
+from common.model.standby import Standby
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from common.system.clock import Clock
 from manager.api.client_store import ClientStore, state_of
@@ -62,7 +63,9 @@ class Volumes:
     async def list(self, request: web.Request) -> web.Response:
         """``GET /swarmd/volumes``."""
         state = state_of(self._node, request)
-        copies = _selected(state, request.query.get("name", ""), request.query.get("node", ""))
+        name, node = request.query.get("name", ""), request.query.get("node", "")
+        node_id = state.find_node(node).id if node else ""
+        copies = _selected(state, name, node_id)
         if len(copies) > LISTED_MAX:
             raise InvalidInputError("too many volumes to list", hint="name a node")
         shown: list[Json] = []
@@ -72,7 +75,14 @@ class Volumes:
             shown += (
                 _render_copy(state, copy) for copy in copies[start : start + RENDERED_AT_ONCE]
             )
-        return json_response({"Volumes": shown})
+        # Not among the copies: earlier clients expect one of those for each name and node.
+        standbys = [
+            _render_standby(state, standby, one)
+            for standby in state.standbys.values()
+            for one in standby.names
+            if name in ("", one) and node_id in ("", standby.target_id)
+        ]
+        return json_response({"Volumes": shown} | ({"Standbys": standbys} if standbys else {}))
 
     async def move(self, request: web.Request) -> web.Response:
         """``POST /swarmd/volumes/{name}/move``."""
@@ -168,8 +178,7 @@ async def _body(request: web.Request, state: State) -> _Request:
     return body
 
 
-def _selected(state: State, name: str, node: str) -> Sequence[VolumeCopy]:
-    node_id = state.find_node(node).id if node else ""
+def _selected(state: State, name: str, node_id: str) -> Sequence[VolumeCopy]:
     copies: Iterable[VolumeCopy] = state.copies.values()
     if name:
         copies = (copy for copy in state.volumes.named(name) if node_id in ("", copy.node_id))
@@ -212,6 +221,27 @@ def _render_copy(state: State, copy: VolumeCopy) -> Json:
         "Move": None if move is None else _render_move(state, move),
         "History": history_id(copy),
         "DataAt": rfc3339(at) if (at := stale_data_at(copy)) else "",
+    }
+
+
+def _render_standby(state: State, standby: Standby, name: str) -> Json:
+    node, source = state.nodes.get(standby.target_id), state.volumes.copy(name, standby.source_id)
+    return {
+        "ID": standby.id,
+        "Name": name,
+        "NodeID": standby.target_id,
+        "Node": name_of_node(state, standby.target_id),
+        "NodeState": "removed" if node is None else node.status.state.value,
+        "State": "standby",
+        "Services": services_of(state, source) if source else [],
+        "Note": standby.error and f"the last pass failed: {standby.error}",
+        "History": standby.volume(name).history.id,
+        "DataAt": rfc3339(standby.data_at) if standby.is_complete else "",
+        "Size": standby.target.size_bytes
+        if standby.is_complete and not standby.volumes[1:]
+        else -1,
+        "FrozenSeconds": standby.source.frozen_seconds,
+        "IsCopying": bool(standby.pass_id),
     }
 
 

@@ -17,6 +17,7 @@ from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
+from manager.data.standbys.loops import FailoverLoop, StandbyPassLoop, StandbyPlacementLoop
 from manager.data.volumes.loops import AdoptionLoop, CopyLoop
 from manager.one_off.loop import OneOffLoop
 from manager.orchestrator.loops import (
@@ -70,6 +71,9 @@ async def run_loops(
         BackupPartLoop(),
         RestoreLoop(),
         RecoveryLoop(),
+        StandbyPlacementLoop(),
+        StandbyPassLoop(),
+        FailoverLoop(),
         ReleaseLoop(),
         RebalanceLoop(),
         OneOffLoop(),

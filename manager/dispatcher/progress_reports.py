@@ -14,6 +14,7 @@ from common.model.backup import BackupPart
 from common.model.copy import changed
 from common.model.node import node_name
 from common.model.restore import RestoreProgress, VolumeRestore
+from common.model.standby import StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeMove
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
@@ -80,6 +81,26 @@ def restore_updates(
         return {one.attempt_id: one for one in current.restore.assigned_to(node_id)}
 
     return checked_updates(state, reports, assigned, lambda _, reported: reported)
+
+
+def standby_updates(
+    state: State, node_id: str, reports: Mapping[str, StandbyProgress]
+) -> list[StatusUpdate]:
+    """Records each side's report. A standby has many passes, so an error is not final."""
+
+    def change(key: str, current: State) -> Change | None:
+        standby, report = current.standbys.get(key), _bounded(reports[key])
+        if standby is None:
+            return None
+        if node_id == standby.target_id:
+            after = changed(standby, target=report)
+        elif node_id == standby.source_id and report.ended_id:  # a restart forgets the last freeze
+            after = changed(standby, source=report)
+        else:
+            return None
+        return None if after == standby else Update(object=after)
+
+    return effective_updates(state, {key: partial(change, key) for key in reports})
 
 
 def _bounded(value: Any) -> Any:  # noqa: ANN401 - returns the type that it is given

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from common.labels.table import ROUTE
+from common.labels.table import ROUTE, VOLUME_STANDBY
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from manager.health.access import api_port_problems, credential_problems
@@ -20,7 +20,7 @@ from manager.health.nodes import (
 from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
 from manager.health.stacks import stack_problems
-from manager.health.volumes import copy_problems, last_copy_problems
+from manager.health.volumes import copy_problems, failover_problems, last_copy_problems
 from manager.health.webhook import webhook_problems
 from manager.store.indexes import hosts_of
 from manager.store.state import State
@@ -61,6 +61,7 @@ class Survey:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
         yield from self._check_routes(only)
+        yield from self._check_standbys(only)
         stacks = {one.spec.labels.get(STACK_LABEL) for one in only or ()}
         for name in [one for one in state.stacks if only is None or one in stacks]:
             self._add(stack_problems(state, name))
@@ -124,6 +125,17 @@ class Survey:
             self._add(check.service_problems(service))
             yield
 
+    def _check_standbys(self, only: Sequence[Service] | None) -> Iterator[None]:
+        services = self._state.services.values() if only is None else only
+        if not (asking := [one for one in services if VOLUME_STANDBY.name in one.spec.labels]):
+            return
+        from manager.health.standbys import StandbyCheck  # noqa: PLC0415 - only with standbys
+
+        check = StandbyCheck(self._state, self._now)
+        for service in asking:
+            self._add(check.service_problems(service))
+            yield
+
     def _check_service(self, service: Service) -> Iterator[None]:
         check = ServiceCheck(service, self._state, self._now)
         yield from check.steps()
@@ -135,6 +147,7 @@ class Survey:
 
     def _check_volumes(self, services: set[str] | None) -> Iterator[None]:
         self._add(copy_problems(self._state, services, self._now))
+        self._add(failover_problems(self._state, services))
         yield
         if services is None:
             self._add(last_copy_problems(self._state, self._now))

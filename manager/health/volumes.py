@@ -3,12 +3,15 @@
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from common.model.engine_json import rfc3339
 from common.model.volume import StaleReason, copy_id
+from common.text.spans import exact_span
 from manager.data.restores.problems import restore_problems
-from manager.data.volumes.histories import records_histories
+from manager.data.volumes.claims import host_of
+from manager.data.volumes.histories import history_id, records_histories
 from manager.data.volumes.inventory import HistoryData, Inventory, Source, VolumeData
 from manager.data.volumes.losses import source_text
-from manager.data.volumes.problems import volume_problems
+from manager.data.volumes.problems import services_of, volume_problems
 from manager.health.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.filtered import FilteredState
 from manager.store.state import State
@@ -37,12 +40,39 @@ def copy_problems(state: State, services: set[str] | None, now: float) -> Iterat
             )
 
 
+def failover_problems(state: State, services: set[str] | None) -> Iterator[Problem]:
+    """What each failover has given up, until the user has decided about the old copy."""
+    for copy in state.copies.values():
+        stale = copy.stale
+        if stale is None or stale.failover is None or stale.reason is not StaleReason.RECOVERED:
+            continue
+        if services is not None and services.isdisjoint(services_of(state, copy)):
+            continue
+        host, data_at = host_of(state, copy), stale.failover.data_at
+        loss = exact_span(stale.failover.fenced_at - data_at)
+        forget = swarmctl("volume forget", copy.name, history_id(copy))
+        yield Problem(
+            type=ObjectType.VOLUME,
+            id=copy.id,
+            name=copy.name,
+            kind="volume-failover",
+            state=f"failed over to {stale.successor}",
+            severity=Severity.WARNING,
+            command=swarmctl("volume history", copy.name),
+            reasons=(
+                f"it gave up at most {loss} of writes: those on {host} after {rfc3339(int(data_at))}",
+                f"the old copy on {host} has them; once you no longer need them, run `{forget}`",
+            ),
+        )
+
+
 def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
     """Data that is kept only because nothing else has it, until the user gives it up."""
     if isinstance(state, FilteredState) or not records_histories(state):
         return  # the caller sees no backups, or could not give anything up
     inventory, in_policy = Inventory(state), _within_policy(state)
     names = {copy.name for copy in state.copies.values() if copy.stale}
+    names.update(state.standbys_by_volume.keys())
     if any(one.is_restorable and one.id not in in_policy for one in state.backups.values()):
         names.update(volume.name for volume in inventory.backed_up())
     for volume in map(inventory.of, sorted(names)):
@@ -68,9 +98,12 @@ def _last_copy(volume: VolumeData, data: HistoryData, in_policy: Collection[str]
     if data.is_current:
         return None
     for one in data.undecided_copies:
-        has_own_problem = one.copy.stale and one.copy.stale.reason is StaleReason.ABANDONED
+        stale = one.copy.stale
+        has_own_problem = stale and (stale.failover or stale.reason is StaleReason.ABANDONED)
         if one.is_available and not has_own_problem and volume.is_last_copy(one.copy):
             return one
+    if data.standbys and not any(one.copy.users for one in data.copies):
+        return data.standbys[0]
     last = data.last_backup
     return last if last is not None and last.backup.id not in in_policy else None
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from common.model.task import TaskState, may_run
-from manager.data.volumes.assignments import is_moving_to
+from manager.data.volumes.assignments import is_copied_to
 from manager.store.state import State
 
 
@@ -18,11 +18,11 @@ class Grant:
 
 
 def needs_image(state: State, node_id: str, task_id: str) -> bool:
-    """Whether the task belongs to that node, or its volumes are moving there, and it has not ended."""
+    """Whether the task belongs to that node, or its volumes are copied there, and it has not ended."""
     task = state.tasks.get(task_id)
     return (
         task is not None
-        and (task.node_id == node_id or is_moving_to(state, task, node_id))
+        and (task.node_id == node_id or is_copied_to(state, task, node_id))
         and node_id in state.nodes
         and may_run(task)
         and task.desired_state <= TaskState.RUNNING

@@ -15,6 +15,7 @@ from common.pki.certificate import expiry_in
 from common.services.jobs import last_success_at, pending_run
 from common.services.revisions import awaits_promotion, current_revision
 from manager.data.backups.last_good import last_good
+from manager.data.volumes.claims import name_of_node
 from manager.health.jobs import failed_run
 from manager.health.nodes import Managers
 from manager.health.survey import Survey
@@ -33,7 +34,7 @@ class SwarmSeries:
 
     def __init__(self, state: State, managers: Managers, now: float) -> None:
         """The caller has confirmed the quorum."""
-        self._state, self._managers = state, managers
+        self._state, self._managers, self._now = state, managers, now
         self._survey = Survey(state, managers, now, has_quorum=True)
         self.families = Families()
         self._gauge = self.families.gauge
@@ -54,7 +55,7 @@ class SwarmSeries:
             is_ready = node.status.state is NodeState.READY
             self._gauge("swarmd_node_ready", "Whether the node is ready.", is_ready, labels)
             yield
-        counts = (len(state.services), len(state.nodes), self._add_backups())
+        counts = (len(state.services), len(state.nodes), self._add_backups(), self._add_standbys())
         omitted = sum(max(count - OBJECTS_MAX, 0) for count in counts)
         self._gauge("swarmd_objects_omitted", "Objects beyond the limit of a scrape.", omitted)
 
@@ -109,6 +110,23 @@ class SwarmSeries:
                 name, "Start of the volume's last backup; 0: none.", volume.backed_up_at, labels
             )
         return len(good.volumes)
+
+    def _add_standbys(self) -> int:
+        """Returns the number of volumes with a complete standby. Of two on one node, the newer counts."""
+        complete = (one for one in self._state.standbys.values() if one.is_complete)
+        newest = {
+            (name, name_of_node(self._state, standby.target_id)): standby
+            for standby in sorted(complete, key=lambda one: one.data_at)
+            for name in standby.names
+        }
+        for (volume, host), standby in islice(newest.items(), OBJECTS_MAX):
+            labels = {"volume": volume, "node_name": host}
+            for name, text, value in (
+                ("age", "Age of the standby's data.", max(self._now - standby.data_at, 0.0)),
+                ("frozen", "How long the last pass froze writers.", standby.source.frozen_seconds),
+            ):
+                self._gauge(f"swarmd_volume_standby_{name}_seconds", text, value, labels)
+        return len(newest)
 
     def _add_counts(self) -> Iterator[None]:
         """The gauges of dockerd's managers."""

@@ -8,6 +8,7 @@ from common.model.endpoint import EndpointSpec
 from common.model.service import ServiceSpec
 from common.model.task import TaskSpec, with_registry_auth
 from common.routes.labels import routed_ports
+from common.services.standby_labels import fencing_lease
 from common.services.task_defaults import canonical
 from common.text.wording import and_more
 from manager.orchestrator.defaults import with_defaults
@@ -59,6 +60,8 @@ def difference(old: ServiceSpec, new: ServiceSpec) -> Difference:
     before, after = old.task_template, new.task_template
     if replace(before, placement=after.placement) != after or _ports(old) != _ports(new):
         return Difference.TASKS
+    if _needs_new_lease(old, new):
+        return Difference.TASKS
     return Difference.SETTINGS if before == after else Difference.PLACEMENT
 
 
@@ -83,6 +86,8 @@ def summary(old: ServiceSpec, new: ServiceSpec) -> str:
     names = [name for name in names if name not in ("container spec", "force update")]
     if _ports(old) != _ports(new):
         names.append("ports")
+    if _needs_new_lease(old, new):
+        names.append("failover")
     if names:
         return f"changed {and_more(names)}"
     return "new image for the same tag" if before == after else "forced update"
@@ -97,6 +102,10 @@ def _comparable(spec: ServiceSpec) -> ServiceSpec:
 def _ports(spec: ServiceSpec) -> object:
     """A task keeps those that it was created with. The names and options of routes change at once."""
     return (spec.endpoint_spec or _NO_ENDPOINT).ports, routed_ports(spec.labels)
+
+
+def _needs_new_lease(old: ServiceSpec, new: ServiceSpec) -> bool:
+    return fencing_lease(new.labels) not in (None, fencing_lease(old.labels))
 
 
 def _changed(old: ContainerSpec | TaskSpec, new: ContainerSpec | TaskSpec) -> list[str]:

@@ -10,7 +10,9 @@ from common.model.service import Outcome, Revision, Service
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
 from common.routes.labels import routed_ports
 from common.services.constraints import node_satisfies, parse_constraints
+from common.services.disconnect import stop_after_seconds
 from common.services.revisions import current_revision, is_rollback, revision_of_task, spec_of
+from common.services.standby_labels import fencing_lease
 
 COMPARED_MAX = 1024
 """The cache size for comparisons of specs."""
@@ -93,6 +95,9 @@ def is_dirty(task: Task, service: Service, node: Node | None) -> bool:
         if not (is_kin and node is not None and satisfies_placement(service, node)):
             return True
     if routed_ports(task.service_labels) != routed_ports(service.spec.labels):
+        return True
+    lease = fencing_lease(service.spec.labels)
+    if lease is not None and lease != stop_after_seconds(task.service_labels):
         return True
     return task.status.state >= TaskState.PENDING and task.ports != service.endpoint.ports
 

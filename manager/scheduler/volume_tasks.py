@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from common.model.cluster import Cluster
 from common.model.node import Node
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes, volumes_of_task
@@ -13,7 +14,7 @@ from manager.store.indexes import ObjectsByKeys
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 
-VOLUME_KINDS = (Cluster, Service, VolumeCopy, VolumeMove)
+VOLUME_KINDS = (Cluster, Service, VolumeCopy, VolumeMove, Standby)
 """What locations depend on, besides nodes and tasks."""
 
 
@@ -54,6 +55,8 @@ class VolumeTasks:
         match new or old:
             case VolumeCopy(name=name):
                 self._mark((name,))
+            case Standby(names=names):
+                self._mark(names)
             case VolumeMove() as move if not isinstance(old, VolumeMove) or old.phase != move.phase:
                 self._mark(move.volumes)
             case Task() as task if task.status.state is TaskState.ASSIGNED:

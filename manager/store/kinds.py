@@ -4,7 +4,17 @@ from collections.abc import Collection, Mapping
 from typing import Final, get_args
 
 from common.encoding.codec import tagged
-from common.features import ACCESS, BACKUPS, METRICS, OUTCOMES, RECOVERY, ROLLOUTS, ROUTES, VOLUMES
+from common.features import (
+    ACCESS,
+    BACKUPS,
+    METRICS,
+    OUTCOMES,
+    RECOVERY,
+    ROLLOUTS,
+    ROUTES,
+    STANDBY,
+    VOLUMES,
+)
 from common.model.access import Credential, TrustRule
 from common.model.backup import Backup, BackupConfig, BackupPart
 from common.model.cluster import Cluster
@@ -19,6 +29,7 @@ from common.model.routes import AcmeOrder, RouteHost, Routing, UserCertificate
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import Release, Stack
+from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
 from common.model.webhook import Webhook
@@ -58,6 +69,7 @@ StoredObject = (
     | RouteHost
     | UserCertificate
     | AcmeOrder
+    | Standby
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -167,6 +179,11 @@ class SwarmTables(Tables):
         self.acme_orders_by_host = by_key(AcmeOrder, lambda order: order.host)
         self.acme_orders_by_domain = by_key(AcmeOrder, lambda order: order.domain)
         self.acme_orders_by_hour = by_keys(AcmeOrder, lambda order: (order.hour,))
+
+        self.standbys = declare(Standby, "standby", STANDBY, DROP, KEEP)
+        self.standbys_by_source = by_key(Standby, lambda one: one.source_id)
+        self.standbys_by_target = by_key(Standby, lambda one: one.target_id)
+        self.standbys_by_volume = by_keys(Standby, lambda one: one.names)
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

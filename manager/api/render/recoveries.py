@@ -30,7 +30,7 @@ def render_plan(state: State, plan: Plan, recovery_id: str) -> Json:
 
 
 def _volume(state: State, group: RecoveredGroup, volume: RecoveredVolume) -> Json:
-    is_copy = volume.source is SourceKind.COPY
+    is_copy = volume.source in (SourceKind.COPY, SourceKind.STANDBY)
     return {
         "Name": volume.name,
         "Services": sorted(
@@ -59,9 +59,13 @@ def render_histories(state: State, volume: VolumeData) -> Json:
 def _history(state: State, data: HistoryData) -> Json:
     history = data.history
     is_kept = (
-        data.last_backup or data.undecided_copies or any(not one.copy.stale for one in data.copies)
+        data.last_backup
+        or data.standbys
+        or data.undecided_copies
+        or any(not one.copy.stale for one in data.copies)
     )
     available = [one.data_at for one in data.copies if one.is_available]
+    available += (one.data_at for one in data.standbys if one.is_available)
     return {
         "ID": history.id,
         "Origin": history.origin.value,
@@ -72,6 +76,10 @@ def _history(state: State, data: HistoryData) -> Json:
         "State": "current" if data.is_current else "ended" if is_kept else "given up",
         "DataAt": _time(max((0.0, *available, *(one.data_at for one in data.backups)))),
         "Copies": [_copy(state, one) for one in data.copies],
+        "Standbys": [
+            {"Node": name_of_node(state, one.standby.target_id), "DataAt": _time(one.data_at)}
+            for one in data.standbys
+        ],
         "Backups": [{"ID": one.backup.id, "DataAt": _time(one.data_at)} for one in data.backups],
     }
 

@@ -22,6 +22,7 @@ from manager.data.volumes.claims import (
 from manager.data.volumes.groups import VolumeGroup, group_of, groups_on, suits_all
 from manager.data.volumes.location import Locator
 from manager.data.volumes.obstacles import copy_obstacle, source_obstacle
+from manager.data.volumes.standbys import base_for_move
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict, soonest
@@ -75,7 +76,7 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
         has_turn = has_turn and not found.target_id  # the next one is planned with this one's load
         # A long verdict is split into entries: the changes that start a move must be in the first one.
         place = 0 if found.target_id else len(changes)
-        changes[place:place] = _carry_out(found, group, cause, new_id)
+        changes[place:place] = _carry_out(state, found, group, cause, new_id)
         blocked += bool(found.blocked)
         again = again if found.blocked else now + WAIT_SECONDS
     if blocked:
@@ -168,7 +169,7 @@ def gather(state: State, service: Service, now: float, new_id: NewId) -> Verdict
             group, target = group_of(state, wanted[0]), state.nodes[wanted[1]]
             if not obstacle_to_move(state, group, target, now):
                 return Verdict(
-                    changes=transitions.start(new_id(), group, target.id, MoveCause.SHARING),
+                    changes=transitions.start(state, new_id(), group, target.id, MoveCause.SHARING),
                     look_again_at=now + BLOCKED_SECONDS,
                 )
     return Verdict(look_again_at=now + BLOCKED_SECONDS if waits else None)
@@ -196,10 +197,10 @@ def obstacle_to_move(
 
 
 def _carry_out(
-    found: Plan, group: VolumeGroup, cause: MoveCause, new_id: NewId
+    state: State, found: Plan, group: VolumeGroup, cause: MoveCause, new_id: NewId
 ) -> Iterable[Change]:
     if found.target_id:
-        return transitions.start(new_id(), group, found.target_id, cause, found.staying)
+        return transitions.start(state, new_id(), group, found.target_id, cause, found.staying)
     if found.leaves_data:
         names = {service.spec.name for service in group.services}
         return [
@@ -244,12 +245,13 @@ def _separated(state: State, group: VolumeGroup, source: Node) -> tuple[str, ...
 
 
 def _by_load(state: State, group: VolumeGroup) -> list[Node]:
-    """The other nodes, those with the fewest tasks and incoming moves first."""
+    """The other nodes: that of the standby first, then those with the fewest tasks and incoming moves."""
 
-    def load(node: Node) -> tuple[int, str]:
+    def load(node: Node) -> tuple[bool, int, str]:
         tasks = sum(map(may_run, state.tasks_of_node(node.id)))
         moves = state.volumes.moves_of_node(node.id)
-        return tasks + sum(move.is_active and move.target_id == node.id for move in moves), node.id
+        incoming = sum(move.is_active and move.target_id == node.id for move in moves)
+        return base_for_move(state, group, node.id) is None, tasks + incoming, node.id
 
     return sorted((node for node in state.nodes.values() if node.id != group.node_id), key=load)
 

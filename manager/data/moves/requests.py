@@ -73,7 +73,7 @@ def move(state: State, copy: VolumeCopy, target: Node, move_id: str) -> tuple[Ch
     group = group_of(state, copy)
     if why := obstacle_to_move(state, group, target):
         raise ConflictError(f"cannot move volume {copy.name}: {why}")
-    return transitions.start(move_id, group, target.id, MoveCause.USER)
+    return transitions.start(state, move_id, group, target.id, MoveCause.USER)
 
 
 def use(

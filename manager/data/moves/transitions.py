@@ -27,6 +27,7 @@ from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.data.volumes.histories import branched, history_of, records_histories
 from manager.data.volumes.holds import running_users
 from manager.data.volumes.obstacles import copy_obstacle, source_obstacle
+from manager.data.volumes.standbys import base_for_move
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
@@ -41,6 +42,7 @@ KEPT_PER_VOLUME_MAX = 16
 
 
 def start(
+    state: State,
     move_id: str,
     group: VolumeGroup,
     target_id: str,
@@ -48,6 +50,7 @@ def start(
     staying: tuple[str, ...] = (),
 ) -> tuple[Change, ...]:
     """Starts a move. It updates the source's copies, so that of two concurrent ones only one starts."""
+    base = None if staying else base_for_move(state, group, target_id)
     move = VolumeMove(
         id=move_id,
         volumes=group.names,
@@ -55,6 +58,7 @@ def start(
         target_id=target_id,
         cause=cause,
         staying=staying,
+        standby_id=base.id if base else "",
     )
     marked = (Update(object=replace(copy, move_id=move_id, blocked="")) for copy in group.copies)
     return Create(object=move), *marked

@@ -5,8 +5,9 @@ from dataclasses import replace
 from itertools import islice
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.model.standby import Standby
 from common.model.volume import StaleReason
-from manager.data.volumes.claims import host_of
+from manager.data.volumes.claims import host_of, name_of_node
 from manager.data.volumes.holds import refuse_during_recovery
 from manager.data.volumes.inventory import HistoryData, InBackup, Inventory
 from manager.data.volumes.warnings import WARNINGS_MAX
@@ -15,7 +16,7 @@ from manager.store.state import State
 
 
 def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list[str]]:
-    """Leaves its backups to the retention policy, and deletes nothing; returns the changes and warnings.
+    """Leaves its backups to the retention policy, and deletes only its standbys; returns the changes and warnings.
 
     The changes may be proposed one by one. The newest backup comes last, since its mark is the one that counts.
 
@@ -44,8 +45,18 @@ def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list
             changes.append(Update(object=replace(copy, stale=decided, former_users=())))
         if copy.node_id in state.nodes:
             warnings.append(f"its stale copy stays on {host} until you run {removal}")
+    for standby in (one.standby for one in data.standbys):
+        changes.append(_without_volume(standby, name))
+        warnings.append(f"its standby on {name_of_node(state, standby.target_id)} is given up too")
     changes += (_marked(one) for one in reversed(data.backups) if not one.volume.is_given_up)
     return changes, [*warnings, *islice(_still_kept(state, name, data), WARNINGS_MAX)]
+
+
+def _without_volume(standby: Standby, name: str) -> Change:
+    """Its node deletes it once the last of its volumes is given up."""
+    if others := tuple(one for one in standby.volumes if one.name != name):
+        return Update(object=replace(standby, volumes=others, promotion=None))
+    return Delete(table="standby", id=standby.id, basis=standby.version)
 
 
 def _still_kept(state: State, name: str, data: HistoryData) -> Iterator[str]:

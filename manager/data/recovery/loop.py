@@ -7,6 +7,7 @@ from common.model.node import Node
 from common.model.recovery import Recovery
 from common.model.restore import Restore
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
 from manager.store.state import State
@@ -18,7 +19,7 @@ class RecoveryLoop:
     """Advances recoveries; its key is the id of a recovery."""
 
     name = "recoveries"
-    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove, Restore, Recovery)
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove, Restore, Recovery, Standby)
     settle_seconds = 0.05
 
     def keys(self, state: State) -> Iterable[str]:

@@ -8,12 +8,23 @@ from common.errors import ConflictError, InvalidInputError
 from common.model.backup import Backup
 from common.model.node import Node, NodeState, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
+from common.model.standby import Standby
 from common.text.wording import and_more, named
-from manager.data.recovery.sources import Sources, check_sources, grouped, in_backup, newest_moment
+from manager.data.recovery.promotion import is_installed
+from manager.data.recovery.sources import (
+    Sources,
+    check_sources,
+    grouped,
+    in_backup,
+    in_standby,
+    newest_moment,
+    standby_among,
+)
 from manager.data.recovery.targets import Targets
 from manager.data.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_data,
+    has_disappeared,
     host_of,
     is_left_by_move,
     is_node_lost,
@@ -23,11 +34,12 @@ from manager.data.volumes.claims import (
 )
 from manager.data.volumes.histories import derived_id, stale_data_at
 from manager.data.volumes.holds import refuse_during_recovery
-from manager.data.volumes.inventory import InBackup, Inventory, Source
+from manager.data.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.data.volumes.location import missing_text
-from manager.data.volumes.losses import Loss, loss_of
+from manager.data.volumes.losses import Loss, loss_of, unavailable_standby
 from manager.data.volumes.migrations import lacks_migration, migrations_of
 from manager.data.volumes.needs import needs_of_copy
+from manager.data.volumes.standbys import complete_standby
 from manager.store.state import State
 
 VOLUMES_MAX: Final = CLAIMS_PER_TASK_MAX
@@ -45,6 +57,8 @@ class Wanted:
     """The volumes whose data the user gives up."""
     shown_targets: Mapping[str, str] = field(default_factory=dict)
     """Node ids by volume, from a plan that the user has confirmed. The load of the nodes changes meanwhile."""
+    standby: Standby | None = None
+    """For a failover: only its volumes are recovered, and only from it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,7 +122,7 @@ def recovery_of(state: State, node_id: str) -> Recovery | None:
 
 
 def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
-    """The plan for a node that has no recovery in progress.
+    """The plan for volumes that no recovery is working on.
 
     Raises:
         ConflictError: the node is not down, or a volume has no source or no target.
@@ -116,7 +130,7 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
     """
     inventory = Inventory(state)
     losses = _losses(state, inventory, wanted)
-    check_sources(losses, wanted.empty, wanted.backup)
+    check_sources(state, losses, wanted.empty, wanted.backup)
     targets, count = Targets(state, free_bytes), 0
     groups, sources = list[RecoveredGroup](), dict[str, Source]()
     for together in grouped(losses):
@@ -128,7 +142,9 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
         target_id = targets.place(together, found, wanted.target, shown)
         sources.update(found if target_id else {})
         volumes = tuple(_volume(one, sources.get(one.copy.name)) for one in together)
-        groups.append(RecoveredGroup(volumes=volumes, target_id=target_id))
+        standby = standby_among(found)
+        standby_id = standby.id if standby and target_id else ""
+        groups.append(RecoveredGroup(volumes=volumes, target_id=target_id, standby_id=standby_id))
         count += len(together)
     groups += _unfinished(state, wanted.node_id, losses)
     warnings = [text for group in groups for text in _warnings(state, wanted.node_id, group)]
@@ -137,6 +153,7 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
         for one in losses
         if one.sources and one.copy.name in wanted.empty
     )
+    warnings += filter(None, (unavailable_standby(state, one) for one in losses))
     return Plan(
         node_id=wanted.node_id,
         node_name=_name(state, wanted.node_id),
@@ -144,6 +161,17 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
         sources=sources,
         remaining=len(losses) - count,
         warnings=(*warnings, *_left_behind(state, wanted.node_id, losses)),
+    )
+
+
+def plan_in_progress(state: State, recovery: Recovery) -> Plan:
+    """What a recovery does. A failover leaves the node's other volumes to a further one."""
+    inventory, node_id = Inventory(state), recovery.node_id
+    covered = {volume.name for group in recovery.groups for volume in group.volumes}
+    copies = state.volumes.on_node(node_id) if is_node_lost(state, node_id) else ()
+    left = [one for one in copies if one.name not in covered and loss_of(state, inventory, one)]
+    return Plan(
+        node_id=node_id, node_name=recovery.node_name, groups=recovery.groups, remaining=len(left)
     )
 
 
@@ -171,7 +199,10 @@ def migrations_to_repeat(state: State, groups: Sequence[RecoveredGroup]) -> list
 def _losses(state: State, inventory: Inventory, wanted: Wanted) -> list[Loss]:
     copies = sorted(state.volumes.on_node(wanted.node_id), key=lambda copy: copy.name)
     losses = list(filter(None, (loss_of(state, inventory, copy) for copy in copies)))
-    _check_is_lost(state, wanted.node_id, losses)
+    if disappeared := _disappeared(state, wanted.node_id, losses):
+        losses = disappeared
+    else:
+        _check_is_lost(state, wanted.node_id, losses)
     if unknown := sorted(set(wanted.empty).difference(copy.name for copy in copies)):
         raise InvalidInputError(
             f"node {_name(state, wanted.node_id)} had no volume {unknown[0][:255]}",
@@ -179,6 +210,9 @@ def _losses(state: State, inventory: Inventory, wanted: Wanted) -> list[Loss]:
         )
     if outdated := next((copy for copy in copies if copy.users and is_outdated(copy)), None):
         raise ConflictError(missing_text(state, outdated))
+    if (standby := wanted.standby) is not None:
+        own = (one for one in losses if one.copy.name in standby.names)
+        return [replace(one, sources=in_standby(one, standby)) for one in own]
     if (backup := wanted.backup) is None:
         return losses
     if not losses and not _unfinished(state, wanted.node_id, ()):
@@ -187,6 +221,16 @@ def _losses(state: State, inventory: Inventory, wanted: Wanted) -> list[Loss]:
             hint=f"`swarmctl backup restore --volume VOLUME --replace {backup.id[:12]}` restores one in place",
         )
     return [replace(one, sources=in_backup(inventory, one, backup)) for one in losses]
+
+
+def _disappeared(state: State, node_id: str, losses: Sequence[Loss]) -> list[Loss]:
+    """On a node that is up: the groups that have lost a directory of which there is a standby."""
+    return [
+        loss
+        for together in (() if is_node_lost(state, node_id) else grouped(losses))
+        if any(has_disappeared(one.copy) and complete_standby(state, one.copy) for one in together)
+        for loss in together
+    ]
 
 
 def _check_is_lost(state: State, node_id: str, losses: Sequence[Loss]) -> None:
@@ -229,6 +273,8 @@ def _volume(loss: Loss, source: Source | None) -> RecoveredVolume:
     volume = replace(volume, history_id=source.history.id, data_at=source.data_at)
     if isinstance(source, InBackup):
         return replace(volume, source=SourceKind.BACKUP, source_id=source.backup.id)
+    if isinstance(source, InStandby):
+        return replace(volume, source=SourceKind.STANDBY, source_id=source.standby.target_id)
     return replace(volume, source=SourceKind.COPY, source_id=source.copy.node_id)
 
 
@@ -259,6 +305,7 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
             f"{and_more(sorted(services_of(group)))} will use"
         )
         return
+    standby = state.standbys.get(group.standby_id)
     for volume in group.volumes:
         claimed = filter(None, (state.volumes.claimed(volume.name, one) for one in volume.users))
         copy = next((one for one in claimed if one.node_id != node_id and has_data(one)), None)
@@ -268,13 +315,15 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
                 "merged: that node keeps it"
             )
         yield from _other_histories(state, node_id, volume)
-        yield from _set_aside(state, volume, group.target_id)
+        if not (standby and volume.source_id and is_installed(state, standby, volume.name)):
+            yield from _set_aside(state, volume, group.target_id)
 
 
 def _set_aside(state: State, volume: RecoveredVolume, target_id: str) -> Iterator[str]:
     """Data on the target that no service has claimed."""
-    copy = state.volumes.copy(volume.name, target_id)
-    if volume.source is not SourceKind.BACKUP or copy is None or not has_data(copy):
+    node_id = volume.source_id if volume.source is SourceKind.STANDBY else target_id
+    copy = state.volumes.copy(volume.name, node_id)
+    if volume.source in (SourceKind.COPY, SourceKind.EMPTY) or copy is None or not has_data(copy):
         return
     if not (copy.users or is_left_by_move(copy)):
         kind, host = "stale" if copy.stale else "unused", host_of(state, copy)
@@ -303,5 +352,5 @@ def _left_behind(state: State, node_id: str, losses: Sequence[Loss]) -> Iterator
         for copy in state.volumes.on_node(node_id)
         if copy.name not in recovered and has_data(copy) and needs_of_copy(state, copy)
     )
-    if names:
+    if names and is_node_lost(state, node_id):
         yield f"the data of {named('volume', names)} is not recovered, because no service waits for it"

@@ -4,23 +4,25 @@ from collections.abc import Collection, Mapping, Sequence
 
 from common.errors import ConflictError
 from common.model.backup import Backup
+from common.model.standby import Standby
 from common.model.volume import VolumeUser
 from common.text.wording import and_more, named
 from manager.data.volumes.claims import CLAIMS_PER_TASK_MAX
 from manager.data.volumes.histories import history_of, is_same_copy
-from manager.data.volumes.inventory import InBackup, Inventory, Source
-from manager.data.volumes.losses import Loss
+from manager.data.volumes.inventory import InBackup, InStandby, Inventory, Source
+from manager.data.volumes.losses import Loss, unavailable_standby
+from manager.store.state import State
 
 Sources = Mapping[str, Source]
 """By the name of the volume; one that starts empty has no entry."""
 
 
 def grouped(losses: Sequence[Loss]) -> list[list[Loss]]:
-    """The losses that are connected by their slots."""
-    by_slot: dict[VolumeUser, list[Loss]] = {}
+    """The losses that are connected by their slots, or by a standby, which can be promoted only once."""
+    by_link: dict[VolumeUser | str, list[Loss]] = {}
     for loss in losses:
-        for user in loss.live_users:
-            by_slot.setdefault(user.claim, []).append(loss)
+        for link in _links(loss):
+            by_link.setdefault(link, []).append(loss)
     groups, seen = [], set[str]()
     for first in losses:
         group, queue = [], [first]
@@ -28,12 +30,26 @@ def grouped(losses: Sequence[Loss]) -> list[list[Loss]]:
             if (loss := queue.pop()).copy.name not in seen:
                 seen.add(loss.copy.name)
                 group.append(loss)
-                queue += (
-                    other for user in loss.live_users for other in by_slot.pop(user.claim, ())
-                )
+                queue += (other for link in _links(loss) for other in by_link.pop(link, ()))
         if group:
             groups.append(sorted(group, key=lambda one: one.copy.name))
     return groups
+
+
+def _links(loss: Loss) -> list[VolumeUser | str]:
+    standbys = (one.standby.id for one in loss.sources if isinstance(one, InStandby))
+    return [*(user.claim for user in loss.live_users), *standbys]
+
+
+def in_standby(loss: Loss, standby: Standby) -> tuple[Source, ...]:
+    """The volume in that standby."""
+    found = (one for one in loss.sources if isinstance(one, InStandby))
+    return tuple(one for one in found if one.standby.id == standby.id)
+
+
+def standby_among(sources: Sources) -> Standby | None:
+    """The standby from which a group comes."""
+    return next((one.standby for one in sources.values() if isinstance(one, InStandby)), None)
 
 
 def in_backup(inventory: Inventory, loss: Loss, backup: Backup) -> tuple[Source, ...]:
@@ -53,7 +69,9 @@ def in_backup(inventory: Inventory, loss: Loss, backup: Backup) -> tuple[Source,
     return tuple(one for one in found if one.backup.id == backup.id)[:1]
 
 
-def check_sources(losses: Sequence[Loss], empty: Collection[str], backup: Backup | None) -> None:
+def check_sources(
+    state: State, losses: Sequence[Loss], empty: Collection[str], backup: Backup | None
+) -> None:
     """Raises ``ConflictError`` if a volume has no source, and the user has not accepted an empty one."""
     names = [one.copy.name for one in losses if not one.sources and one.copy.name not in empty]
     if not names:
@@ -66,6 +84,9 @@ def check_sources(losses: Sequence[Loss], empty: Collection[str], backup: Backup
             f"backup {backup.id[:12]} does not have {named('volume', names)} of that node",
             hint=f"choose one from `swarmctl volume history {names[0]}`, or {accept}",
         )
+    away = (unavailable_standby(state, one) for one in losses if one.copy.name in names)
+    if text := next(filter(None, away), ""):
+        raise ConflictError(text, hint=f"otherwise {accept}")
     raise ConflictError(
         f"there is no backup or other copy of {named('volume', names)}",
         hint=f"{accept}, or import it on another node and choose that with `swarmctl volume use`",
@@ -92,5 +113,7 @@ def newest_moment(losses: Sequence[Loss]) -> Sources:
 
 
 def _moment(source: Source) -> tuple[str, float]:
+    if isinstance(source, InStandby):
+        return source.standby.id, source.data_at
     key = source.backup.id if isinstance(source, InBackup) else source.copy.node_id
     return key, source.data_at

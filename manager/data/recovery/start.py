@@ -6,7 +6,7 @@ from dataclasses import replace
 from common.errors import ConflictError
 from common.model.recovery import RecoveredGroup, Recovery
 from common.model.restore import Restore, VolumeRestore
-from manager.data.recovery.plan import Plan, recovery_of, services_of
+from manager.data.recovery.plan import Plan, migrations_to_repeat, recovery_of, services_of
 from manager.data.restores.requests import source_of
 from manager.data.volumes.claims import is_left_by_move
 from manager.data.volumes.histories import history_id, history_of, stale_data_at
@@ -30,16 +30,21 @@ def start(
 ) -> list[Change]:
     """Each group from a backup gets its own restore, so that a large volume delays no other service.
 
+    The groups join a recovery that is in progress: the leases of a node's services expire one after the other.
+
     Raises:
         ConflictError: it needs a backup, and there are no ``keys``.
     """
-    recovery_id, inventory = new_id(), Inventory(state)
+    last, inventory = recovery_of(state, plan.node_id), Inventory(state)
+    active = last if last is not None and last.is_active else None
+    recovery_id = active.id if active else new_id()
     groups, changes = [], list(_exclusive(state, plan))
     for group in sorted(plan.groups, key=lambda one: _size(_saved(plan, one))):
         saved = _saved(plan, group)
-        groups.append(replace(group, restore_id=new_id()) if saved else group)
         if not saved:
+            groups.append(replace(group, promotion_id=new_id()) if group.standby_id else group)
             continue
+        groups.append(replace(group, restore_id=new_id()))
         if keys is None:
             raise ConflictError(
                 "backups are not configured", hint="run `swarmctl backup configure`"
@@ -64,10 +69,19 @@ def start(
                 services=tuple(sorted(services_of(group))),
             )
             changes.append(Create(object=_keeping_data(state, inventory, volume, now)))
+    if active is not None:
+        return [Update(object=_extended(state, active, groups)), *changes]
     recovery = Recovery(
         id=recovery_id, node_id=plan.node_id, node_name=plan.node_name, groups=tuple(groups)
     )
     return [Create(object=recovery), *changes]
+
+
+def _extended(state: State, recovery: Recovery, groups: list[RecoveredGroup]) -> Recovery:
+    """A migration that has run for the earlier groups may have to run for these too."""
+    again = migrations_to_repeat(state, groups)
+    migrations = tuple(name for name in recovery.migrations if name not in again)
+    return replace(recovery, groups=(*recovery.groups, *groups), migrations=migrations)
 
 
 def _saved(plan: Plan, group: RecoveredGroup) -> list[InBackup]:
@@ -84,7 +98,7 @@ def _exclusive(state: State, plan: Plan) -> Iterator[Change]:
     yield from (Update(object=cluster) for cluster in state.clusters.values())
     if (node := state.nodes.get(plan.node_id)) is not None:
         yield Update(object=node)
-    if (last := recovery_of(state, plan.node_id)) is not None:
+    if (last := recovery_of(state, plan.node_id)) is not None and not last.is_active:
         yield Delete(table="recovery", id=last.id, basis=last.version)
 
 

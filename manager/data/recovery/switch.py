@@ -7,6 +7,7 @@ from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, Sou
 from common.model.task import Task
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
 from common.services.disconnect import is_leased
+from manager.data.recovery.promotion import superseded_standbys
 from manager.data.volumes.claims import (
     is_missing,
     is_node_lost,
@@ -22,9 +23,9 @@ from manager.store.state import State
 
 
 def node_of_switch(group: RecoveredGroup) -> str:
-    """The node that has the data at the switch: that of the copies, or else the target."""
-    copies = (one.source_id for one in group.volumes if one.source is SourceKind.COPY)
-    return next(copies, group.target_id)
+    """The node that has the data at the switch: that of the copies or the standby, or else the target."""
+    on_nodes = (SourceKind.COPY, SourceKind.STANDBY)
+    return next((one.source_id for one in group.volumes if one.source in on_nodes), group.target_id)
 
 
 def is_restoring(state: State, group: RecoveredGroup) -> bool:
@@ -51,6 +52,9 @@ def failure(state: State, group: RecoveredGroup) -> str:
 
 
 def _has_planned_data(state: State, group: RecoveredGroup, volume: RecoveredVolume) -> bool:
+    if volume.source is SourceKind.STANDBY:
+        standby = state.standbys.get(group.standby_id)
+        return standby is not None and standby.is_complete
     copy = state.volumes.copy(volume.name, node_of_switch(group))
     if copy is None:
         return volume.source is SourceKind.EMPTY
@@ -83,7 +87,8 @@ def switched(
     for volume in group.volumes:
         lost = state.volumes.copy(volume.name, recovery.node_id)
         if lost is not None:
-            mark = replace(stale, since=lost.stale.since if lost.stale else now)
+            since = lost.stale.since if lost.stale else now
+            mark = replace(stale, since=since, failover=group.failover)
             yield Update(object=replace(lost, users=(), former_users=(), stale=mark, blocked=""))
         if not node_id:
             continue
@@ -95,6 +100,7 @@ def switched(
         users = tuple(dict.fromkeys((*volume.users, *copy.users)))
         copy = replace(made_current(state, copy, lost, now), users=users, move_id=group.move_id)
         yield Update(object=copy) if known else Create(object=copy)
+    yield from superseded_standbys(state, recovery.node_id, group)
     if group.move_id:
         names = tuple(volume.name for volume in group.volumes)
         yield Create(

@@ -9,14 +9,14 @@ from common.errors import ConflictError
 from common.features import BACKUPS, RECOVERY, supports
 from common.model.node import Node, node_name
 from common.model.task import may_run
-from common.model.volume import VolumeCopy
+from common.model.volume import VolumeCopy, VolumeUser
 from common.restic.node_support import restic_obstacle
 from common.services.constraints import node_satisfies, parse_constraints
 from common.text.sizes import size
 from common.text.wording import and_more, named
 from manager.data.moves.checks import target_obstacle, why_not_ready
 from manager.data.moves.planner import Refusal, can_use_other_copies, refusals_text
-from manager.data.recovery.sources import Sources
+from manager.data.recovery.sources import Sources, standby_among
 from manager.data.volumes.claims import (
     LiveUser,
     has_data,
@@ -27,7 +27,7 @@ from manager.data.volumes.claims import (
 )
 from manager.data.volumes.groups import VolumeGroup
 from manager.data.volumes.inventory import InBackup, OnNode, Source
-from manager.data.volumes.losses import Loss
+from manager.data.volumes.losses import Loss, slots_of
 from manager.data.volumes.needs import needs_of_copy
 from manager.data.volumes.obstacles import copy_obstacle, occupied_text
 from manager.store.state import State
@@ -62,7 +62,10 @@ class Targets:
                 self._bytes[node.id] += _size(sources)
                 return node.id
             refusals.append(Refusal.of(group, node, why, is_unsuitable=bool(unsuitable)))
-            has_own_copy |= not unsuitable and all(_other_users(state, one, node) for one in losses)
+            has_own_copy |= not unsuitable and all(
+                _used_by_others(state, state.volumes.copy(one.copy.name, node.id), one.users)
+                for one in losses
+            )
         if has_own_copy and only is None and can_use_other_copies(group):
             return ""
         raise ConflictError(
@@ -84,12 +87,8 @@ class Targets:
 
     def _data_obstacle(self, losses: Sequence[Loss], sources: Sources, node: Node) -> str:
         state, holder = self._state, self._state.nodes.get(_holder(sources))
-        if holder is not None and holder is not node:  # they are switched there, and then moved
-            copies = (one.copy for one in sources.values() if isinstance(one, OnNode))
-            moved = VolumeGroup(node_id=holder.id, copies=tuple(copies), users=())
-            if len(sources) < len(losses):
-                return f"with an empty volume, the copies can be used only on {node_name(holder)}"
-            return copy_obstacle(state, moved, node)
+        if holder is not None and holder is not node:
+            return _move_obstacle(state, losses, sources, holder, node)
         for loss in losses:
             if why := _volume_obstacle(state, loss, sources.get(loss.copy.name), node):
                 return why
@@ -97,6 +96,33 @@ class Targets:
         if needed > (free := self._free.get(node.id, needed)):
             return f"it needs {size(needed, 3)} of disk space, and has {size(free, 3)}"
         return ""
+
+
+def promotion_obstacle(state: State, group: VolumeGroup, node: Node) -> str:
+    """Why a standby of the group could not replace what the node has under these names; "" if it could."""
+    for source in group.copies:
+        if (copy := state.volumes.copy(source.name, node.id)) is None:
+            continue
+        if why := _used_by_others(state, copy, slots_of(state, source)):
+            return why
+        if has_options(copy):
+            return occupied_text(state, copy)
+    return ""
+
+
+def _move_obstacle(
+    state: State, losses: Sequence[Loss], sources: Sources, holder: Node, target: Node
+) -> str:
+    """Volumes are switched on the node that holds their data, and then moved."""
+    host, group = node_name(holder), _group(losses)
+    if len(sources) < len(losses):
+        return f"with an empty volume, the copies can be used only on {host}"
+    if standby_among(sources) is None:
+        copies = (one.copy for one in sources.values() if isinstance(one, OnNode))
+        group = VolumeGroup(node_id=holder.id, copies=tuple(copies), users=())
+    elif why := promotion_obstacle(state, group, holder):
+        return f"the standby cannot be installed on {host}: {why}"
+    return copy_obstacle(state, group, target)
 
 
 def _group(losses: Sequence[Loss]) -> VolumeGroup:
@@ -109,6 +135,8 @@ def _group(losses: Sequence[Loss]) -> VolumeGroup:
 
 def _holder(sources: Sources) -> str:
     """The id of the node that has the sources; "" for a backup."""
+    if (standby := standby_among(sources)) is not None:
+        return standby.target_id
     return next((one.copy.node_id for one in sources.values() if isinstance(one, OnNode)), "")
 
 
@@ -126,8 +154,8 @@ def _volume_obstacle(state: State, loss: Loss, source: Source | None, node: Node
     copy = state.volumes.copy(name, node.id)
     if copy is None or isinstance(source, OnNode):
         return ""
-    if others := _other_users(state, loss, node):
-        return f"{and_more(others)} uses its own copy of volume {name} there"
+    if why := _used_by_others(state, copy, loss.users):
+        return why
     if _can_give_way(copy, source, node):
         return ""
     return occupied_text(state, copy)
@@ -141,15 +169,15 @@ def _can_give_way(copy: VolumeCopy, source: Source | None, node: Node) -> bool:
     return supports(node, RECOVERY) or not (has_data(copy) or copy.users)  # it is set aside
 
 
-def _other_users(state: State, loss: Loss, node: Node) -> list[str]:
-    """The services whose own data would be replaced on the node."""
-    copy = state.volumes.copy(loss.copy.name, node.id)
+def _used_by_others(state: State, copy: VolumeCopy | None, users: Sequence[VolumeUser]) -> str:
+    """Names the services whose own data would be replaced for these slots; "" if there are none."""
     if copy is None:
-        return []
-    claiming = {one.claim.service for one in live_users(state, copy) if one.claim not in loss.users}
+        return ""
+    claiming = {one.claim.service for one in live_users(state, copy) if one.claim not in users}
     needs = needs_of_copy(state, copy) if has_data(copy) else ()
     writing = (one.service.spec.name for one in needs if one.mount.writes and not one.follows)
-    return sorted(claiming.union(writing))
+    others = sorted(claiming.union(writing))
+    return f"{and_more(others)} uses its own copy of volume {copy.name} there" if others else ""
 
 
 def _way_out(group: VolumeGroup, nodes: Sequence[Node]) -> str:

@@ -1,6 +1,6 @@
 """The steps of a recovery. All its state is in the store, so a new leader continues it.
 
-    each group:  held ─(restored; no writer)─▶ switched ─▶ its services run ─▶ undone migrations run
+    each group:  held ─(no writer; restored or promoted)─▶ switched ─▶ its services run ─▶ undone migrations run
     then:        all services and their dependents are stable ─▶ ended
 
 A group that fails before its switch keeps its claims, so its services wait for the lost node as they did before.
@@ -17,6 +17,7 @@ from common.services.jobs import last_run, pending_run
 from common.text.wording import named
 from manager.data.recovery import switch
 from manager.data.recovery.plan import services_of
+from manager.data.recovery.promotion import promote
 from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
 from manager.data.volumes.claims import is_node_lost, live_users
 from manager.data.volumes.migrations import is_undone, migrations_of, undone_marks, with_dependents
@@ -128,6 +129,10 @@ def _switch(
         if now < recovery.created_at + STOPPING_SECONDS_MAX:
             return Verdict(look_again_at=recovery.created_at + STOPPING_SECONDS_MAX)
         error = f"a task of service {task.service_name} has not stopped"
+    if not error and group.standby_id:
+        if isinstance(step := promote(state, group, now), Verdict):
+            return step
+        error = step
     if error:
         after, changes = replace(group, error=error), tuple[Change, ...]()
     else:

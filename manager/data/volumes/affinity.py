@@ -30,6 +30,7 @@ from manager.data.volumes.claims import (
     why_unusable,
 )
 from manager.data.volumes.groups import can_meet
+from manager.data.volumes.standbys import complete_standby
 from manager.store.state import State
 
 
@@ -68,10 +69,15 @@ def affinity_of_claim(
     state: State, service: Service, task: Task, volume: NamedVolume, claimed: VolumeCopy
 ) -> Affinity | None:
     """The affinity of a slot that has a claim; None if the claim no longer binds it."""
+    has_standby = complete_standby(state, claimed) is not None
+    if has_standby and is_abandoned(state, claimed):
+        host = host_of(state, claimed)
+        waits = f"volume {volume.name} was on node {host}: `swarmctl node recover {host}` switches to its standby"
+        return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=waits)
     if has_options(claimed) or is_abandoned(state, claimed) or is_void(state, claimed):
         return None
     unusable = why_unusable(state.nodes[claimed.node_id])
-    if unusable == DOWN and is_replaced_while_down(service):
+    if unusable == DOWN and is_replaced_while_down(service) and not has_standby:
         return None
     if not is_single(service, volume) and _is_crowded_out(state, task, claimed):
         return None

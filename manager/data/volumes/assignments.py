@@ -5,9 +5,11 @@ from collections.abc import Iterable, Iterator
 from common.model.backup import BackupPart
 from common.model.cluster import Cluster
 from common.model.node import share_address
+from common.model.recovery import Recovery
 from common.model.restore import VolumeRestore
 from common.model.service import Service
 from common.model.stack import Release
+from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
 from common.protocol.volume_messages import (
@@ -17,7 +19,7 @@ from common.protocol.volume_messages import (
     VolumeAssignments,
 )
 from common.services.service_labels import PULL
-from common.services.service_volumes import volume_keys, volumes_of_task
+from common.services.service_volumes import mounts_volumes, volume_keys, volumes_of_task
 from common.services.task_image import task_image
 from manager.data.volumes.claims import (
     follows_volumes,
@@ -27,6 +29,7 @@ from manager.data.volumes.claims import (
 )
 from manager.data.volumes.lineage import assigned_lineage
 from manager.data.volumes.needs import copies_with_changed_needs, needs_of
+from manager.data.volumes.standbys import source_copies
 from manager.store.state import State
 from manager.store.watch import Changed
 
@@ -62,11 +65,14 @@ def stale_text(stale: Staleness) -> str:
         case StaleReason.INHERITED:
             return "it was replaced before its host joined the swarm"
         case StaleReason.RECOVERED:
-            return f"a recovery replaced it with the copy on {stale.successor}"
+            return f"a {'failover' if stale.failover else 'recovery'} replaced it with the copy on {stale.successor}"
 
 
-def is_moving_to(state: State, task: Task, node_id: str) -> bool:
-    """Whether a move is copying the task's volumes to that node, which may then pull its image."""
+def is_copied_to(state: State, task: Task, node_id: str) -> bool:
+    """Whether a move or a standby copies the task's volumes to that node, which may then pull its image."""
+    for standby in state.standbys_by_target.of(node_id):
+        if any(one.id == task.id for one in tasks_of_standby(state, standby)):
+            return True
     return any(
         move.phase is MovePhase.COPYING
         and (move.source_id, move.target_id) == (task.node_id, node_id)
@@ -79,10 +85,10 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
     """The nodes whose volume assignments a change may affect. Called for every change."""
     old, new = changed.old, changed.new
     match new or old:
-        case Task(node_id=node_id) if state.moves:
-            return [
-                move.target_id for move in state.volumes.moves_of_node(node_id) if move.is_active
-            ]
+        case Task(node_id=node_id, spec=spec) if state.moves or state.standbys:
+            moves = (move for move in state.volumes.moves_of_node(node_id) if move.is_active)
+            standbys = state.standbys_by_source.of(node_id) if mounts_volumes(spec) else ()
+            return [*(move.target_id for move in moves), *(one.target_id for one in standbys)]
         case VolumeCopy() as copy:
             others = state.volumes.named(copy.name) if copy.stale else ()
             return (copy.node_id, *(other.node_id for other in others if other.users))
@@ -96,7 +102,20 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
         case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
             return list(state.nodes)
         case _:
-            return _nodes_at_work(changed)
+            is_about_standbys = isinstance(new or old, (Standby, Recovery))
+            return (
+                _nodes_of_standbys(state, changed) if is_about_standbys else _nodes_at_work(changed)
+            )
+
+
+def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
+    if isinstance(changed.new, Recovery):  # a promotion ends with it
+        return {one.target_id for one in state.standbys_by_source.of(changed.new.node_id)}
+    versions = [one for one in (changed.old, changed.new) if isinstance(one, Standby)]
+    orders = [(one.source_id, one.pass_id, one.promotion) for one in versions]
+    if len(orders) > 1 and orders[0] == orders[1]:
+        return set()
+    return {key for one in versions for key in (one.source_id, one.target_id)}
 
 
 def _nodes_at_work(changed: Changed) -> set[str]:
@@ -144,6 +163,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
 def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:
     source = state.nodes.get(move.source_id) if move.is_active else None
     pulls = move.phase is MovePhase.COPYING and move.target_id == node_id
+    tasks = tasks_mounting(state, move.source_id, move.volumes) if pulls else ()
     return AssignedMove(
         id=move.id,
         volumes=move.volumes,
@@ -151,16 +171,26 @@ def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:
         source_id=move.source_id,
         target_id=move.target_id,
         source_address="" if source is None else share_address(source),
-        images=_images(state, move) if pulls else (),
+        images=images_of(task for task in tasks if _follows(state, task, move)),
+        standby_id=move.standby_id,
     )
 
 
-def _images(state: State, move: VolumeMove) -> tuple[MoveImage, ...]:
+def tasks_of_standby(state: State, standby: Standby) -> Iterator[Task]:
+    """The tasks on its source of the services that would run on its target."""
+    names = {user.service for copy in source_copies(state, standby) for user in copy.users}
+    for service in filter(None, map(state.service_named, sorted(names))):
+        tasks = state.tasks_of_service(service.id)
+        yield from (task for task in tasks if task.node_id == standby.source_id)
+
+
+def images_of(tasks: Iterable[Task]) -> tuple[MoveImage, ...]:
+    """The images of those tasks that run."""
     images: dict[str, MoveImage] = {}
-    for task in tasks_mounting(state, move.source_id, move.volumes):
+    for task in tasks:
         container = task.spec.container_spec
         runs = task.status.state is task.desired_state is TaskState.RUNNING
-        if runs and container is not None and _follows(state, task, move):
+        if runs and container is not None:
             image = task_image(task)
             images[image] = MoveImage(
                 task_id=task.id,

@@ -19,6 +19,7 @@ from common.services.service_volumes import (
     volumes_of_task,
     volumes_on_node,
 )
+from common.services.standby_labels import standby_seconds
 from common.services.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
 
@@ -70,8 +71,10 @@ def is_single(service: Service, volume: NamedVolume) -> bool:
 
 
 def is_replaced_while_down(service: Service) -> bool:
-    """Whether the service has asked to run elsewhere while its node is down."""
+    """Whether the service has asked to run elsewhere while its node is down. With a standby it waits for its data."""
     labels = service.spec.labels
+    if standby_seconds(labels) is not None:
+        return False
     return STOP_AFTER_LABEL in labels or labels.get(REPLACE_LABEL) == "true"
 
 

@@ -9,6 +9,7 @@ from common.features import RECOVERY, is_enabled
 from common.model.backup import BackupTimes, VolumeBackup
 from common.model.history import History, Origin
 from common.model.restore import VolumeRestore
+from common.model.standby import Standby
 from common.model.volume import StaleReason, VolumeCopy, VolumeFacts
 from manager.data.volumes.claims import is_outdated, name_of_node
 from manager.store.state import State
@@ -88,6 +89,10 @@ def reported_history(state: State, copy: VolumeCopy, facts: VolumeFacts) -> Hist
         return known
     if restore is not None and (restore.name, restore.node_id) == (copy.name, copy.node_id):
         return restored(state, restore)
+    standby = state.standbys.get(facts.restore_id)
+    promotion = standby.promotion if standby and standby.target_id == copy.node_id else None
+    if standby and promotion and copy.name in promotion.replaced:
+        return promoted(state, standby, copy.name)
     return History(
         id=derived_id(copy.name, copy.node_id, facts.created_at),
         origin=Origin.IMPORT if facts.is_imported else Origin.EMPTY,
@@ -122,6 +127,17 @@ def restored(state: State, volume: VolumeRestore) -> History:
         node_name=name_of_node(state, volume.node_id),
         parent_id=source.history_id if source else "",
         branched_at=source.data_at if source else 0.0,
+    )
+
+
+def promoted(state: State, standby: Standby, name: str) -> History:
+    """The history that the promotion of a standby begins."""
+    return History(
+        id=derived_id(standby.id, name),
+        origin=Origin.COPY,
+        node_name=name_of_node(state, standby.target_id),
+        parent_id=standby.volume(name).history.id,
+        branched_at=standby.data_at,
     )
 
 

@@ -11,9 +11,11 @@ from functools import cached_property
 
 from common.model.backup import Backup, VolumeBackup
 from common.model.history import History
+from common.model.standby import Standby
 from common.model.task import may_run
 from common.model.volume import StaleReason, VolumeCopy
 from common.services.service_volumes import mounts_volumes, volumes_of_task
+from manager.data.volumes import standbys
 from manager.data.volumes.claims import (
     follows_volumes,
     has_data,
@@ -64,7 +66,21 @@ class OnNode:
         return stale_data_at(self.copy) if self.copy.stale else math.inf
 
 
-Source = InBackup | OnNode
+@dataclass(frozen=True, slots=True)
+class InStandby:
+    """The data of a volume in a complete standby."""
+
+    standby: Standby
+    history: History
+    is_available: bool
+
+    @property
+    def data_at(self) -> float:
+        """As for a backup."""
+        return self.standby.data_at
+
+
+Source = InBackup | OnNode | InStandby
 Place = tuple[str, str]
 """The name of a volume, and the id of its node."""
 
@@ -77,6 +93,8 @@ class HistoryData:
     copies: list[OnNode] = field(default_factory=list)
     backups: list[InBackup] = field(default_factory=list)
     """Newest first."""
+    standbys: list[InStandby] = field(default_factory=list)
+    """The managers delete these by themselves, so they are no reason to delete anything else."""
     is_current: bool = False
     """A node of the swarm, which may be down, has a copy that can still be written."""
 
@@ -109,7 +127,9 @@ class VolumeData:
 
     def sources(self, key: str) -> list[Source]:
         """The earlier states of a history that are available, newest first, including those before it branched."""
-        found: list[Source] = []
+        # Not those of its ancestors: a standby may have later writes than its time says.
+        own_standbys = self.histories[key].standbys if key in self.histories else []
+        found: list[Source] = [one for one in own_standbys if one.is_available]
         until, left = math.inf, dict(self.histories)
         while until and (data := left.pop(key, None)):
             moved = (one for one in data.copies if one.is_available and is_left_by_move(one.copy))
@@ -231,6 +251,11 @@ def _volume_data(state: State, name: str, backups: Sequence[InBackup]) -> Volume
         data.backups.append(saved)
         if _branch_point(data.history) != _branch_point(saved.history):
             data.history = saved.history  # it never changes, so a node has misreported it since
+    for standby in state.standbys_by_volume.of(name):
+        if standby.is_complete:
+            history = standby.volume(name).history
+            data = histories.setdefault(history.id, HistoryData(history))
+            data.standbys.append(InStandby(standby, history, standbys.is_available(state, standby)))
     return VolumeData(state, name, histories)
 
 

@@ -34,6 +34,7 @@ from manager.data.volumes.groups import can_meet, group_of, services_of_groups, 
 from manager.data.volumes.holds import hold_of_move, moving_text
 from manager.data.volumes.lineage import successor_of
 from manager.data.volumes.obstacles import copy_obstacle, source_obstacle, unsuitable_target
+from manager.data.volumes.standbys import complete_standby
 from manager.store.changes import ClaimVolume
 from manager.store.state import State
 
@@ -326,6 +327,11 @@ def missing_text(state: State, copy: VolumeCopy) -> str:
         return (
             f"volume {copy.name} on node {host} is outdated: it was moved or replaced before the swarm's "
             f"state was rolled back. Choose a copy with `swarmctl volume use {copy.name} NODE`{newer}"
+        )
+    if complete_standby(state, copy):
+        return (
+            f"volume {copy.name} has disappeared from node {host}: restore its directory, or switch "
+            f"to its standby with `swarmctl node recover {host}`"
         )
     has_others = any(map(has_data, state.volumes.named(copy.name)))
     choose = f"choose another copy with `swarmctl volume use {copy.name} NODE`, "

@@ -12,11 +12,13 @@ from manager.data.volumes.claims import (
     host_of,
     is_outdated,
     live_users,
+    name_of_node,
     single_slots,
 )
 from manager.data.volumes.histories import history_id
-from manager.data.volumes.inventory import InBackup, Inventory, Source
+from manager.data.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.data.volumes.needs import needs_of_copy
+from manager.data.volumes.standbys import is_available, standbys_of
 from manager.store.filtered import FilteredState
 from manager.store.state import State
 
@@ -73,7 +75,21 @@ def source_text(state: State, source: Source, now: float) -> str:
     age = f"data as of {span(max(now - source.data_at, 0.0)).lower()} ago"
     if isinstance(source, InBackup):
         return f"backup {source.backup.id[:12]} ({age})"
+    if isinstance(source, InStandby):
+        return f"the standby on {name_of_node(state, source.standby.target_id)} ({age})"
     return f"the copy on {host_of(state, source.copy)} ({age})"
+
+
+def unavailable_standby(state: State, loss: Loss) -> str:
+    """Says that a node that is down has newer data than any source; "" if none has."""
+    newest = max((one.data_at for one in loss.sources), default=0.0)
+    for standby in standbys_of(state, loss.copy):
+        if standby.is_complete and not is_available(state, standby) and standby.data_at > newest:
+            return (
+                f"the standby of volume {loss.copy.name} has the newest data, but its node "
+                f"{name_of_node(state, standby.target_id)} is down too: start that first if you can"
+            )
+    return ""
 
 
 def recovery_advice(state: State, loss: Loss, now: float) -> str:
@@ -81,6 +97,8 @@ def recovery_advice(state: State, loss: Loss, now: float) -> str:
     command = f"swarmctl node recover {shlex.quote(host_of(state, loss.copy))}"
     if isinstance(state, FilteredState):  # it hides the backups
         return f"an administrator can run `{command}`"
+    if text := unavailable_standby(state, loss):
+        return f"run `{command}`; {text}"
     if loss.sources:
         return f"`{command}` restores it from {source_text(state, loss.sources[0], now)}"
     return (

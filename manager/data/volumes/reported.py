@@ -59,5 +59,9 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     for volume in state.volume_restores_by_kept_name.of(facts.name):
         if volume.node_id == node.id:
             copy = changed(copy, history=volume.kept_history, lost_at=volume.kept_data_at)
+    for standby in state.standbys_by_target.of(node.id):
+        for data in standby.promotion.replaced.values() if standby.promotion else ():
+            if data.keeps_as == facts.name:
+                copy = changed(copy, history=data.history, lost_at=data.data_at)
     stale = Staleness(reason=StaleReason.RECOVERED, since=since, successor=node_name(node))
     return changed(copy, stale=stale)

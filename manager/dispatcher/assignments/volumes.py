@@ -1,4 +1,4 @@
-"""The assignment kind of volumes: their claims, moves, backup parts and restores."""
+"""The assignment kind of volumes: their claims, moves, backup parts, restores and standbys."""
 
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -13,11 +13,12 @@ from common.protocol.volume_messages import (
     VolumeInventory,
 )
 from manager.data.restores.assignments import restore_assignments
+from manager.data.standbys.assignments import standby_assignments
 from manager.data.volumes.assignments import affected_nodes, volume_assignments
 from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
 from manager.dispatcher.backup_reports import part_updates
-from manager.dispatcher.progress_reports import move_updates, restore_updates
+from manager.dispatcher.progress_reports import move_updates, restore_updates, standby_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.dispatcher.volume_reports import inventory_updates
 from manager.store.state import State
@@ -36,8 +37,13 @@ class _Assigner:
             return None
         # First, since the state may change while the key is derived.
         parts = await self._parts(state, node_id) if state.backup.assigned_to(node_id) else ()
-        restores = restore_assignments(state, node_id)
-        return replace(volume_assignments(state, node_id), parts=parts, restores=restores)
+        restores, standbys = (
+            restore_assignments(state, node_id),
+            standby_assignments(state, node_id),
+        )
+        return replace(
+            volume_assignments(state, node_id), parts=parts, restores=restores, standbys=standbys
+        )
 
     async def _parts(self, state: State, node_id: str) -> tuple[AssignedPart, ...]:
         from manager.dispatcher.assignments.backup_parts import PartAssigner  # noqa: PLC0415 - rarely needed
@@ -53,6 +59,7 @@ def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[Stat
         *move_updates(state, node_id, reports.moves),
         *part_updates(state, node_id, reports.parts),
         *restore_updates(state, node_id, reports.restores),
+        *standby_updates(state, node_id, reports.standbys),
     ]
 
 
@@ -70,7 +77,7 @@ KIND: Final = AssignmentKind(
         ),
         ReportKind(
             message=MoveReports,
-            entries=lambda one: max(len(one.moves), len(one.parts), len(one.restores)),
+            entries=lambda one: max(map(len, (one.moves, one.parts, one.restores, one.standbys))),
             entries_max=MOVE_REPORTS_MAX,
             updates=_work_updates,
         ),

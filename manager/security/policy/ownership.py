@@ -18,6 +18,7 @@ from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import STACK_LABEL, Release, Stack
+from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
 from manager.store.filtered import FilteredState
@@ -86,8 +87,8 @@ class Ownership:
                 is_seen = self.owns(item) or self.has(GRANT_OF[type(item)], item.spec.name)
             case VolumeCopy():
                 is_seen = self.sees_volume(item.name)
-            case VolumeMove():
-                is_seen = all(map(self.sees_volume, item.volumes))
+            case VolumeMove(volumes=names) | Standby(names=names):
+                is_seen = all(map(self.sees_volume, names))
             case FailureHistory():
                 service = self.state.services.get(item.id)
                 is_seen = service is not None and self.owns(service)

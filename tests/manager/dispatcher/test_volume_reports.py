@@ -14,7 +14,7 @@ from common.model.volume import (
     VolumeMove,
 )
 from common.protocol.volume_messages import VolumeInventory
-from manager.data.volumes.assignments import is_moving_to, volume_assignments
+from manager.data.volumes.assignments import is_copied_to, volume_assignments
 from manager.dispatcher.progress_reports import move_updates
 from manager.dispatcher.volume_reports import inventory_updates
 from tests.support.builders import applied, node, state_of, task
@@ -125,9 +125,9 @@ def test_only_the_target_learns_the_image_and_only_while_it_copies() -> None:
         for name in state.nodes
     }
     assert images == {"n1": [], "n2": ["db:1"], "n3": []}
-    assert [name for name in state.nodes if is_moving_to(state, running, name)] == ["n2"]
+    assert [name for name in state.nodes if is_copied_to(state, running, name)] == ["n2"]
     ended = tracking(db, running, replace(MOVE, phase=MovePhase.FAILED))
-    assert not is_moving_to(ended, running, "n2")
+    assert not is_copied_to(ended, running, "n2")
 
 
 def test_the_volume_that_a_rollback_needs_is_protected() -> None:

@@ -1,0 +1,49 @@
+"""The labels that ask for a standby, and for a failover to it. Pure."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from common.labels.table import (
+    DISCONNECT_STOP_AFTER,
+    VOLUME_FAILOVER_MAX_LOSS,
+    VOLUME_STANDBY,
+    Label,
+)
+from common.model.cluster import Cluster
+from common.model.service import ServiceSpec
+from common.services.disconnect import fence_seconds
+
+DOWN_PERIODS: Final = 4
+"""A silent node is marked down within this many heartbeat periods."""
+
+
+def standby_seconds(labels: Mapping[str, str]) -> float | None:
+    """The interval between passes; None without a standby."""
+    return _seconds(labels, VOLUME_STANDBY)
+
+
+def max_loss_seconds(labels: Mapping[str, str]) -> float | None:
+    """How many seconds of writes a failover may give up; None without a failover."""
+    return _seconds(labels, VOLUME_FAILOVER_MAX_LOSS)
+
+
+def fencing_lease(labels: Mapping[str, str]) -> float | None:
+    """The lease that every task must have, since a failover relies on it. Other leases apply only to new tasks."""
+    return None if max_loss_seconds(labels) is None else _seconds(labels, DISCONNECT_STOP_AFTER)
+
+
+def failover_seconds(cluster: Cluster, spec: ServiceSpec) -> float:
+    """From the loss of a node until a task of this spec has certainly stopped. It may write for that long."""
+    down = DOWN_PERIODS * cluster.spec.dispatcher.heartbeat_period_seconds
+    return down + fence_seconds(
+        fencing_lease(spec.labels) or 0.0, spec.task_template.container_spec
+    )
+
+
+def _seconds(labels: Mapping[str, str], label: Label) -> float | None:
+    if (text := labels.get(label.name)) is None:
+        return None
+    try:
+        return float(label.type.parse(text))
+    except ValueError:  # release 0.1.0 did not validate labels
+        return None

@@ -1,0 +1,66 @@
+"""Has the node of a standby install it as the volumes of a recovery."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from common.model.recovery import RecoveredGroup, SourceKind
+from common.model.standby import Promotion, ReplacedData, Standby
+from manager.data.volumes.claims import is_left_by_move, name_of_node
+from manager.data.volumes.histories import history_id, history_of, promoted, stale_data_at
+from manager.data.volumes.lineage import rolled_back_at
+from manager.data.volumes.set_aside import set_aside_name
+from manager.store.changes import Change, Delete, Update
+from manager.store.state import State
+from manager.store.verdict import Verdict
+
+PROMOTION_SECONDS_MAX: Final = 600.0
+"""It renames directories, but may have to apply the last pass first."""
+
+
+def promote(state: State, group: RecoveredGroup, now: float) -> Verdict | str:
+    """The next step for a group without writers; or, once the promotion has ended, its error or ""."""
+    standby = state.standbys[group.standby_id]
+    promotion, report = standby.promotion, standby.target
+    names = [one.name for one in group.volumes if one.source is SourceKind.STANDBY]
+    if promotion is None or promotion.id != group.promotion_id:
+        replaced = {name: _replaced(state, standby, name, now) for name in names}
+        promotion = Promotion(id=group.promotion_id, started_at=now, replaced=replaced)
+        return Verdict(changes=(Update(object=replace(standby, promotion=promotion, pass_id="")),))
+    host = name_of_node(state, standby.target_id)
+    if report.ended_id == promotion.id:
+        if report.error:
+            return f"{host}: {report.error}"
+        if all(is_installed(state, standby, name) for name in names):
+            return ""
+    if now < promotion.started_at + PROMOTION_SECONDS_MAX:
+        return Verdict(look_again_at=promotion.started_at + PROMOTION_SECONDS_MAX)
+    return f"node {host} has not installed the standby"
+
+
+def superseded_standbys(state: State, node_id: str, group: RecoveredGroup) -> Iterator[Change]:
+    """Deletes the standby that the group has used, and those with older data."""
+    recovered = {(one.name, one.history_id): one.data_at for one in group.volumes}
+    for standby in state.standbys_by_source.of(node_id):
+        moments = (recovered.get((one.name, one.history.id)) for one in standby.volumes)
+        is_older = all(at is not None and standby.data_at <= at for at in moments)
+        if is_older or standby.id == group.standby_id:
+            yield Delete(table="standby", id=standby.id, basis=standby.version)
+
+
+def is_installed(state: State, standby: Standby, name: str) -> bool:
+    """Whether the target has reported the volume, after this promotion or an earlier one."""
+    copy = state.volumes.copy(name, standby.target_id)
+    return history_id(copy) == promoted(state, standby, name).id
+
+
+def _replaced(state: State, standby: Standby, name: str, now: float) -> ReplacedData:
+    """Whatever the node has under that name is set aside, unless the standby is a later state of it."""
+    copy = state.volumes.copy(name, standby.target_id)
+    data_at = stale_data_at(copy) if copy else 0.0
+    is_same_history = history_id(copy) == standby.volume(name).history.id
+    is_earlier = is_same_history and standby.data_at > data_at > rolled_back_at(state)
+    if copy is not None and is_left_by_move(copy) and is_earlier:
+        return ReplacedData()
+    keeps_as = set_aside_name(name, now)
+    return ReplacedData(keeps_as=keeps_as, history=history_of(copy), data_at=data_at)

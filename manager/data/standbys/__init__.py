@@ -1,0 +1,1 @@
+"""Standbys: where they are, when they are updated, and the failover to one."""

@@ -1,0 +1,40 @@
+"""What each agent is sent about the standbys of which it is the source or the target."""
+
+from common.model.node import share_address
+from common.model.standby import Standby
+from common.protocol.volume_messages import AssignedPromotion, AssignedStandby
+from manager.data.volumes.assignments import images_of, tasks_of_standby
+from manager.data.volumes.standbys import is_used_by_recovery
+from manager.store.state import State
+
+
+def standby_assignments(state: State, node_id: str) -> tuple[AssignedStandby, ...]:
+    """Only the target gets the images, with their registry credentials."""
+    standbys = (*state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id))
+    return tuple(
+        _assigned(state, one, is_target=one.target_id == node_id)
+        for one in sorted(standbys, key=lambda one: one.id)
+    )
+
+
+def _assigned(state: State, standby: Standby, *, is_target: bool) -> AssignedStandby:
+    source = state.nodes.get(standby.source_id)
+    return AssignedStandby(
+        id=standby.id,
+        volumes={volume.name: volume.created_at for volume in standby.volumes},
+        source_id=standby.source_id,
+        target_id=standby.target_id,
+        source_address="" if source is None else share_address(source),
+        pass_id=standby.pass_id,
+        images=images_of(tasks_of_standby(state, standby)) if is_target else (),
+        promotion=_promotion(state, standby) if is_target else None,
+    )
+
+
+def _promotion(state: State, standby: Standby) -> AssignedPromotion | None:
+    """A target that was away must not find the order of a recovery that has failed since."""
+    promotion = standby.promotion
+    if promotion is None or not is_used_by_recovery(state, standby):
+        return None
+    keeps_as = {name: one.keeps_as for name, one in promotion.replaced.items()}
+    return AssignedPromotion(id=promotion.id, keeps_as=keeps_as)

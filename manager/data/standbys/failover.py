@@ -1,0 +1,156 @@
+"""Starts a recovery from a standby without the user, once the old tasks have certainly stopped.
+
+The fence is the lease of ``common.services.disconnect``: a task on a node that is down ends only when it has expired.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from common.errors import ConflictError
+from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
+from common.model.node import NodeState
+from common.model.standby import Standby
+from common.model.task import Task
+from common.model.volume import Failover
+from common.services.disconnect import is_leased
+from common.services.service_volumes import volumes_of_task
+from common.services.standby_labels import failover_seconds, max_loss_seconds
+from common.text.spans import exact_span
+from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
+from manager.data.recovery.start import start
+from manager.data.volumes.claims import name_of_node
+from manager.data.volumes.groups import VolumeGroup, groups_on
+from manager.data.volumes.holds import running_users
+from manager.data.volumes.lineage import rolled_back_at
+from manager.data.volumes.standbys import complete_standby, is_available
+from manager.store.changes import Change, Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+
+RECHECK_SECONDS: Final = 2.0
+"""How often a failover that waits is planned again."""
+RETRY_SECONDS: Final = 15.0
+"""The pause after a recovery that has failed."""
+
+
+def decide(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
+    """Notes when the writers of a node have stopped, then fails over one group at a time."""
+    if changes := tuple(_fence_marks(state, node_id, now)):
+        return Verdict(changes=changes)
+    is_down = _is_down(state, node_id)
+    groups = list(filter(wants_failover, groups_on(state, node_id))) if is_down else []
+    for group in groups:
+        if isinstance(planned := failover_plan(state, group, now), Plan):
+            return Verdict(changes=tuple(start(state, planned, None, now, new_id)))
+    return Verdict(look_again_at=now + RECHECK_SECONDS if groups else None)
+
+
+def wants_failover(group: VolumeGroup) -> bool:
+    """Whether a user of the volumes has asked for one."""
+    return bool(_accepted_loss(group))
+
+
+def _accepted_loss(group: VolumeGroup) -> float:
+    """The smallest loss that a service has accepted; 0.0 if none has."""
+    losses = (max_loss_seconds(one.spec.labels) for one in group.services)
+    return min(filter(None, losses), default=0.0)
+
+
+def expected_obstacle(state: State, group: VolumeGroup, interval: float) -> str:
+    """What would prevent a failover if the node were lost just before a pass; "" if nothing would."""
+    cluster = state.cluster()
+    fence = max(failover_seconds(cluster, one.spec) for one in group.services) if cluster else 0.0
+    return _unprepared_writer(state, group) or _excessive_loss(group, interval + fence)
+
+
+def _excessive_loss(group: VolumeGroup, loss: float) -> str:
+    if loss <= (accepted := _accepted_loss(group)):
+        return ""
+    flag = VOLUME_FAILOVER_MAX_LOSS.flag
+    return f"it could lose {exact_span(loss)} of writes, and --{flag} is {exact_span(accepted)}"
+
+
+def _unprepared_writer(state: State, group: VolumeGroup) -> str:
+    """A service that would lose writes without having accepted that, or might never stop; "" if there is none."""
+    for user in group.users:
+        spec = user.service.spec
+        is_writer = user.volume.writes and user.service.job_status is None
+        if is_writer and max_loss_seconds(spec.labels) is None:
+            return (
+                f"service {spec.name} also writes to volume {user.volume.name}, and has no "
+                f"--{VOLUME_FAILOVER_MAX_LOSS.flag}"
+            )
+    writers = _writers(state, group.node_id, group.names)
+    return _without_lease(task for task in writers if task.job_iteration is None)
+
+
+def _without_lease(tasks: Iterable[Task]) -> str:
+    name = next((task.service_name for task in tasks if not is_leased(task)), "")
+    flag = DISCONNECT_STOP_AFTER.flag
+    return name and f"a task of service {name} has no --{flag}, so it is not certain to stop"
+
+
+def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
+    """The plan for a group on a lost node, or why there is no failover now."""
+    if not _is_down(state, group.node_id):
+        return "its node was removed"
+    standby = complete_standby(state, group.copies[0])
+    if standby is None or not set(group.names) <= set(standby.names):
+        return "it has no complete standby"
+    why = _unprepared_writer(state, group) or _obstacle(state, group, standby)
+    if why := why or _other_recovery(state, group, now):
+        return why
+    try:
+        planned = plan(state, Wanted(node_id=group.node_id, standby=standby), {})
+    except ConflictError as error:
+        return error.message
+    opened = [one for one in planned.groups if one.is_open and one.standby_id]
+    if {volume.name for one in opened for volume in one.volumes} != set(group.names):
+        return "its standby is of other volumes than its services use now"
+    failover = Failover(data_at=standby.data_at, fenced_at=standby.fenced_at)
+    groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
+    return replace(planned, groups=tuple(groups))
+
+
+def _obstacle(state: State, group: VolumeGroup, standby: Standby) -> str:
+    writers = list(_writers(state, group.node_id, group.names))
+    if writers or not standby.fenced_at:
+        return _without_lease(writers) or "the old task may run until its lease has expired"
+    if standby.data_at <= rolled_back_at(state):
+        return "the swarm's state was rolled back, so the node may run tasks that it does not show"
+    if standby.fenced_at < standby.data_at:
+        return "the managers' clocks have been set back, so the age of the standby is unknown"
+    if not is_available(state, standby):
+        return f"its standby is on node {name_of_node(state, standby.target_id)}, which is down too"
+    return _excessive_loss(group, standby.fenced_at - standby.data_at)
+
+
+def _other_recovery(state: State, group: VolumeGroup, now: float) -> str:
+    last = recovery_of(state, group.node_id)
+    if last is None or (not last.is_active and now >= last.ended_at + RETRY_SECONDS):
+        return ""
+    for tried in last.groups:
+        if tried.error and any(volume.name in group.names for volume in tried.volumes):
+            return f"it has failed and will be retried: {tried.error}"
+    return ""
+
+
+def _fence_marks(state: State, node_id: str, now: float) -> Iterator[Change]:
+    """A task without a lease is orphaned after a day, which is more than any accepted loss."""
+    is_down = _is_down(state, node_id)
+    for standby in state.standbys_by_source.of(node_id):
+        is_fenced = is_down and not any(_writers(state, node_id, standby.names))
+        if is_fenced != bool(standby.fenced_at):
+            yield Update(object=replace(standby, fenced_at=now if is_fenced else 0.0))
+
+
+def _writers(state: State, node_id: str, names: tuple[str, ...]) -> Iterator[Task]:
+    for task in running_users(state, node_id, names):
+        if any(volume.writes and volume.name in names for volume in volumes_of_task(task)):
+            yield task
+
+
+def _is_down(state: State, node_id: str) -> bool:
+    node = state.nodes.get(node_id)
+    return node is not None and node.status.state is NodeState.DOWN

@@ -1,0 +1,129 @@
+"""The controllers of standbys: which keys a change touches. The decisions are loaded once a service asks for one."""
+
+from collections.abc import Iterable
+
+from common.features import STANDBY, is_enabled
+from common.labels.table import VOLUME_STANDBY
+from common.model.node import Node
+from common.model.recovery import Recovery
+from common.model.service import Service
+from common.model.standby import Standby
+from common.model.task import Task
+from common.model.volume import VolumeCopy
+from common.services.service_volumes import mounts_volumes
+from manager.data.volumes.assignments import copies_of_changed_service
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.store.watch import Changed
+
+
+class StandbyPlacementLoop:
+    """Creates, replaces and deletes standbys; its key is the id of their source."""
+
+    name = "standby placement"
+    kinds = (Node, Service, VolumeCopy, Standby)
+    settle_seconds = 0.0
+
+    def keys(self, state: State) -> Iterable[str]:
+        """The sources, and the nodes whose volumes need a standby."""
+        copies = (copy for copy in state.copies.values() if _needs_standby(state, copy))
+        return sorted(_sources(state).union(copy.node_id for copy in copies))
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The sources of the affected standbys and copies. A pass that succeeds again changes no placement."""
+        match changed.old, changed.new:
+            case Standby() as old, Standby() as new if _outline(old) == _outline(new):
+                return ()
+            case Standby() as old, Standby() as new:
+                return old.source_id, new.source_id
+            case _:
+                copies = (one for one in _copies(state, changed) if _needs_standby(state, one))
+                sources = (one.source_id for one in _standbys(state, changed))
+                return [*sources, *(copy.node_id for copy in copies)]
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+        """Decides about the standbys of one source."""
+        from manager.data.standbys.placement import place  # noqa: PLC0415 - only with standbys
+
+        return place(state, key, now, new_id) if is_enabled(state.cluster(), STANDBY) else Verdict()
+
+
+class StandbyPassLoop:
+    """Requests passes; its key is the id of a standby."""
+
+    name = "standby passes"
+    kinds = (Node, Service, VolumeCopy, Recovery, Standby)
+    settle_seconds = 0.0
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All standbys."""
+        return list(state.standbys)
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The affected standbys."""
+        return [one.id for one in _standbys(state, changed)] if state.standbys else ()
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+        """Decides about one standby."""
+        from manager.data.standbys.passes import advance  # noqa: PLC0415 - only with standbys
+
+        standby = state.standbys.get(key)
+        return Verdict() if standby is None else advance(state, standby, now, new_id)
+
+
+class FailoverLoop:
+    """Fails over to standbys; its key is the id of their source."""
+
+    name = "failovers"
+    kinds = (Node, Service, Task, Recovery, Standby)
+    settle_seconds = 0.0
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All sources."""
+        return sorted(_sources(state))
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The sources of the affected standbys."""
+        return [one.source_id for one in _standbys(state, changed)] if state.standbys else ()
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+        """Decides about the standbys of one source."""
+        from manager.data.standbys.failover import decide  # noqa: PLC0415 - only with standbys
+
+        return decide(state, key, now, new_id)
+
+
+def _sources(state: State) -> set[str]:
+    return {one.source_id for one in state.standbys.values()}
+
+
+def _outline(standby: Standby) -> object:
+    return standby.source_id, standby.is_complete, standby.failures, standby.avoided
+
+
+def _needs_standby(state: State, copy: VolumeCopy) -> bool:
+    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
+    return any(VOLUME_STANDBY.name in service.spec.labels for service in services)
+
+
+def _copies(state: State, changed: Changed) -> Iterable[VolumeCopy]:
+    match changed.new or changed.old:
+        case VolumeCopy() as copy:
+            return (copy,)
+        case Node(id=node_id):
+            return state.volumes.on_node(node_id)
+        case _:
+            return copies_of_changed_service(state, changed)
+
+
+def _standbys(state: State, changed: Changed) -> Iterable[Standby]:
+    match changed.new or changed.old:
+        case Standby() as standby:
+            return standby, *state.standbys_by_volume.of(standby.names[0])
+        case Node(id=node_id) | Recovery(node_id=node_id):
+            return *state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id)
+        case Task() as task:
+            return state.standbys_by_source.of(task.node_id) if mounts_volumes(task.spec) else ()
+        case _:
+            copies = _copies(state, changed) if state.standbys else ()
+            return [one for copy in copies for one in state.standbys_by_volume.of(copy.name)]

@@ -1,0 +1,101 @@
+"""When a standby gets its next pass, and what the end of one changes."""
+
+from dataclasses import replace
+from typing import Final
+
+from common.aio.backoff import backoff_seconds
+from common.model.node import NodeState
+from common.model.standby import Standby
+from manager.data.volumes.claims import is_missing, is_node_lost, name_of_node
+from manager.data.volumes.groups import VolumeGroup
+from manager.data.volumes.holds import hold_of_move
+from manager.data.volumes.standbys import (
+    copied_group,
+    is_used_by_move,
+    is_used_by_recovery,
+    standbys_of,
+    wanted_interval,
+)
+from manager.store.changes import Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+
+FROZEN_SHARE_MAX: Final = 0.01
+"""The share of the time for which passes may freeze a service."""
+PASS_SECONDS_MAX: Final = 12 * 3600.0
+"""Agents end a pass that stalls much earlier."""
+RETRY_SECONDS: Final = 2.0
+RETRY_SECONDS_MAX: Final = 60.0
+
+
+def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Verdict:
+    """Ends the pass in progress, or requests the next one."""
+    group = _copyable_group(state, standby)
+    interval = None if group is None else wanted_interval(group)
+    if standby.pass_id:
+        if (ended := _ended(state, standby, now)) is not None:
+            return _write(ended)
+        if interval is None:
+            return _write(replace(standby, pass_id="", ended_at=now))
+        return Verdict(look_again_at=standby.started_at + PASS_SECONDS_MAX)
+    if group is None or interval is None or not _are_connected(state, standby):
+        return Verdict()
+    due = max(_due_at(standby, interval), standby.started_at + shortest_interval(state, group))
+    # A start in the future means that the clock was set back.
+    if standby.started_at <= now < due:
+        return Verdict(look_again_at=due)
+    return _write(replace(standby, pass_id=new_id(), started_at=now))
+
+
+def frozen_seconds(state: State, group: VolumeGroup) -> float:
+    """How long the last passes have frozen the group's services. While a standby is replaced, there are two."""
+    standbys = standbys_of(state, group.copies[0])
+    return sum(one.source.frozen_seconds for one in standbys if _are_connected(state, one))
+
+
+def shortest_interval(state: State, group: VolumeGroup) -> float:
+    """The interval that keeps freezes within ``FROZEN_SHARE_MAX``."""
+    return frozen_seconds(state, group) / FROZEN_SHARE_MAX
+
+
+def _write(standby: Standby) -> Verdict:
+    return Verdict(changes=(Update(object=standby),))
+
+
+def _copyable_group(state: State, standby: Standby) -> VolumeGroup | None:
+    if any(is_node_lost(state, key) for key in (standby.source_id, standby.target_id)):
+        return None
+    group = copied_group(state, standby)
+    if group is None or is_used_by_move(state, standby) or is_used_by_recovery(state, standby):
+        return None
+    is_blocked = any(is_missing(copy) or hold_of_move(state, copy) for copy in group.copies)
+    return None if is_blocked else group
+
+
+def _are_connected(state: State, standby: Standby) -> bool:
+    nodes = (state.nodes.get(key) for key in (standby.source_id, standby.target_id))
+    return all(node is not None and node.status.state is NodeState.READY for node in nodes)
+
+
+def _due_at(standby: Standby, interval: float) -> float:
+    if standby.failures or not standby.is_complete:
+        retries = max(standby.failures - 1, 0)
+        return standby.ended_at + backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, retries)
+    return standby.data_at + interval
+
+
+def _ended(state: State, standby: Standby, now: float) -> Standby | None:
+    """The standby after its pass; None while that is in progress."""
+    source, target = standby.source, standby.target
+    after = replace(standby, pass_id="", ended_at=now)
+    if target.ended_id == standby.pass_id and target.has_data and not target.error:
+        return replace(after, data_at=standby.started_at, failures=0, error="")
+    if source.ended_id == standby.pass_id and source.error:
+        error = f"{name_of_node(state, standby.source_id)}: {source.error}"
+    elif target.ended_id == standby.pass_id:
+        error = f"{name_of_node(state, standby.target_id)}: {target.error or 'it has no data'}"
+    elif now >= standby.started_at + PASS_SECONDS_MAX:
+        error = "it timed out"
+    else:
+        return None
+    return replace(after, failures=standby.failures + 1, error=error)

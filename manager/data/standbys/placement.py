@@ -1,0 +1,147 @@
+"""Creates, replaces and deletes the standbys of one node's volumes."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from common.model.node import Node, NodeState
+from common.model.standby import Standby, StandbyProgress, StandbyVolume
+from manager.data.standbys import targets
+from manager.data.volumes.claims import is_missing
+from manager.data.volumes.groups import VolumeGroup, groups_on, suits_all
+from manager.data.volumes.histories import history_id, history_of
+from manager.data.volumes.standbys import (
+    copied_group,
+    is_used_by_move,
+    is_used_by_recovery,
+    source_copies,
+    standbys_of,
+    wanted_interval,
+)
+from manager.store.changes import Change, Create, Delete, Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+
+RECHECK_SECONDS: Final = 10.0
+"""How often the other nodes are looked at: one may have joined, or have room again."""
+AVOID_SECONDS: Final = 600.0
+"""How long a node on which passes have failed gets no new standby of these volumes."""
+AVOIDED_MAX: Final = 32
+
+
+def place(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
+    """The next changes. Standbys are created one at a time, so that each counts for the placement of the next."""
+    standbys = list(state.standbys_by_source.of(node_id))
+    if changes := tuple(filter(None, (_relocated(state, one) for one in standbys))):
+        return Verdict(changes=changes)
+    node, cluster = state.nodes.get(node_id), state.cluster()
+    if node is None or node.status.state is not NodeState.READY:
+        return Verdict()  # its standbys may be all that is left
+    if cluster is None or not cluster.has_adopted_volumes:
+        return Verdict(look_again_at=now + RECHECK_SECONDS)
+    groups = [group for group in groups_on(state, node_id) if wanted_interval(group)]
+    kept = {one.id for one in standbys if _is_indispensable(state, one)}
+    for group in groups:
+        wanted = _wanted(state, group, now, new_id)
+        for one in wanted:
+            if (known := state.standbys.get(one.id)) is not one:
+                return Verdict(changes=(Update(object=one) if known else Create(object=one),))
+        kept.update(one.id for one in wanted)
+    return Verdict(
+        changes=tuple(_delete(one) for one in standbys if one.id not in kept),
+        look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
+    )
+
+
+def _delete(standby: Standby) -> Change:
+    return Delete(table="standby", id=standby.id, basis=standby.version)
+
+
+def _relocated(state: State, standby: Standby) -> Change | None:
+    """Follows volumes that have moved, or whose host has joined as a new node."""
+    is_void = not standby.is_complete and standby.source_id not in state.nodes
+    if is_void or standby.target_id not in state.nodes:
+        return _delete(standby)
+    holders = {
+        copy.node_id
+        for volume in standby.volumes
+        for copy in state.volumes.named(volume.name)
+        if copy.users and history_id(copy) == volume.history.id
+    }
+    if len(holders) != 1 or standby.source_id in holders:
+        return None
+    if standby.target_id in holders:
+        return _delete(standby)
+    moved = replace(standby, source_id=holders.pop(), source=StandbyProgress())
+    return Update(object=replace(moved, pass_id="", fenced_at=0.0))
+
+
+def _is_indispensable(state: State, standby: Standby) -> bool:
+    is_last_copy = standby.is_complete and any(map(is_missing, source_copies(state, standby)))
+    return is_last_copy or is_used_by_move(state, standby) or is_used_by_recovery(state, standby)
+
+
+def _wanted(state: State, group: VolumeGroup, now: float, new_id: NewId) -> list[Standby]:
+    """The standbys that the group is to have. An earlier one stays until its replacement has data."""
+    known = _known(state, group)
+    if any(copy.move_id or is_missing(copy) for copy in group.copies):
+        return known
+    known = [one for one in known if suits_all(group.services, state.nodes[one.target_id])]
+    current = [one for one in known if copied_group(state, one)]
+    best = _best(state, group, current, now, new_id)
+    if best is None:
+        return known
+    earlier = [one for one in known if one.is_complete and not best.is_complete]
+    return [best, *earlier[:1]]
+
+
+def _known(state: State, group: VolumeGroup) -> list[Standby]:
+    found = (one for copy in group.copies for one in standbys_of(state, copy))
+    return list({one.id: one for one in found}.values())
+
+
+def _best(
+    state: State, group: VolumeGroup, current: Sequence[Standby], now: float, new_id: NewId
+) -> Standby | None:
+    """An existing or a new standby on the best node; None if no node is suitable."""
+
+    def zones(standby: Standby) -> int:
+        return targets.shared_zones(state, group, state.nodes[standby.target_id])
+
+    usable = (
+        one
+        for one in current
+        if not targets.is_failing(one)
+        and not targets.takeover_obstacle(state, group, state.nodes[one.target_id])
+    )
+    best, avoided = min(usable, key=zones, default=None), _avoided(current, now)
+    if (best is None or zones(best)) and not targets.source_obstacle(state, group):
+        node = targets.best_target(state, group, {*avoided, *(one.target_id for one in current)})
+        if node and (best is None or targets.shared_zones(state, group, node) < zones(best)):
+            return _new(group, node, avoided, new_id())
+    if best is None or avoided.keys() == best.avoided.keys():
+        return best
+    return replace(best, avoided=avoided)
+
+
+def _avoided(standbys: Sequence[Standby], now: float) -> dict[str, float]:
+    failures = {key: at for one in standbys for key, at in one.avoided.items()}
+    failures |= {one.target_id: one.ended_at for one in standbys if targets.is_failing(one)}
+    recent = sorted((at, key) for key, at in failures.items() if now < at + AVOID_SECONDS)
+    return {key: at for at, key in recent[-AVOIDED_MAX:]}
+
+
+def _new(group: VolumeGroup, target: Node, avoided: Mapping[str, float], key: str) -> Standby:
+    return Standby(
+        id=key,
+        volumes=tuple(_volumes(group)),
+        source_id=group.node_id,
+        target_id=target.id,
+        avoided=avoided,
+    )
+
+
+def _volumes(group: VolumeGroup) -> Iterator[StandbyVolume]:
+    for copy in group.copies:
+        if copy.facts is not None and (history := history_of(copy)) is not None:
+            yield StandbyVolume(name=copy.name, history=history, created_at=copy.facts.created_at)

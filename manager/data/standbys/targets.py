@@ -1,0 +1,106 @@
+"""Which node keeps the standby of a group of volumes."""
+
+from collections.abc import Collection, Iterator
+from itertools import takewhile
+from typing import Final
+
+from common.features import STANDBY, supports
+from common.model.node import Node, NodeState, node_name
+from common.model.standby import Standby
+from common.model.task import may_run
+from common.services.constraints import attribute
+from manager.data.moves.checks import target_obstacle, why_not_ready
+from manager.data.moves.planner import Refusal, refusals_text
+from manager.data.recovery.targets import promotion_obstacle
+from manager.data.volumes.claims import CLAIMS_PER_TASK_MAX, is_left_by_move
+from manager.data.volumes.groups import VolumeGroup
+from manager.scheduler.requirements import requirement_from
+from manager.store.state import State
+
+STANDBYS_PER_NODE_MAX: Final = 100
+"""As a source and as a target, each. Together they fit into one report."""
+FAILURES_MAX: Final = 3
+"""After this many failed passes in a row, another node is tried."""
+
+
+def source_obstacle(state: State, group: VolumeGroup) -> str:
+    """Why the volumes can get no new standby on any node; "" if they can."""
+    node = state.nodes[group.node_id]
+    host = node_name(node)
+    if not supports(node, STANDBY):
+        return f"node {host} runs a release without standbys: upgrade it"
+    if len(group.copies) > CLAIMS_PER_TASK_MAX:
+        return f"more than {CLAIMS_PER_TASK_MAX} volumes are used together"
+    if len(state.standbys_by_source.of(node.id)) >= STANDBYS_PER_NODE_MAX:
+        return f"the volumes of node {host} already have {STANDBYS_PER_NODE_MAX} standbys"
+    if any(copy.facts is None for copy in group.copies):
+        return f"node {host} has not reported the volume yet"
+    return ""
+
+
+def takeover_obstacle(state: State, group: VolumeGroup, node: Node) -> str:
+    """Why the node could not run the services from a standby; "" if it could."""
+    if node.status.state is NodeState.DOWN:
+        return why_not_ready(node)
+    if not supports(node, STANDBY):
+        return "it runs a release without standbys"
+    return target_obstacle(state, group, node) or promotion_obstacle(state, group, node)
+
+
+def is_failing(standby: Standby) -> bool:
+    """Whether its passes fail for a reason that another target may not have."""
+    if standby.failures and standby.target.is_full:
+        return True
+    return standby.failures >= FAILURES_MAX and not standby.source.error
+
+
+def shared_zones(state: State, group: VolumeGroup, node: Node) -> int:
+    """How many levels of the services' spread preferences the node shares with the source."""
+    source = state.nodes[group.node_id]
+
+    def is_shared(key: str) -> bool:
+        return attribute(node, key) in ("", None, attribute(source, key))
+
+    sites = (requirement_from(one.spec.task_template, ()).site for one in group.services)
+    return sum(len(list(takewhile(is_shared, site.spread_over))) for site in sites)
+
+
+def best_target(state: State, group: VolumeGroup, excluded: Collection[str]) -> Node | None:
+    """The node for a new standby."""
+    nodes = (node for node in _others(state, group) if node.id not in excluded)
+    ranked = sorted(nodes, key=lambda node: _rank(state, group, node))
+    return next((node for node in ranked if not _obstacle(state, group, node)), None)
+
+
+def why_unplaced(state: State, group: VolumeGroup) -> str:
+    """Why a group gets no standby; "" if it is about to get one."""
+    if why := source_obstacle(state, group):
+        return why
+    refusals = []
+    for node in _others(state, group):
+        if not (why := _obstacle(state, group, node)):
+            return ""
+        refusals.append(Refusal.of(group, node, why, is_unsuitable=True))
+    return f"no other node can keep one ({refusals_text(refusals)})"
+
+
+def _others(state: State, group: VolumeGroup) -> Iterator[Node]:
+    return (node for node in state.nodes.values() if node.id != group.node_id)
+
+
+def _obstacle(state: State, group: VolumeGroup, node: Node) -> str:
+    if len(state.standbys_by_target.of(node.id)) >= STANDBYS_PER_NODE_MAX:
+        return f"it already keeps {STANDBYS_PER_NODE_MAX} standbys"
+    return why_not_ready(node) or takeover_obstacle(state, group, node)
+
+
+def _rank(state: State, group: VolumeGroup, node: Node) -> tuple[int, bool, int, int, str]:
+    """Other data under the same name would be set aside by a recovery, and would block a move."""
+    copies = filter(None, (state.volumes.copy(name, node.id) for name in group.names))
+    return (
+        shared_zones(state, group, node),
+        not all(map(is_left_by_move, copies)),
+        len(state.standbys_by_target.of(node.id)),
+        sum(map(may_run, state.tasks_of_node(node.id))),
+        node.id,
+    )

@@ -1,0 +1,76 @@
+"""Basic questions about standbys. ``manager.data.standbys`` makes the decisions."""
+
+from common.model.standby import Standby
+from common.model.volume import VolumeCopy
+from common.services.standby_labels import standby_seconds
+from manager.data.volumes.claims import is_node_lost
+from manager.data.volumes.groups import VolumeGroup, group_of
+from manager.data.volumes.histories import history_id
+from manager.store.state import State
+
+
+def wanted_interval(group: VolumeGroup) -> float | None:
+    """The shortest interval that a user of the volumes has asked for; None if they need no standby."""
+    labels = (user.service.spec.labels for user in group.users if not user.is_dormant)
+    return min(filter(None, map(standby_seconds, labels)), default=None)
+
+
+def standbys_of(state: State, copy: VolumeCopy) -> list[Standby]:
+    """The standbys of the copy's history, the one with the newest available data first."""
+    found = (
+        standby
+        for standby in state.standbys_by_volume.of(copy.name)
+        if standby.volume(copy.name).history.id == history_id(copy)
+        and standby.target_id in state.nodes
+    )
+    return sorted(
+        found,
+        key=lambda one: (is_available(state, one), one.is_complete, one.data_at, one.id),
+        reverse=True,
+    )
+
+
+def complete_standby(state: State, copy: VolumeCopy) -> Standby | None:
+    """The best standby with data of the copy. Its node may be down."""
+    return next((one for one in standbys_of(state, copy) if one.is_complete), None)
+
+
+def is_available(state: State, standby: Standby) -> bool:
+    """Whether a recovery can use it now."""
+    return standby.is_complete and not is_node_lost(state, standby.target_id)
+
+
+def source_copies(state: State, standby: Standby) -> list[VolumeCopy]:
+    """The copies on its source, without those that were removed or replaced since."""
+    pairs = ((one, state.volumes.copy(one.name, standby.source_id)) for one in standby.volumes)
+    return [copy for one, copy in pairs if copy and history_id(copy) == one.history.id]
+
+
+def copied_group(state: State, standby: Standby) -> VolumeGroup | None:
+    """The group that passes copy; None if its volumes have changed, or the standby was promoted."""
+    copies = source_copies(state, standby)
+    if standby.promotion is not None or len(copies) < len(standby.volumes):
+        return None
+    group = group_of(state, copies[0])
+    return group if group.users and group.names == standby.names else None
+
+
+def base_for_move(state: State, group: VolumeGroup, target_id: str) -> Standby | None:
+    """The standby from which a move to that node can start."""
+    for standby in standbys_of(state, group.copies[0]):
+        is_between = (standby.source_id, standby.target_id) == (group.node_id, target_id)
+        if is_between and standby.is_complete and copied_group(state, standby):
+            return standby
+    return None
+
+
+def is_used_by_move(state: State, standby: Standby) -> bool:
+    """Whether a move is turning it into the volumes."""
+    moves = state.volumes.moves_of(standby.names[0])
+    return any(move.is_active and move.standby_id == standby.id for move in moves)
+
+
+def is_used_by_recovery(state: State, standby: Standby) -> bool:
+    """Whether a recovery is turning it into the volumes."""
+    groups = (each for one in state.recoveries.values() if one.is_active for each in one.groups)
+    return any(group.is_open and group.standby_id == standby.id for group in groups)

@@ -1,0 +1,245 @@
+"""Recoveries from a standby, by hand and automatic, with all control loops in virtual time."""
+
+import pytest
+
+from common.errors import ConflictError
+from common.model.node import Availability, NodeState
+from common.model.service import Outcome
+from manager.data.recovery.giving_up import give_up
+from manager.data.recovery.plan import plan_in_progress, recovery_of
+from manager.data.volumes.histories import history_id
+from manager.data.volumes.warnings import abandonment_warnings
+from manager.store.snapshot import unpack_snapshot
+from tests.manager.data.recovery.test_node_recovery import NEW, OLD
+from tests.support.standby_site import FAILOVER, LEASE, STANDBY, site
+
+
+async def forget_lost_histories(one):
+    for name in ("data", "wal"):
+        key = history_id(one.state.volumes.copy(name, one.ids["w1"]))
+        await one.world.store.propose(give_up(one.state, name, key)[0])
+    await one.advance(1)
+
+
+@pytest.mark.parametrize(("to", "host"), [("", "w2"), ("w3", "w3")])
+async def test_a_recovery_takes_the_standby_and_repeats_a_later_migration(to, host):
+    async with site(others=("w2", "w3")) as one:
+        await one.migrate()
+        await one.made.write("b")
+        await one.lose()
+        assert "restores it from the standby on w2" in one.reasons()["volume-lost"]
+        assert await one.recover(to=to) == ""
+        assert (one.rows(), one.runs()) == ({f"1@{host}": OLD}, [Outcome.SUCCEEDED] * 2)
+        assert (len(one.standbys()), one.reasons()) == (1, {})
+
+
+async def test_a_newer_backup_is_preferred():
+    async with site() as one:
+        await one.made.write("b")
+        await one.back_up()
+        await one.lose()
+        assert await one.recover() == ""
+        assert (one.rows(), one.standbys()) == ({"1@w2": NEW}, {})
+
+
+async def test_a_standby_that_was_passed_over_stays_until_it_is_given_up():
+    async with site(others=("w2", "w3")) as one:
+        await one.back_up()
+        await one.made.write("b")
+        await one.advance(70)
+        await one.lose()
+        await one.lose("w2")
+        assert "its node w2 is down too" in one.plan().warnings[0]
+        assert await one.recover() == ""
+        await one.world.change_spec("db", labels={})
+        await one.set_state("w2", NodeState.READY)
+        await one.advance(100)
+        assert (one.rows(), one.standbys()) == ({"1@w3": OLD}, {"w2": NEW})
+        assert one.reasons()["volume-last-copy"].startswith("the standby on w2")
+        await forget_lost_histories(one)
+        assert (one.standbys(), one.reasons()) == ({}, {})
+
+
+async def test_a_standby_on_a_node_that_is_down_is_named_before_an_empty_volume():
+    async with site(others=("w2", "w3")) as one:
+        await one.lose()
+        await one.lose("w2")
+        with pytest.raises(ConflictError, match="w2 is down too: start that first"):
+            one.plan()
+
+
+@pytest.mark.parametrize("cause", ["lease", "drain", "removal"])
+async def test_a_service_with_a_standby_does_not_start_empty(cause):
+    async with site(STANDBY | LEASE if cause == "lease" else STANDBY) as one:
+        await one.lose()
+        warning = abandonment_warnings(one.state, one.state.find_node("w1"), 0.0)[0]
+        assert warning.startswith("db waits for volume data")
+        if cause == "drain":
+            await one.change_node("w1", availability=Availability.DRAIN)
+        elif cause == "removal":
+            await one.world.remove_node(one.ids["w1"])
+        await one.advance(300)
+        assert one.rows() == {}
+        assert "swarmctl node recover w1" in one.made.reasons("db").pop()
+        assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
+
+
+async def test_a_directory_that_disappears_is_recovered_from_the_standby():
+    async with site() as one:
+        volume = one.world.disks.of(one.ids["w1"])["data"]
+        volume.rows, volume.is_missing = [], True
+        await one.world.poke_disks(one.ids["w1"])
+        await one.advance(200)
+        assert "its standby with `swarmctl node recover w1`" in one.reasons()["volume-missing"]
+        assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
+
+
+async def test_a_promotion_continues_after_its_node_was_down():
+    async with site() as one:
+        await one.lose()
+        await one.start()
+        await one.advance(0.5)
+        assert list(one.on_disk("w2")) == ["data"]
+        await one.lose("w2")
+        assert "node w2 is down" in await one.finish()
+        await one.set_state("w2", NodeState.READY)
+        assert one.plan().warnings == ()
+        assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
+        assert list(one.on_disk("w2")) == ["data", "wal"]
+
+
+async def test_the_source_of_an_earlier_move_is_replaced():
+    async with site() as one:
+        await one.move("w2")
+        await one.made.write("b")
+        await one.advance(70)
+        await one.lose("w2")
+        assert (await one.recover("w2"), one.rows()) == ("", {"1@w1": NEW})
+        assert list(one.on_disk("w1")) == ["data", "wal"]
+
+
+async def test_a_failover_waits_for_the_lease_reports_its_loss_and_does_not_move_back():
+    async with site(FAILOVER) as one:
+        await one.made.write("b")
+        await one.lose()
+        await one.advance(48)
+        assert one.rows() == {}
+        assert "until its lease has expired" in one.reasons()["failover-waiting"]
+        await one.advance(5)
+        assert one.rows() == {"1@w2": OLD}
+        await one.set_state("w1", NodeState.READY)
+        await one.advance(100)
+        assert (one.rows(), one.standbys()) == ({"1@w2": OLD}, {"w1": OLD})
+        assert one.on_disk("w1")["data"] == NEW[:2]
+        ((kind, reason),) = one.reasons().items()
+        assert (kind, reason[:49]) == (
+            "volume-failover",
+            "it gave up at most 59s of writes: those on w1 aft",
+        )
+        await forget_lost_histories(one)
+        assert one.reasons() == {}
+
+
+async def test_a_failover_back_sets_the_lost_writes_aside():
+    async with site(FAILOVER) as one:
+        await one.made.write("b")
+        lost = history_id(one.state.volumes.copy("data", one.ids["w1"]))
+        for host in ("w1", "w2"):
+            await one.lose(host)
+            await one.advance(70)
+            await one.set_state(host, NodeState.READY)
+            await one.advance(20)
+        (kept,) = (name for name in one.on_disk("w1") if name.startswith("data-replaced-"))
+        assert (one.rows(), one.on_disk("w1")[kept]) == ({"1@w1": OLD}, NEW[:2])
+        assert history_id(one.state.volumes.copy(kept, one.ids["w1"])) == lost
+
+
+@pytest.mark.parametrize(("before", "tasks"), [(STANDBY, 2), (STANDBY | LEASE, 1)])
+async def test_turning_failover_on_replaces_only_a_task_without_the_lease(before, tasks):
+    async with site(before) as one:
+        await one.world.change_spec("db", labels=FAILOVER)
+        await one.advance(20)
+        assert (len(one.state.tasks), one.reasons()) == (tasks, {})
+        assert one.state.services["db"].revisions[-1].outcome is Outcome.SUCCEEDED
+        await one.lose()
+        await one.advance(60)
+        assert one.rows() == {"1@w2": OLD}
+
+
+async def test_a_task_without_a_lease_is_never_taken_for_stopped():
+    async with site() as one:
+        await one.lose()
+        await one.world.change_spec("db", labels=FAILOVER)
+        await one.advance(200)
+        assert one.rows() == {}
+        assert "has no --disconnect-stop-after" in one.reasons()["failover-waiting"]
+
+
+async def test_a_standby_that_is_too_old_needs_the_user():
+    async with site(FAILOVER) as one:
+        one.agents.unreachable.add(one.ids["w2"])
+        await one.advance(260)
+        await one.lose()
+        await one.advance(200)
+        assert one.rows() == {}
+        reason = one.reasons()["failover-waiting"]
+        assert "could lose 5m18s of writes, and --failover-max-loss is 5m" in reason
+        assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
+
+
+async def test_the_time_after_the_fence_is_no_loss():
+    async with site(FAILOVER) as one:
+        await one.lose()
+        await one.lose("w2")
+        await one.advance(400)
+        assert "w2, which is down too" in one.reasons()["failover-waiting"]
+        await one.set_state("w2", NodeState.READY)
+        await one.advance(5)
+        assert one.rows() == {"1@w2": OLD}
+
+
+@pytest.mark.parametrize(("mount", "fails_over"), [("data", False), ("data:ro", True)])
+async def test_every_writer_must_have_accepted_the_loss(mount, fails_over):
+    async with site(FAILOVER) as one:
+        await one.made.create("other", mount, labels=LEASE)
+        assert ("failover-impossible" not in one.reasons()) == fails_over
+        await one.lose()
+        await one.advance(100)
+        assert (bool(one.rows()), bool(one.rows("other"))) == (fails_over, fails_over)
+
+
+async def test_a_state_that_was_rolled_back_is_no_fence():
+    async with site(FAILOVER) as one:
+        await one.world.roll_back(unpack_snapshot(one.world.store.snapshot()).state)
+        await one.set_state("w2", NodeState.READY)
+        await one.lose()
+        await one.advance(200)
+        assert "rolled back" in one.reasons()["failover-waiting"]
+        assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
+
+
+async def test_a_failover_that_has_failed_is_retried():
+    async with site(FAILOVER) as one:
+        one.agents.promotion_error = "I/O error"
+        await one.lose()
+        await one.advance(55)
+        assert "will be retried: w2: I/O error" in one.reasons()["failover-waiting"]
+        one.agents.promotion_error = ""
+        await one.advance(20)
+        assert one.rows() == {"1@w2": OLD}
+
+
+async def test_each_service_of_a_node_fails_over_by_its_own_labels():
+    async with site(FAILOVER, others=()) as one:
+        await one.made.create(
+            "queue", "jobs", labels=FAILOVER | {"swarmd.disconnect.stop-after": "32s"}
+        )
+        await one.made.create("files", "uploads", labels=STANDBY)
+        await one.join("w2")
+        await one.advance(20)
+        await one.lose()
+        await one.advance(53)
+        assert [bool(one.rows(name)) for name in ("db", "queue", "files")] == [True, True, False]
+        assert plan_in_progress(one.state, recovery_of(one.state, one.ids["w1"])).remaining == 1
+        assert (await one.finish(), await one.recover()) == ("", "")
+        assert one.rows("files") == {"1@w2": []}

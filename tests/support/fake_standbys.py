@@ -1,0 +1,142 @@
+"""Simulated agents that copy and promote standbys, through the manager's real messages."""
+
+import asyncio
+from collections import defaultdict
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+
+from common.ids import id_source
+from common.model.node import Node, NodeState
+from common.model.recovery import Recovery
+from common.model.standby import Standby, StandbyProgress
+from manager.control.loop import run_together
+from manager.data.standbys.assignments import standby_assignments
+from manager.data.volumes.assignments import affected_nodes
+from manager.dispatcher.progress_reports import standby_updates
+from manager.store.verdict import Verdict
+from tests.support.fake_disks import FakeVolume
+from tests.support.world import World
+
+STEP_SECONDS = 1.0
+IDLE_SECONDS_MAX = 15.0
+
+
+@dataclass
+class StandbyAgents:
+    """A loop over nodes. The source reads the rows at one instant, and they arrive ``send_seconds`` later."""
+
+    world: World
+    frozen_seconds: float = 0.01
+    send_seconds: float = 2.0
+    full: set = field(default_factory=set)
+    unreachable: set = field(default_factory=set)
+    """Nodes that have a manager, but no stream to another node."""
+    source_error: str = ""
+    promotion_error: str = ""
+    stored: dict = field(default_factory=lambda: defaultdict(dict))
+    """By node and standby, the rows of each volume."""
+    freezes: list = field(default_factory=list)
+    _reports: dict = field(default_factory=lambda: defaultdict(dict))
+    _spools: dict = field(default_factory=lambda: defaultdict(dict))
+    _since: dict = field(default_factory=dict)
+    name = "simulated standbys"
+    kinds = (Node, Recovery, Standby)
+    settle_seconds = 0.0
+
+    def restart(self, node_id):
+        """The agent loses what it has in memory."""
+        self._reports.pop(node_id, None)
+        self._spools.pop(node_id, None)
+
+    def keys(self, state):
+        return list(state.nodes)
+
+    def touched(self, state, changed):
+        if isinstance(changed.new, Node):
+            return (changed.new.id,)
+        return sorted(affected_nodes(state, changed))
+
+    def reconcile(self, state, key, now, new_id):
+        if not self._is_ready(key):
+            return Verdict()
+        assigned = {one.id: one for one in standby_assignments(state, key)}
+        self.stored[key] = {one: rows for one, rows in self.stored[key].items() if one in assigned}
+        reports, changes = self._reports[key], []
+        for one in assigned.values():
+            report = reports.get(one.id, StandbyProgress())
+            if one.promotion and one.promotion.id != report.ended_id:
+                report = self._promote(one, now) or report
+                changes += self.world.disks.reconcile(state, key, now, new_id).changes
+            elif one.pass_id not in ("", report.ended_id):
+                step = self._read if key == one.source_id else self._receive
+                report = step(one, now) or report
+            reports[one.id] = replace(report, has_data=one.id in self.stored[key])
+        changes += (update.change(state) for update in standby_updates(state, key, reports))
+        is_busy = any(one.pass_id or one.promotion for one in assigned.values())
+        return Verdict(
+            changes=tuple(changes), look_again_at=now + STEP_SECONDS if is_busy else None
+        )
+
+    def _is_ready(self, node_id):
+        node = self.world.state.nodes.get(node_id)
+        return node is not None and node.status.state is NodeState.READY
+
+    def _read(self, assigned, now):
+        disk, key = self.world.disks.of(assigned.source_id), assigned.pass_id
+        if now < self._since.setdefault(key, now) + STEP_SECONDS:
+            return None
+        if any(
+            name not in disk or disk[name].created_at != at for name, at in assigned.volumes.items()
+        ):
+            return StandbyProgress(ended_id=key, error="the volume was replaced")
+        self.freezes.append(now)
+        if not self.source_error:
+            rows = {name: list(disk[name].rows) for name in assigned.volumes}
+            self._spools[assigned.source_id][key] = now, rows
+        return StandbyProgress(
+            ended_id=key, frozen_seconds=self.frozen_seconds, error=self.source_error
+        )
+
+    def _receive(self, assigned, now):
+        key, ends = assigned.pass_id, {assigned.source_id, assigned.target_id}
+        if assigned.target_id in self.full:
+            return StandbyProgress(ended_id=key, error="no space left", is_full=True)
+        spool = self._spools[assigned.source_id].get(key)
+        if spool is None or ends & self.unreachable:
+            is_over = now >= self._since.setdefault(key, now) + IDLE_SECONDS_MAX
+            return StandbyProgress(ended_id=key, error="no answer") if is_over else None
+        if now < spool[0] + self.send_seconds:
+            return None
+        self.stored[assigned.target_id][assigned.id] = spool[1]
+        # A step later, so that a fault can leave data that is newer than the managers know.
+        is_reported = now >= spool[0] + self.send_seconds + STEP_SECONDS
+        return StandbyProgress(ended_id=key) if is_reported else None
+
+    def _promote(self, assigned, now):
+        """Installs one volume per step."""
+        disks, promotion = self.world.disks, assigned.promotion
+        if self.promotion_error:
+            return StandbyProgress(ended_id=promotion.id, error=self.promotion_error)
+        began = self._since.setdefault(promotion.id, now)
+        for number, (name, keeps_as) in enumerate(promotion.keeps_as.items()):
+            if now < began + number * STEP_SECONDS:
+                return None
+            present = disks.of(assigned.target_id).get(name)
+            if present is None or present.restore_id != assigned.id:
+                rows = list(self.stored[assigned.target_id][assigned.id][name])
+                volume = FakeVolume(created_at=now, rows=rows, restore_id=assigned.id)
+                disks.install(assigned.target_id, name, volume, keeps_as)
+        return StandbyProgress(ended_id=promotion.id)
+
+
+@asynccontextmanager
+async def with_standbys(made):
+    agents = StandbyAgents(made)
+    async with asyncio.TaskGroup() as group:
+        task = group.create_task(
+            run_together([agents], made.store, made.clock, id_source(made.rng))
+        )
+        try:
+            yield agents
+        finally:
+            task.cancel()
