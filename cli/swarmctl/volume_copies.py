@@ -9,10 +9,15 @@ NOT_FOUND: Final = 404
 
 def volume_copies(client: Client, **query: str) -> list[dict[str, Any]]:
     """One item per volume and node; none from a manager of release 0.1.0, which keeps no record."""
+    return volume_records(client, **query)["Volumes"]
+
+
+def volume_records(client: Client, **query: str) -> dict[str, list[dict[str, Any]]]:
+    """The copies as "Volumes", and "Standbys" if there are any."""
     try:
-        copies: list[dict[str, Any]] = client.get("/swarmd/volumes", **query)["Volumes"]
+        records: dict[str, list[dict[str, Any]]] = client.get("/swarmd/volumes", **query)
     except ApiError as error:
         if error.status != NOT_FOUND:
             raise
-        return []
-    return copies
+        return {"Volumes": []}
+    return records

@@ -43,7 +43,7 @@ Plan = dict[str, Any]
     switch("--dry-run", "Show the plan, and change nothing"),
     switch("-y --yes", "Do not prompt for confirmation"),
     option("--to NODE", "Node that gets the volumes (default: a suitable node with room)"),
-    option("--from BACKUP", "Backup to restore (default: the newest backup or copy)", to="backup"),
+    option("--from BACKUP", "Backup to restore (default: the newest data)", to="backup"),
     repeatable("--empty VOLUME", "Start this volume without data", completes="swarm-volume"),
 )
 def recover(
@@ -57,9 +57,9 @@ def recover(
 ) -> None:
     """Bring back the volumes and services of a lost node on other nodes.
 
-    NODE is down or was removed. Each volume comes from its newest backup or copy, and migrations that are newer than
-    the data run again. The exit code is 0 once the services are healthy. The recovery continues if this command is
-    interrupted.
+    NODE is down or was removed. Each volume comes from its newest standby, backup or copy, and migrations that are
+    newer than the data run again. The exit code is 0 once the services are healthy. The recovery continues if this
+    command is interrupted.
     """
     for flag, value in (("--to", to), ("--from", backup)):
         if value == "":  # as from an unset shell variable
@@ -146,6 +146,7 @@ def _cells(volume: dict[str, Any]) -> tuple[str, ...]:
     sources = {
         "backup": f"backup {formatting.short(volume['BackupID'])}",
         "copy": f"copy on {volume['FromNode']}",
+        "standby": f"standby on {volume['FromNode']}",
     }
     at = volume["DataAt"]
     return (

@@ -21,7 +21,8 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_warnings
 from cli.swarmctl.prune import PRUNE_FLAGS, prune_one
-from cli.swarmctl.volume_copies import volume_copies
+from cli.swarmctl.volume_copies import volume_records
+from common.system.stopwatch import now
 
 _Pairs = tuple[tuple[str, str], ...]
 _CLUSTER = (
@@ -93,7 +94,8 @@ def _of_all_nodes(
 ) -> tuple[list[dict[str, str]], list[tuple[str, ApiError]]]:
     """The volumes that nodes list, and those that only the managers know of; and the nodes that did not answer."""
     answers = ask_every_node(lambda client: _volumes(client, wanted, with_usage=with_usage))
-    copies = {(copy["NodeID"], copy["Name"]): copy for copy in volume_copies(current_client())}
+    records = volume_records(current_client())
+    copies = {(copy["NodeID"], copy["Name"]): copy for copy in records["Volumes"]}
     rows, failed, answered = [], [], set()
     for name, node_id, answer in answers:
         if isinstance(answer, ApiError):
@@ -109,20 +111,29 @@ def _of_all_nodes(
         for copy in copies.values()
         if copy["NodeID"] not in answered or copy["State"] == "missing"
     ]
-    rows += [
-        {"Node": copy["Node"], **row({"Name": copy["Name"], "Driver": "local"}), **_placement(copy)}
-        for copy in (filter(_copy_filter(wanted), unlisted) if unlisted else ())
-    ]
+    unlisted += records.get("Standbys", ())
+    rows += map(_recorded_row, filter(_copy_filter(wanted), unlisted) if unlisted else ())
     return rows, failed
+
+
+def _recorded_row(copy: Mapping[str, Any]) -> dict[str, str]:
+    item = {"Name": copy["Name"], "Driver": "local"}
+    if copy.get("Size", -1) >= 0:
+        item["UsageData"] = {"Size": copy["Size"], "RefCount": 0}
+    return {"Node": copy["Node"], **row(item), **_placement(copy)}
 
 
 def _placement(copy: Mapping[str, Any]) -> dict[str, str]:
     """The fields that come from the managers; empty for a volume that they do not track."""
     state, node_state = copy.get("State", ""), copy.get("NodeState", "")
+    details = [f"node {node_state}"] if node_state in ("down", "removed") else []
+    if state == "standby":
+        at = copy["DataAt"]
+        details.insert(0, f"as of {formatting.ago(at, now()).lower()}" if at else "no data yet")
     return {
         "Services": ",".join(copy.get("Services") or ()),
         "State": state,
-        "_State": f"{state} (node {node_state})" if node_state in ("down", "removed") else state,
+        "_State": f"{state} ({', '.join(details)})" if details else state,
         **{name: copy.get(name, "") for name in ("Note", "History", "DataAt")},
     }
 
@@ -135,7 +146,7 @@ def _copy_filter(wanted: Mapping[str, str]) -> Callable[[Mapping[str, Any]], boo
     is_named = name_filter(given)
 
     def accepts(copy: Mapping[str, Any]) -> bool:
-        is_dangling = not copy["Services"] and copy["State"] != "stale"
+        is_dangling = not copy["Services"] and copy["State"] not in ("stale", "standby")
         return (
             is_named(copy["Name"])
             and given.accepts("dangling", lambda value: (value in ("1", "true")) == is_dangling)

@@ -44,6 +44,7 @@ def history(volume: str, format_: str | None, *, quiet: bool) -> None:
 
 def _row(found: dict[str, Any]) -> dict[str, str]:
     backups = [formatting.short(one["ID"]) for one in found["Backups"]]
+    standbys = (f"{one['Node']} (standby)" for one in found.get("Standbys", ()))
     return {
         **{name: found[name] for name in _FIELDS},
         "Copies": ",".join(one["Node"] for one in found["Copies"]),
@@ -53,7 +54,7 @@ def _row(found: dict[str, Any]) -> dict[str, str]:
         ),
         "_BeganAt": _ago(found["BeganAt"]),
         "_DataAt": _ago(found["DataAt"]),
-        "_Copies": ", ".join(map(_copy, found["Copies"])),
+        "_Copies": ", ".join((*map(_copy, found["Copies"]), *standbys)),
         "_Backups": f"{backups[0]} and {len(backups) - 1} older"
         if backups[1:]
         else "".join(backups),

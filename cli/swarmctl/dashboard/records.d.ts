@@ -146,8 +146,12 @@ interface Volume {
   State: string;
   Services: string[];
   Note: string;
-  Blocked: string;
-  Move: { To: string; Phase: string; BytesDone: number; BytesTotal: number } | null;
+  DataAt: string;
+  /** Only a standby has these two. */
+  ID?: string;
+  Size?: number;
+  Blocked?: string;
+  Move?: { To: string; Phase: string; BytesDone: number; BytesTotal: number } | null;
 }
 
 interface RecoveryPlan {

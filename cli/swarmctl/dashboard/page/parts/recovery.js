@@ -50,7 +50,7 @@ const volumeTable = (plan) =>
     Volume: ({ Name }) => h("span.name", {}, Name),
     Services: ({ Services }) => Services.join(", "),
     From: ({ Source, BackupID, FromNode }) =>
-      Source === "backup" ? `backup ${BackupID.slice(0, 12)}` : Source === "copy" ? `copy on ${FromNode}` : Source,
+      Source === "backup" ? `backup ${BackupID.slice(0, 12)}` : FromNode ? `${Source} on ${FromNode}` : Source,
     "Data as of": ({ DataAt }) => DataAt && [when(DataAt), h("p.reason", {}, DataAt.replace(/\.\d+/, ""))],
     To: ({ To }) => To || "other replicas' nodes",
   });

@@ -6,8 +6,12 @@ import { bytes, secondsOf, sentence } from "../format.js";
 import { swarm } from "../swarm.js";
 import { badge, bar, dotted, muted, nodeLink, serviceLink, table, when } from "./ui.js";
 
-/** @param {string} [nodeId] @returns {import("../api.js").Resource<{Volumes: Volume[]}>} */
+/** @param {string} [nodeId] @returns {import("../api.js").Resource<{Volumes: Volume[], Standbys?: Volume[]}>} */
 export const volumeList = (nodeId) => resource(`/swarmd/volumes${nodeId ? `?node=${nodeId}` : ""}`, { seconds: 3 });
+
+/** Each standby follows the copies of its volume. @param {{Volumes: Volume[], Standbys?: Volume[]}} list */
+export const withStandbys = ({ Volumes, Standbys }) =>
+  Standbys ? [...Volumes, ...Standbys].sort((a, b) => a.Name.localeCompare(b.Name)) : Volumes;
 
 /** The role deploy may not read it. @returns {import("../api.js").Resource<BackupStatus>} */
 export const backupStatus = () =>
@@ -19,7 +23,8 @@ export const backupStatus = () =>
 const unknown = (reason) => h("span.muted", { title: sentence(reason) }, "unknown");
 
 /** Its node has to read every directory for this, so only the nodes of visible rows are asked. @param {Volume} volume */
-function size({ Name, NodeID, NodeState }) {
+function size({ Name, NodeID, NodeState, Size }) {
+  if (Size !== undefined) return Size < 0 ? unknown("its node has not measured it") : bytes(Size);
   if (NodeState !== "ready") return unknown(`its node is ${NodeState}`);
   if (swarm.client.Role === "deploy") return unknown("the role deploy may not see disk usage");
   /** @type {import("../api.js").Resource<DiskUsage>} */
@@ -41,7 +46,8 @@ function lastBackup(volume, { data, error }) {
 }
 
 /** @param {Volume} volume */
-function state({ State, Move, Blocked }) {
+function state({ State, Move, Blocked, DataAt }) {
+  if (State === "standby") return [badge(State), h("p.reason", {}, DataAt ? ["As of ", when(DataAt)] : "No data yet")];
   if (!Move) return badge(Blocked ? "blocked" : State, State === "current" && !Blocked ? "In use" : undefined);
   const progress = `${Move.Phase}, ${bytes(Move.BytesDone)} of ${bytes(Move.BytesTotal)}`;
   return [
@@ -53,7 +59,7 @@ function state({ State, Move, Blocked }) {
 /** @param {Volume[]} volumes */
 export function volumeTable(volumes, withNode = true) {
   const backups = backupStatus();
-  return table(volumes, (volume) => `${volume.Name} ${volume.NodeID}`, {
+  return table(volumes, (volume) => `${volume.Name} ${volume.ID ?? volume.NodeID}`, {
     Volume: ({ Name, Note, Blocked }) => [
       h("span.name", {}, Name),
       (Blocked || Note) && h("p.reason", {}, sentence(Blocked || Note)),
@@ -62,6 +68,6 @@ export function volumeTable(volumes, withNode = true) {
     ...(withNode && { Node: (volume) => nodeLink(volume.NodeID) }),
     "Used by": (volume) => dotted(...volume.Services.map(serviceLink)),
     Size: size,
-    "Last backup": (volume) => lastBackup(volume, backups),
+    "Last backup": (volume) => volume.State !== "standby" && lastBackup(volume, backups),
   });
 }

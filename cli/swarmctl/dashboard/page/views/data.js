@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { secondsOf } from "../format.js";
 import { isAboutData, problemCard } from "../parts/problems.js";
 import { empty, heading, loaded, matching, noMatch, notice, search, when } from "../parts/ui.js";
-import { backupStatus, volumeList, volumeTable } from "../parts/volumes.js";
+import { backupStatus, volumeList, volumeTable, withStandbys } from "../parts/volumes.js";
 import { swarm } from "../swarm.js";
 
 /** @returns {View} */
@@ -16,19 +16,20 @@ export function data() {
         secondsOf(backups.NextRunAt) > 0 && ["next ", when(backups.NextRunAt)],
       ]
     : [];
-  const list = loaded(volumeList(), "the volumes", ({ Volumes }) => {
-    if (!Volumes.length)
+  const list = loaded(volumeList(), "the volumes", (listed) => {
+    const volumes = withStandbys(listed);
+    if (!volumes.length)
       return empty(
         "No service has a volume yet",
         h("p", {}, "Named volumes appear here once a task has mounted them."),
       );
-    const found = matching(Volumes, (volume) => `${volume.Name} ${volume.Node} ${volume.Services}`);
+    const found = matching(volumes, (volume) => `${volume.Name} ${volume.Node} ${volume.Services}`);
     return [
       backups?.Enabled === false &&
         notice(
           "warn",
           "Backups are off",
-          "Each volume exists only on its node. See ",
+          listed.Standbys ? "A standby does not replace a backup. See " : "Each volume exists only on its node. See ",
           h("code", {}, "swarmctl backup --help"),
           ".",
         ),

@@ -22,7 +22,7 @@ import {
   table,
   when,
 } from "../parts/ui.js";
-import { volumeList, volumeTable } from "../parts/volumes.js";
+import { volumeList, volumeTable, withStandbys } from "../parts/volumes.js";
 import { href } from "../router.js";
 import { allNodes, currentTasksOf, problemsOf, swarm } from "../swarm.js";
 
@@ -110,9 +110,10 @@ export function node(route) {
     ),
     section(
       "Volumes",
-      loaded(volumes, "the volumes", ({ Volumes }) =>
-        Volumes.length ? volumeTable(Volumes, false) : empty("No service has a volume on this node"),
-      ),
+      loaded(volumes, "the volumes", (listed) => {
+        const found = withStandbys(listed);
+        return found.length ? volumeTable(found, false) : empty("No service has a volume on this node");
+      }),
     ),
   ];
   return { title: one.Name, content };
