@@ -19,6 +19,7 @@ from manager.data.volumes.claims import (
     is_abandoned,
     is_evacuated,
     is_missing,
+    is_node_lost,
     is_replaced_while_down,
     is_single,
     is_void,
@@ -30,7 +31,7 @@ from manager.data.volumes.claims import (
     why_unusable,
 )
 from manager.data.volumes.groups import can_meet
-from manager.data.volumes.standbys import complete_standby
+from manager.data.volumes.standbys import needs_recovery
 from manager.store.state import State
 
 
@@ -69,15 +70,15 @@ def affinity_of_claim(
     state: State, service: Service, task: Task, volume: NamedVolume, claimed: VolumeCopy
 ) -> Affinity | None:
     """The affinity of a slot that has a claim; None if the claim no longer binds it."""
-    has_standby = complete_standby(state, claimed) is not None
-    if has_standby and is_abandoned(state, claimed):
+    must_wait = is_node_lost(state, claimed.node_id) and needs_recovery(state, claimed)
+    if must_wait and is_abandoned(state, claimed):
         host = host_of(state, claimed)
-        waits = f"volume {volume.name} was on node {host}: `swarmctl node recover {host}` switches to its standby"
+        waits = f"volume {volume.name} is on node {host}, which was given up: run `swarmctl node recover {host}`"
         return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=waits)
     if has_options(claimed) or is_abandoned(state, claimed) or is_void(state, claimed):
         return None
     unusable = why_unusable(state.nodes[claimed.node_id])
-    if unusable == DOWN and is_replaced_while_down(service) and not has_standby:
+    if unusable == DOWN and is_replaced_while_down(service) and not must_wait:
         return None
     if not is_single(service, volume) and _is_crowded_out(state, task, claimed):
         return None

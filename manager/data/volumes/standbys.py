@@ -3,7 +3,7 @@
 from common.model.standby import Standby
 from common.model.volume import VolumeCopy
 from common.services.standby_labels import standby_seconds
-from manager.data.volumes.claims import is_node_lost
+from manager.data.volumes.claims import has_options, is_node_lost
 from manager.data.volumes.groups import VolumeGroup, group_of
 from manager.data.volumes.histories import history_id
 from manager.store.state import State
@@ -33,6 +33,14 @@ def standbys_of(state: State, copy: VolumeCopy) -> list[Standby]:
 def complete_standby(state: State, copy: VolumeCopy) -> Standby | None:
     """The best standby with data of the copy. Its node may be down."""
     return next((one for one in standbys_of(state, copy) if one.is_complete), None)
+
+
+def needs_recovery(state: State, copy: VolumeCopy) -> bool:
+    """Whether only a recovery may take its slots to another node. That holds before the first pass too."""
+    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
+    is_wanted = any(standby_seconds(service.spec.labels) for service in services)
+    is_local = copy.is_created and not has_options(copy)
+    return (is_wanted and is_local) or complete_standby(state, copy) is not None
 
 
 def is_available(state: State, standby: Standby) -> bool:

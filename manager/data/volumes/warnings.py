@@ -31,7 +31,7 @@ from manager.data.volumes.groups import suits_all
 from manager.data.volumes.histories import records_histories
 from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.losses import loss_of, recovery_advice
-from manager.data.volumes.standbys import complete_standby
+from manager.data.volumes.standbys import needs_recovery
 from manager.store.state import State
 
 WARNINGS_MAX = 20
@@ -71,7 +71,7 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
             continue
         loss = loss_of(state, inventory, copy) if records_histories(state) else None
         advice = f"; {recovery_advice(state, loss, now)}" if loss else ""
-        if services and complete_standby(state, copy):
+        if services and needs_recovery(state, copy):
             found.append(f"{and_more(services)} waits for volume {copy.name}{advice}")
         elif services and copy.is_created:
             start = f"when {and_more(services)} starts on another node"
@@ -150,7 +150,7 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
             "stays there unless a replica takes it to a node without a copy"
         )
     for copy in _claimed_by(service, copies):
-        if is_abandoned(state, copy) and not complete_standby(state, copy):
+        if is_abandoned(state, copy) and not needs_recovery(state, copy):
             yield _loss(state, copy)
 
 

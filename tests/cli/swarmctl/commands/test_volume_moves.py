@@ -7,8 +7,9 @@ import pytest
 
 from cli.swarmctl.failover import FAILOVER_SECONDS
 from cli.swarmctl.follow import OLDER_MANAGER
+from common.model.engine_json import rfc3339
 from common.operation import BYTES, Row
-from common.system.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch, now
 from tests.cli.swarmctl.conftest import Run
 from tests.support.statuses import NO_LEADER, NO_ROUTE, status
 from tests.support.unix_api import Answer, UnixApi
@@ -253,3 +254,21 @@ def test_a_credential_that_may_not_measure_volumes_gets_the_list(api: UnixApi, r
     code, out, err = run("volume", "ls", "--all-nodes")
     assert (code, err) == (0, "")
     assert " ".join(out.splitlines()[1].split()) == "w1 local db N/A pg,backup current"
+
+
+@pytest.mark.usefixtures("listed")
+def test_a_standby_is_listed_with_its_age_beside_another_copy_on_its_node(api, run):
+    standbys = [
+        copy("db", "w1", "standby", Size=3000, DataAt=rfc3339(now() - 7300)),
+        copy("db", "w2", "standby", Size=-1, DataAt="", NodeState="down"),
+    ]
+    api.answer(
+        "GET /swarmd/volumes", {"Volumes": [copy("db", "w1", "stale")], "Standbys": standbys}
+    )
+    assert [
+        " ".join(line.split()) for line in run("volume", "ls", "--all-nodes")[1].splitlines()[1:]
+    ] == [
+        "w1 local db 2kB stale",
+        "w1 local db 3kB standby (as of 2 hours ago)",
+        "w2 local db N/A standby (no data yet, node down)",
+    ]

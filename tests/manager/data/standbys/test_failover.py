@@ -84,6 +84,15 @@ async def test_a_service_with_a_standby_does_not_start_empty(cause):
         assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
 
 
+async def test_nor_does_it_start_empty_before_the_first_pass():
+    async with site(others=()) as one:
+        await one.lose(removes=True)
+        await one.join("w2")
+        await one.advance(100)
+        assert one.rows() == {}
+        assert (await one.recover(empty=("data", "wal")), one.rows()) == ("", {"1@w2": []})
+
+
 async def test_a_directory_that_disappears_is_recovered_from_the_standby():
     async with site() as one:
         volume = one.world.disks.of(one.ids["w1"])["data"]
