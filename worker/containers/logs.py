@@ -52,14 +52,17 @@ def open_log(path: str) -> list[IO[bytes]]:
     """Opens the files of a log, oldest first; they stay readable after a rotation."""
     files: list[IO[bytes]] = []
     seen = set()
+    is_after_gap = False
     for number in range(_ROTATED_MAX + 1):
         name = f"{path}.{number}" if number else path
         try:
             file = open(name, "rb")  # noqa: PTH123, SIM115 - the caller closes it
         except FileNotFoundError:
-            if number:
+            if is_after_gap:
                 break
+            is_after_gap = True  # during a rotation, one name at a time is missing
             continue
+        is_after_gap = False
         identity = os.fstat(file.fileno()).st_ino
         if identity in seen:  # rotated between two opens
             file.close()
@@ -303,7 +306,8 @@ class LogReader:
         """Moves to the next file at the end of one; False if there is none yet."""
         current = files[0]
         if len(files) == 1:
-            if current.tell() > current.seek(0, 2):  # it was truncated
+            # A seek to the end would skip what was appended since the last read.
+            if current.tell() > os.fstat(current.fileno()).st_size:  # it was truncated
                 current.seek(0)
                 return True
             if not was_rotated(self._path, current):

@@ -1,12 +1,14 @@
 """Reading rotated logs: the tail, the bounds, and following through rotation to the end."""
 
 import asyncio
+import io
 import json
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from typing_extensions import override
 
 from common.model.engine_json import rfc3339
 from tests.support.fake_clock import FakeClock, settle
@@ -171,6 +173,37 @@ async def test_following_a_log_of_one_file_survives_its_truncation(tmp_path: Pat
         follower.ended = True
         await follower.clock.advance(1)
     assert follower.seen == [3]
+
+
+async def test_a_line_appended_just_after_a_read_found_the_end_is_not_skipped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    follower, late = Follower(tmp_path / "log"), [2, 3]
+
+    class RacedFile(io.BufferedReader):
+        @override
+        def read(self, size: int | None = -1) -> bytes:
+            block = super().read(size)
+            if not block and late:
+                follower.say(late.pop(0))
+            return block
+
+    monkeypatch.setattr(logs, "open_log", lambda path: [RacedFile(io.FileIO(path))])
+    follower.say(1)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(follower.run())
+        await follower.clock.advance(1)
+        follower.say(4)
+        follower.ended = True
+        await follower.clock.advance(1)
+    assert follower.seen == [1, 2, 3, 4]
+
+
+async def test_a_log_is_read_whole_in_the_middle_of_a_rotation(tmp_path: Path) -> None:
+    path = write(tmp_path, [1], [2], [3])
+    for old, new in (("log.2", "log.3"), ("log.1", "log.2"), ("log", "log.1")):
+        (tmp_path / old).rename(tmp_path / new)
+        assert await read(path) == [1, 2, 3]
 
 
 async def test_a_line_in_two_writes_is_one_line(tmp_path: Path) -> None:
