@@ -26,7 +26,7 @@ from manager.api.interfaces import LogReader, LogSelection, RunningManager, Swar
 from manager.api.manager_access import has_leader, manager_of
 from manager.api.render.redaction import hides_values
 from manager.ca.removed_nodes import removed_name
-from manager.logbroker.broker import INCOMPLETE
+from manager.logbroker.broker import INCOMPLETE, is_warning
 from manager.logbroker.follow import RETRY_SECONDS, TOLD_AFTER_ATTEMPTS
 from manager.logbroker.gone import DELETED, in_place_of_log, node_removed
 from manager.logbroker.positions import Positions
@@ -170,14 +170,10 @@ class _Output:
         try:
             async with aclosing(self._reader.read(task_ids, selection)) as lines:
                 async for line in lines:
-                    if not accept(line):
-                        continue
-                    # A node could name a task that the client may not see.
-                    is_gone = line.data == CONTAINER_REMOVED and line.task_id in asked
-                    if is_gone and (task := self._state.tasks.get(line.task_id)):
-                        await self.put_gone(task, line.data)
-                    else:
-                        await self._put(line)
+                    # An accepted line counts as delivered, and a leader change cancels the wait for the lock.
+                    async with self._one_at_a_time:
+                        if is_warning(line) or accept(line):
+                            await self._put_received(line, asked)
         except ConnectionResetError:
             return  # the client has left, and ``while_connected`` ends everything else
         except SwarmdError as error:
@@ -203,10 +199,17 @@ class _Output:
     async def end(self) -> web.StreamResponse:
         return await self._response.end()
 
+    async def _put_received(self, line: LogLine, asked: frozenset[str]) -> None:
+        # A node could name a task that the client may not see.
+        is_gone = line.data == CONTAINER_REMOVED and line.task_id in asked
+        if is_gone and (task := self._state.tasks.get(line.task_id)):
+            await self.put_gone(task, line.data)
+        else:
+            await self._put(line)
+
     async def _put(self, line: LogLine, task: Task | None = None) -> None:
         details = self._details(line, task) if self.options.details else None
-        async with self._one_at_a_time:
-            await self._response.line(line.stream, line.moment_ns, line.data, details)
+        await self._response.line(line.stream, line.moment_ns, line.data, details)
 
     def _details(self, line: LogLine, task: Task | None) -> dict[str, str]:
         task = task or self._state.tasks.get(line.task_id)
@@ -278,7 +281,8 @@ class _Follower:
         self._manager, self._wanted, self._output, self._clock = manager, wanted, output, clock
         self._selection = _selection(output.options)
         now_ns = in_nanoseconds(clock.now())
-        self._positions = Positions(self._selection.since_ns, now_ns, self._selection.tail)
+        present = wanted.tasks(manager.store.state)
+        self._positions = Positions(present, self._selection.since_ns, now_ns, self._selection.tail)
 
     async def run(self) -> None:
         """Follows; after a change of the leader it goes on where it was interrupted."""

@@ -52,12 +52,14 @@ class LogStream:
         Raises:
             UnavailableError: lines are missing, and why.
         """
-        while not self._batches and not self._has_ended:
-            self._changed.clear()
-            await self._changed.wait()
-        if self._batches:
+        while self._batches or not self._has_ended:
+            if not self._batches:
+                self._changed.clear()
+                await self._changed.wait()
+                continue
             self._post(LogMore(request_id=self.request_id))
-            return self._batches.popleft()
+            if lines := self._batches.popleft():  # a leader of 0.2.0 or earlier sends empty ones
+                return lines
         if self._error is not None:
             raise self._error
         return ()

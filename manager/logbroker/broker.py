@@ -148,7 +148,9 @@ class _Reading:
         async def copy(request: LogRequest, accept: Callable[[LogLine], bool]) -> None:
             async with aclosing(self._sources.read_logs(node_id, request)) as batches:
                 async for lines in batches:
-                    await self._queue.put(tuple(filter(accept, lines)))
+                    # A manager of 0.2.0 or earlier takes an empty batch for the end of the stream.
+                    if accepted := tuple(filter(accept, lines)):
+                        await self._queue.put(accepted)
 
         try:
             if self._selection.follow:
@@ -184,6 +186,11 @@ class _Reading:
         data = f"{_warning([error])}\n".encode()
         line = LogLine(task_id=task_id, stream="stderr", at=self._clock.now(), data=data)
         await self._queue.put((line,))
+
+
+def is_warning(line: LogLine) -> bool:
+    """Whether a line is the leader's report of missing logs, rather than part of its task's log."""
+    return not line.at_ns and line.data.startswith(INCOMPLETE.encode())
 
 
 def _warning(faults: Sequence[str]) -> str:

@@ -38,7 +38,7 @@ class NodeFollower:
             NotLeaderError: another manager leads (by now).
         """
         now_ns = in_nanoseconds(self._clock.now())
-        positions = Positions(request.since_ns, now_ns, request.tail)
+        positions = Positions(request.task_ids, request.since_ns, now_ns, request.tail)
         requests, attempts = [request], 0
         while requests:
             began = self._clock.monotonic()

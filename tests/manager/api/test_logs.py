@@ -1,11 +1,12 @@
 """Logs of services and tasks through the API."""
 
 import asyncio
+from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
 
 import pytest
 
-from common.engine_api.logs import STDERR, STDOUT, SYSTEM_ERROR, frame
+from common.engine_api.logs import STDERR, STDOUT, SYSTEM_ERROR, LogResponse, frame
 from common.errors import NotLeaderError, UnavailableError
 from common.model.container_spec import ContainerSpec
 from common.model.engine_json import in_nanoseconds
@@ -142,6 +143,58 @@ async def test_following_goes_on_when_another_manager_leads(swarm: ApiSwarm) -> 
         ([FIRST.id], LogSelection(follow=True, stderr=False, tail=3)),
         ([FIRST.id], LogSelection(follow=True, stderr=False, since_ns=since_ns)),
     ]
+
+
+async def test_a_warning_of_the_leader_does_not_move_the_resume_position(swarm: ApiSwarm) -> None:
+    await _fill(swarm)
+    logs, one = swarm.manager.logs, _line(FIRST, b"one\n")
+    warning = f"{INCOMPLETE}: node n is not available\n".encode()
+    logs.lines = [one, replace(one, stream="stderr", at=NOW + 5, data=warning)]
+    logs.fault = NotLeaderError("the leader has changed")
+    answer = await swarm.client.get(f"/tasks/{FIRST.id}/logs?stdout=1&stderr=1&follow=1")
+    before = frame(STDOUT, b"one\n") + frame(STDERR, warning)
+    assert await answer.content.readexactly(len(before)) == before
+    await settle()
+    logs.lines, logs.fault = [one, replace(one, at=NOW + 1, data=b"two\n")], None
+    await swarm.clock.advance(RETRY_SECONDS)
+    assert await answer.read() == frame(STDOUT, b"two\n")
+
+
+async def test_a_line_that_waits_for_a_slow_client_survives_a_leader_change(
+    swarm: ApiSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    written: list[bytes] = []
+    changed, drained = asyncio.Event(), asyncio.Event()
+    third = task_of(WEB, 3, node_id=NODE_ID)
+
+    async def write(_self: LogResponse, _stream: int, data: bytes) -> None:
+        written.append(data)
+        await drained.wait()
+
+    async def read(task_ids: Sequence[str], _: LogSelection) -> AsyncGenerator[LogLine, None]:
+        if FIRST.id in task_ids and not changed.is_set():
+            await changed.wait()
+            raise NotLeaderError("the leader has changed")
+        for line in (_line(SECOND, b"two"), _line(third, b"three")):
+            if line.task_id in task_ids:
+                yield line
+
+    monkeypatch.setattr(LogResponse, "_write", write)
+    monkeypatch.setattr(swarm.manager.logs, "read", read)
+    await swarm.add(WEB)
+    await swarm.add(FIRST)
+    answer = await swarm.client.get("/services/web/logs?stdout=1&follow=1")
+    for task in (SECOND, third):
+        await settle()
+        await swarm.add(task)
+    await settle()
+    changed.set()
+    await settle()
+    assert written == [b"two"]
+    drained.set()
+    await swarm.clock.advance(RETRY_SECONDS)
+    answer.close()
+    assert written == [b"two", b"three"]
 
 
 async def test_who_follows_is_told_that_no_manager_leads(swarm: ApiSwarm) -> None:

@@ -139,6 +139,19 @@ async def test_following_goes_on_when_a_node_is_back(store: Store) -> None:
     assert (second.tail, second.since_ns) == (-1, 10**9)
 
 
+async def test_a_resume_within_one_write_brings_its_rest_and_no_empty_batch(store: Store) -> None:
+    first, second = (line("c", "1"),), (line("c", "2"),)
+    sources, clock = FakeSources({"n2": [first]}, gone={"n2"}), FakeClock()
+    reading = broker(store, sources, clock).read_batches(["c"], Selection(follow=True))
+    async with aclosing(reading) as batches:
+        assert await anext(batches) == first
+        await settle()
+        sources.gone.clear()
+        sources.batches["n2"] = [first, second]
+        await clock.advance(RETRY_SECONDS)
+        assert [lines async for lines in batches] == [second]
+
+
 async def test_following_ends_with_a_node_that_is_removed(store: Store) -> None:
     await store.propose([Delete(table="node", id="n2")])
     sources = FakeSources(missing={"n2"})

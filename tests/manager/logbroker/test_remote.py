@@ -32,6 +32,7 @@ class FakeBroker:
     """Of the leader: gives numbered lines of each task, then waits, ends, or fails."""
 
     count: int = 1
+    empty_batches: int = 0
     fault: SwarmdError | None = None
     goes_on: bool = False
     asked: list[tuple[Sequence[str], Selection]] = field(default_factory=list)
@@ -45,6 +46,8 @@ class FakeBroker:
         self.asked.append((task_ids, selection))
         self.open += 1
         try:
+            for _ in range(self.empty_batches):
+                yield ()
             for number in range(self.count):
                 self.given += 1
                 yield (line(f"{task_ids[0]}{number}"),)
@@ -112,6 +115,12 @@ async def test_the_lines_come_from_the_leader_as_they_were_asked_for() -> None:
         assert await world.read() == [b"a0", b"a1", b"a2"]
         ((task_ids, asked),) = world.broker.asked
         assert (task_ids, asked.follow, asked.tail) == (("a",), True, 7)
+
+
+async def test_empty_batches_of_an_older_leader_do_not_end_the_stream() -> None:
+    async with World().running() as world:
+        world.broker.empty_batches = LOG_WINDOW + 1
+        assert await world.read() == [b"a0"]
 
 
 async def test_missing_lines_are_told_as_the_leader_tells_them() -> None:
