@@ -14,6 +14,7 @@ import runpy
 import select
 import signal
 import socket
+import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -118,6 +119,16 @@ def _show_command(words: Sequence[str]) -> None:
         memory.write(text.ljust(end - start, b"\0"))
 
 
+def _cache_restic_probe() -> None:
+    """Probes the installed restic once for all daemons: it costs as much CPU time as the rest of a start."""
+    watch = sys.modules.get("worker.agent.restic_watch")  # earlier releases have none
+    if watch is not None and (installed := watch.find_program()):
+        probe = watch.probe
+        with contextlib.suppress(subprocess.TimeoutExpired):  # then each daemon tries by itself
+            facts = probe(installed)
+            watch.probe = lambda program: facts if program == installed else probe(program)
+
+
 def _run_script(path: str) -> None:
     runpy.run_path(path, run_name="__main__")
 
@@ -151,6 +162,7 @@ if __name__ == "__main__":
             package.submodule_search_locations or (), f"{package.name}."
         ):
             importlib.import_module(found.name)
+    _cache_restic_probe()
     gc.freeze()  # a collection in a child would write to every object
     received = _serve()
     _prepare(program, received)
