@@ -9,6 +9,7 @@ _libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c
 _libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 _PUNCH_HOLE_KEEP_SIZE = 0x03
 _SYNC_FILE_RANGE_WRITE = 0x02
+_SYNC_FILE_RANGE_WRITE_AND_WAIT = 0x07
 
 
 def punch_hole(file: int, offset: int, length: int) -> None:
@@ -33,6 +34,19 @@ def start_writeback(file: int) -> None:
     Raises:
         OSError: as sync_file_range(2) says.
     """
-    if _libc.sync_file_range(file, 0, 0, _SYNC_FILE_RANGE_WRITE) != 0:
+    _sync_file_range(file, _SYNC_FILE_RANGE_WRITE)
+
+
+def write_back(file: int) -> None:
+    """Writes all dirty pages of a file and waits for them. Unlike fsync, it commits no journal and flushes no cache.
+
+    Raises:
+        OSError: as sync_file_range(2) says.
+    """
+    _sync_file_range(file, _SYNC_FILE_RANGE_WRITE_AND_WAIT)
+
+
+def _sync_file_range(file: int, flags: int) -> None:
+    if _libc.sync_file_range(file, 0, 0, flags) != 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

@@ -25,13 +25,10 @@ from worker.volumes.moves.messages import (
     receive,
     send,
 )
-from worker.volumes.transfer.session import Progress, TreeReceiver
+from worker.volumes.transfer.session import Progress, TreeReceiver, needs_another_pass
 
 COPYING_MAX: Final = 2
 """Moves that copy at the same time while their users run."""
-PASSES_MAX: Final = 5
-SHORT_PASS_SECONDS: Final = 1.0
-"""After a pass this short, little has changed in the meantime."""
 OPEN_VOLUMES_MAX: Final = 12
 """Volumes of a move that are copied while their users run, each over a stream of its own. The others follow one by one
 in the final pass."""
@@ -78,14 +75,6 @@ class TargetDependencies:
     clock: Clock
     copying: set[str] = field(default_factory=set)
     """The moves that count towards ``COPYING_MAX``."""
-
-
-def needs_another_pass(seconds: list[float]) -> bool:
-    """Whether to copy again while the users run, given the duration of each pass so far. Pure."""
-    if not seconds:
-        return True
-    is_converging = len(seconds) == 1 or seconds[-1] < 0.8 * seconds[-2]
-    return seconds[-1] > SHORT_PASS_SECONDS and is_converging and len(seconds) < PASSES_MAX
 
 
 class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):

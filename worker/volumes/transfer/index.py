@@ -1,26 +1,30 @@
-"""What one side remembers about the tree between passes, in a temporary SQLite database with a bounded cache."""
+"""What one side remembers about the tree between passes, in an SQLite database with a bounded cache."""
 
 import os
 import sqlite3
 from collections.abc import Iterator
-from itertools import chain, count, islice
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
 CACHE_KIB: Final = 16 * 1024
 """Enough for about 120,000 files. Beyond it SQLite uses an unlinked file in ``$SQLITE_TMPDIR``."""
+STORED_CACHE_KIB: Final = 512
+"""Of an index with a file, which the page cache holds."""
 NAMES_IN_MEMORY_MAX: Final = 100_000
 """Names of all open directories together; further directories are sorted in the database."""
 TOP: Final = 0
 """The id of the root's parent."""
 _PAGE_ROWS: Final = 128
-_SCHEMA: Final = f"""
-PRAGMA journal_mode = OFF;
-PRAGMA cache_size = -{CACHE_KIB};
-CREATE TABLE entries (parent, name, id, stamp, is_settled, summary, PRIMARY KEY (parent, name)) WITHOUT ROWID;
-CREATE TABLE segments (file, offset, layout, checksums, PRIMARY KEY (file, offset)) WITHOUT ROWID;
-CREATE TABLE links (inode PRIMARY KEY, id, path) WITHOUT ROWID;
-CREATE TABLE names (parent, name, PRIMARY KEY (parent, name)) WITHOUT ROWID;
+_TEMPORARY: Final = f"PRAGMA journal_mode = OFF; PRAGMA cache_size = -{CACHE_KIB};"
+_STORED: Final = f"PRAGMA synchronous = OFF; PRAGMA cache_size = -{STORED_CACHE_KIB};"
+_SCHEMA: Final = """
 BEGIN;
+CREATE TABLE IF NOT EXISTS entries (parent, name, id, stamp, is_settled, summary, PRIMARY KEY (parent, name))
+    WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS segments (file, offset, layout, checksums, PRIMARY KEY (file, offset)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS links (inode PRIMARY KEY, id, path) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS names (parent, name, PRIMARY KEY (parent, name)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS tree (digest);
 """
 
 
@@ -41,15 +45,56 @@ class Entry(NamedTuple):
 class Index:
     """The entries of each directory, the checksums of large files, and the files with several names."""
 
-    def __init__(self) -> None:
-        self._db = sqlite3.connect("", isolation_level=None)
-        self._db.executescript(_SCHEMA)
-        self._ids = count(TOP + 1)
+    def __init__(self, path: str = "") -> None:
+        """With a ``path``, what was committed survives the process. The file is unusable after a power failure."""
+        self._db = sqlite3.connect(path, isolation_level=None)
+        self._db.executescript((_STORED if path else _TEMPORARY) + _SCHEMA)
+        self._last_id: int = self._db.execute("SELECT max(id) FROM entries").fetchone()[0] or TOP
         self._names_in_memory = 0
+        self._has_orphans = False
+
+    def close(self) -> None:
+        """Discards the changes since the last commit."""
+        self._db.close()
+
+    @property
+    def digest(self) -> bytes:
+        """The digest of the tree at the last commit; b"" without one."""
+        row = self._db.execute("SELECT digest FROM tree").fetchone()
+        return row[0] if row else b""
+
+    def commit(self, digest: bytes) -> None:
+        """Stores the index as that of the tree with this digest, without the rows below removed entries."""
+        if self._has_orphans:
+            orphans = (
+                "DELETE FROM entries WHERE parent != ? AND parent NOT IN (SELECT id FROM entries)"
+            )
+            while self._db.execute(orphans, (TOP,)).rowcount:
+                pass
+            self._db.execute("DELETE FROM segments WHERE file NOT IN (SELECT id FROM entries)")
+            self._has_orphans = False
+        self._db.execute("REPLACE INTO tree (rowid, digest) VALUES (1, ?)", (digest,))
+        self._db.execute("COMMIT")
+        self._db.execute("BEGIN")
+
+    def clear(self) -> None:
+        """Forgets the tree."""
+        self._db.execute("DELETE FROM entries")
+        self._db.execute("DELETE FROM segments")
+        self._db.execute("DELETE FROM tree")
+
+    def all_entries(self) -> Iterator[tuple[int, bytes, int, bytes, bytes]]:
+        """Yields the parent, name, id, stamp and summary of each entry."""
+        return self._db.execute("SELECT parent, name, id, stamp, summary FROM entries")
+
+    def all_segments(self) -> Iterator[tuple[int, int, bytes, bytes]]:
+        """Yields the file, offset, layout and checksums of each segment."""
+        return self._db.execute("SELECT file, offset, layout, checksums FROM segments")
 
     def new_id(self) -> int:
-        """An id that no entry has had."""
-        return next(self._ids)
+        """An id that no row refers to."""
+        self._last_id += 1
+        return self._last_id
 
     def get(self, parent: int, name: bytes) -> Entry | None:
         """One entry of a directory."""
@@ -61,10 +106,12 @@ class Index:
 
     def put(self, parent: int, entry: Entry) -> None:
         """Adds or replaces an entry."""
+        self._last_id = max(self._last_id, entry.id)
         self._db.execute("REPLACE INTO entries VALUES (?, ?, ?, ?, ?, ?)", (parent, *entry))
 
     def remove(self, parent: int, name: bytes) -> None:
-        """Removes an entry. The rows below it stay, but nothing refers to their id any more."""
+        """Removes an entry. The rows below it stay until the commit, but nothing refers to their id any more."""
+        self._has_orphans = True
         self._db.execute("DELETE FROM entries WHERE parent = ? AND name = ?", (parent, name))
 
     def listing(self, parent: int, directory: int) -> Iterator[tuple[bytes, Entry | None]]:
@@ -161,9 +208,11 @@ class Index:
         """Records the first name of an inode with several names."""
         self._db.execute("REPLACE INTO links VALUES (?, ?, ?)", (_inode(status), file, path))
 
-    def forget_first_names(self) -> None:
-        """Starts a pass."""
+    def begin_pass(self) -> None:
+        """Forgets the first names, and the listings of a walk that ended early."""
         self._db.execute("DELETE FROM links")
+        self._db.execute("DELETE FROM names")
+        self._names_in_memory = 0
 
 
 def _inode(status: os.stat_result) -> bytes:

@@ -183,11 +183,6 @@ def size_of(stamp: bytes) -> int:
     return int(stamp.split()[2])
 
 
-def is_same_inode(one: bytes, other: bytes) -> bool:
-    """Whether two stamps have the same inode number."""
-    return one.partition(b" ")[0] == other.partition(b" ")[0]
-
-
 def is_same_atime(one: bytes, other: bytes) -> bool:
     """Whether two stamps have the same access time."""
     return one.rpartition(b" ")[2] == other.rpartition(b" ")[2]

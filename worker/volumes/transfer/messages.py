@@ -5,13 +5,15 @@ Operations travel in frames: a length of four bytes, then a msgpack array.
 """
 
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
-from common.encoding.codec import decode, encode, tagged
+from common.encoding.codec import CodecError, decode, encode, tagged
 from common.errors import InvalidInputError, UnavailableError
 
+T = TypeVar("T")
 COPY: Final = b"c"
 FINISH: Final = b"f"
 """The requests for a pass. A later version of the format uses other letters."""
@@ -166,20 +168,21 @@ tagged(Enter, Leave, Remove, SmallFile, Special, HardLink, Open, Write, Punch, C
 tagged(Totals, Scanned, End, Confirm, Failure)
 
 
-def protocol_error(what: str) -> InvalidInputError:
-    """The error for something that a correct source never sends."""
-    return InvalidInputError(f"invalid data from the source node: {what}")
+def protocol_error(what: str, peer: str = "source") -> InvalidInputError:
+    """The error for something that a correct peer never sends."""
+    return InvalidInputError(f"invalid data from the {peer} node: {what}")
 
 
 class Output:
     """Batches operations into frames."""
 
-    def __init__(self, connection: socket.socket) -> None:
-        self._connection = connection
-        self._batch: list[Operation] = []
+    def __init__(self, write: Callable[[bytes], object]) -> None:
+        self.write = write
+        """It may be replaced after a ``flush``."""
+        self._batch: list[object] = []
         self._bytes = 0
 
-    def send(self, operation: Operation, payload_bytes: int = 0) -> None:
+    def send(self, operation: object, payload_bytes: int = 0) -> None:
         """Queues an operation; ``payload_bytes`` is the size of its data, link target and extended attributes."""
         self._batch.append(operation)
         self._bytes += _OPERATION_BYTES + payload_bytes
@@ -191,31 +194,51 @@ class Output:
         batch, self._batch, self._bytes = self._batch, [], 0
         if batch:
             frame = encode(batch)
-            self._connection.sendall(len(frame).to_bytes(_LENGTH_BYTES, "big"))
-            self._connection.sendall(frame)
+            self.write(len(frame).to_bytes(_LENGTH_BYTES, "big"))
+            self.write(frame)
 
 
 def operations(connection: socket.socket) -> Iterator[Operation]:
-    """Yields the operations that arrive, without end.
+    """Yields the operations that arrive, as ``read_frames`` does."""
+    return read_frames(partial(receive_exactly, connection), list[Operation])
+
+
+def read_frames(
+    read: Callable[[int], bytes], kind: type[list[T]], peer: str = "source"
+) -> Iterator[T]:
+    """Yields the content of frames, without end. ``read`` returns fewer bytes only at the end of the input.
 
     Raises:
-        SwarmdError: the connection was closed, or a frame is invalid.
+        UnavailableError: the input has ended.
+        InvalidInputError: a frame is invalid.
     """
+
+    def take(size: int) -> bytes:
+        if len(data := read(size)) < size:
+            raise connection_error(peer)
+        return data
+
     while True:
-        length = int.from_bytes(_read(connection, _LENGTH_BYTES), "big")
+        length = int.from_bytes(take(_LENGTH_BYTES), "big")
         if length > FRAME_BYTES_MAX:
-            raise protocol_error(f"a frame of {length} bytes")
-        batch = decode(list[Operation], _read(connection, length))
+            raise protocol_error(f"a frame of {length} bytes", peer)
+        try:
+            batch = decode(kind, take(length))
+        except CodecError as error:
+            raise protocol_error(error.message[:200], peer) from error
         if not batch:
-            raise protocol_error("an empty frame")
+            raise protocol_error("an empty frame", peer)
         yield from batch
 
 
-def _read(connection: socket.socket, size: int) -> bytes:
+def connection_error(peer: str) -> UnavailableError:
+    """The error for a connection that has ended early."""
+    return UnavailableError(f"the connection to the {peer} node was lost or has stalled")
+
+
+def receive_exactly(connection: socket.socket, size: int) -> bytes:
+    """Returns fewer bytes if the connection was closed or has timed out."""
     try:
-        data = connection.recv(size, socket.MSG_WAITALL)
+        return connection.recv(size, socket.MSG_WAITALL)
     except BlockingIOError:
-        data = b""
-    if len(data) < size:
-        raise UnavailableError("the connection to the source node was lost or has stalled")
-    return data
+        return b""

@@ -4,10 +4,13 @@ After each pass the target has exactly what the index says, even if files change
 opened by one name in an open directory without following links, so a container cannot redirect a read to the host.
 """
 
+import math
 import os
+import re
 import stat
 from dataclasses import dataclass
-from typing import Final
+from enum import Enum, auto
+from typing import Final, Protocol
 
 from xxhash import xxh3_128, xxh3_128_digest
 
@@ -15,6 +18,7 @@ from common.errors import ConflictError, TooLargeError
 from common.system.descriptors import closing_fd
 from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.directory_trees import DEPTH_MAX, GONE
+from worker.kernel.fs.file_ranges import write_back
 from worker.kernel.fs.filesystems import tracks_mapped_writes
 from worker.kernel.fs.paths import sync_filesystem
 from worker.volumes.transfer import inodes
@@ -35,6 +39,35 @@ _STEPS_PER_CLOCK_READ: Final = 64
 _DIRECTORY_STAMP: Final = b"d"
 _LINK_STAMP: Final = b"l"
 """Of a further name of a file; its entry has the id of the first name."""
+_STAMP: Final = re.compile(rb"l|d?\d{1,20}( -?\d{1,30}){4}")
+
+
+class Settling(Enum):
+    """How a pass makes sure that each later write changes a file's stamp.
+
+    A write to a dirty page of a shared mapping sets no timestamp. Writeback protects the page again.
+    """
+
+    SYNC = auto()
+    """It syncs the file system first."""
+    WRITE_BACK = auto()
+    """It writes back each file that it reads, unless that has just changed. No other data is flushed."""
+    EXCLUSIVE = auto()
+    """No application writes to the tree."""
+
+
+class Operations(Protocol):
+    """Takes the operations of a pass, such as ``messages.Output``."""
+
+    def send(self, operation: wire.Operation, payload_bytes: int = 0, /) -> None:
+        """Queues an operation."""
+
+    def flush(self) -> None:
+        """Sends the queued operations."""
+
+
+class _ChangedError(ConflictError):
+    """A file differs from the index."""
 
 
 @dataclass(slots=True)
@@ -48,21 +81,29 @@ class _Directory:
 class Sender:
     """Serves the passes over one tree."""
 
-    def __init__(self, root: int, output: wire.Output) -> None:
+    def __init__(
+        self,
+        root: int,
+        output: Operations,
+        index: Index | None = None,
+        settling: Settling = Settling.SYNC,
+    ) -> None:
         self._top = _Directory(root, TOP, b"", b"")
-        self._output, self._index, self._watch = output, Index(), Stopwatch()
+        self._output, self._index, self._watch = output, index or Index(), Stopwatch()
+        self._settling = settling
         self._open: list[_Directory] = []
         self._entered = 0
         """How many of the open directories the target has entered."""
         self._pending_open: wire.Open | None = None
         self._tree = xxh3_128()
-        self._settled_before_ns = 0
+        self._settled_before_ns: float = 0
+        self._is_all_settled = False
         self._scanned = wire.Scanned(0, 0)
         self._steps, self._reported_at = 0, 0.0
         self._is_first_pass = True
 
-    def run_pass(self, *, is_final: bool) -> None:
-        """Sends what has changed since the previous pass.
+    def run_pass(self, *, is_final: bool) -> bytes:
+        """Sends what has changed since the previous pass; returns the digest of the tree.
 
         Raises:
             SwarmdError: the tree cannot be copied, or it changed during the final pass.
@@ -74,31 +115,54 @@ class Sender:
             self._measure(self._top.descriptor, wire.ROOT, totals, 0)
             self._output.send(totals)
             self._output.flush()
-        self._settled_before_ns = 0 if is_final else self._settle()
-        self._tree, self._scanned = xxh3_128(), wire.Scanned(0, 0)
-        self._index.forget_first_names()
-        root = self._index.get(TOP, wire.ROOT)
-        self._visit(self._top, wire.ROOT, root)
-        self._output.send(self._scanned)
-        self._output.send(wire.End(self._tree.digest()))
+        digest, scanned = self.walk(is_final=is_final)
+        self._output.send(scanned)
+        self._output.send(wire.End(digest))
         self._output.flush()
         if is_final:
             self._check_unchanged(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
         self._output.send(wire.Confirm())
         self._output.flush()
+        return digest
 
-    def _settle(self) -> int:
-        """The time before which a change time proves that all later writes will change it.
+    def walk(self, *, is_final: bool = False) -> tuple[bytes, wire.Scanned]:
+        """Sends only the changes of a pass; returns the digest and the size of the tree. Raises as ``run_pass``."""
+        self._settled_before_ns = 0 if is_final else self._settle()
+        self._tree, self._scanned, self._is_all_settled = xxh3_128(), wire.Scanned(0, 0), True
+        self._index.begin_pass()
+        self._visit(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
+        return self._tree.digest(), self._scanned
 
-        A write to a dirty page of a shared mapping sets no timestamp. Writeback protects the page again, so after a
-        sync only files with a newer change time can have such pages.
-        """
+    def is_unchanged(self) -> bool:
+        """Whether the tree has certainly been what the last pass read, from the end of that pass until this call."""
+        if not self._is_all_settled:
+            return False
+        try:
+            self._check_unchanged(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
+        except _ChangedError:
+            return False
+        except OSError as error:
+            if error.errno not in GONE:
+                raise
+            return False
+        return True
+
+    def _settle(self) -> float:
+        """The time before which a change time proves that all later writes will change it."""
         root = self._top.descriptor
+        if self._settling is Settling.EXCLUSIVE:
+            return math.inf
         if not tracks_mapped_writes(root):
             return 0
         before = int((now() - SETTLE_SECONDS) * 1e9)
-        sync_filesystem(f"/proc/self/fd/{root}")
+        if self._settling is Settling.SYNC:
+            sync_filesystem(f"/proc/self/fd/{root}")
         return before
+
+    def _note_settled(self, status: os.stat_result) -> bool:
+        is_settled = status.st_ctime_ns < self._settled_before_ns
+        self._is_all_settled &= is_settled
+        return is_settled
 
     def _measure(self, parent: int, name: bytes, totals: wire.Totals, depth: int) -> None:
         directory = _open_directory(parent, name, depth)
@@ -155,7 +219,7 @@ class Sender:
         if entry is None:
             self._remove(parent, old)
             return
-        if entry is not old:
+        if entry != old:
             self._index.put(parent.id, entry)
         self._tree.update(b"%b/%b" % (name, entry.summary))
 
@@ -173,6 +237,7 @@ class Sender:
                 self._remove(parent, old)
                 old = None
             status = os.fstat(descriptor)
+            self._note_settled(status)
             metadata = inodes.read_metadata(descriptor, status)
             summary = inodes.summarize(metadata, b"")
             number = old.id if old else self._index.new_id()
@@ -225,8 +290,8 @@ class Sender:
             status = os.fstat(held)
             if stat.S_ISDIR(status.st_mode):  # it was replaced just now: the next pass copies it
                 return None
-            stamp = inodes.stamp_of(status)
-            if old is not None and not inodes.is_same_inode(old.stamp, stamp):
+            stamp, is_settled = inodes.stamp_of(status), self._note_settled(status)
+            if old is not None and old.stamp.startswith((_DIRECTORY_STAMP, _LINK_STAMP)):
                 self._remove(parent, old)
                 old = None
             if not stat.S_ISREG(status.st_mode):
@@ -234,9 +299,11 @@ class Sender:
                 number, summary = self._special(parent, name, held, status, old)
             else:
                 with closing_fd(inodes.reopen(held)) as file:
+                    if is_settled and self._settling is Settling.WRITE_BACK:
+                        write_back(file)
                     send = self._small if status.st_size <= BLOCK_BYTES else self._large
                     number, summary = send(parent, name, file, status, old)
-        return Entry(name, number, stamp, status.st_ctime_ns < self._settled_before_ns, summary)
+        return Entry(name, number, stamp, is_settled, summary)
 
     def _special(
         self, parent: _Directory, name: bytes, held: int, status: os.stat_result, old: Entry | None
@@ -318,7 +385,7 @@ class Sender:
             self._send(wire.Write(segment.offset + start, data, xxh3_128_digest(data)), len(data))
         self._index.put_segment(number, segment.offset, segment.layout, segment.checksums)
 
-    # ------------------------------------------------------------------------ after the final pass
+    # -------------------------------------------------------------------------------- after a pass
 
     def _check_unchanged(self, parent: _Directory, name: bytes, entry: Entry | None) -> None:
         self._step()
@@ -327,7 +394,7 @@ class Sender:
         except FileNotFoundError:
             status = None
         if entry is None or status is None or not self._is_unchanged(entry, status):
-            raise ConflictError(
+            raise _ChangedError(
                 f"{inodes.shown(parent.path + name)} changed during the final copy",
                 hint="stop the process that writes to the volume, then try again",
             )
@@ -346,6 +413,11 @@ class Sender:
         return stamp == entry.stamp or inodes.is_unmodified(
             entry.stamp.removeprefix(_DIRECTORY_STAMP), stamp
         )
+
+
+def is_stamp(stamp: bytes) -> bool:
+    """Whether an entry of a sender's index may have this stamp."""
+    return _STAMP.fullmatch(stamp) is not None
 
 
 def _is_current(old: Entry | None, summary: bytes, status: os.stat_result) -> bool:

@@ -4,43 +4,26 @@ Each end starts a helper process (``main.py``) for the file work, and relays byt
 """
 
 import asyncio
-import json
-import socket
-import sys
-from asyncio.subprocess import DEVNULL, PIPE, Process
-from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from collections.abc import Callable
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    closing,
+    suppress,
+)
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Protocol, Self
+from typing import Final, Self
 
 from common.aio.gather import run_alongside
-from common.encoding.error_lines import error_of_text
 from common.errors import SwarmdError, UnavailableError
+from worker.volumes.transfer.helper import Helper, Stream, start_helper
 from worker.volumes.transfer.messages import COPY, FINISH
 
 _PROGRAM: Final = Path(__file__).with_name("main.py")
-_PIECE_BYTES: Final = 256 * 1024
-_SOCKET_BUFFER_BYTES: Final = 2 * 1024 * 1024
-_SO_SNDBUFFORCE: Final = 32
-_MALLOC: Final = {"MALLOC_MMAP_THRESHOLD_": str(4 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
-"""Otherwise glibc returns the buffers of each frame to the kernel, and page faults take half of the CPU time."""
-
-
-class Stream(Protocol):
-    """A reliable byte stream to the other node, such as ``common.protocol.byte_stream.ByteStream``."""
-
-    async def read(self) -> bytes:
-        """The next input; b"" after the peer has closed its side."""
-
-    async def write(self, data: bytes) -> None:
-        """Sends data; waits while the buffer is full."""
-
-    async def end(self) -> None:
-        """Closes the output."""
-
-    def close(self) -> None:
-        """Closes both directions."""
+PASSES_MAX: Final = 5
+SHORT_PASS_SECONDS: Final = 1.0
+"""After a pass this short, little has changed in the meantime."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,62 +45,16 @@ class PassResult:
     seconds: float
 
 
-class _Helper:
-    """A helper process, and the socket to it."""
-
-    def __init__(self, process: Process, connection: socket.socket) -> None:
-        self._process, self._connection = process, connection
-        self._loop = asyncio.get_running_loop()
-
-    async def read(self) -> bytes:
-        """Its next output.
-
-        Raises:
-            SwarmdError: it has exited.
-        """
-        with suppress(ConnectionResetError):  # it has exited with unread input
-            if data := await self._loop.sock_recv(self._connection, _PIECE_BYTES):
-                return data
-        _, errors = await self._process.communicate()
-        raise error_of_text(errors, "volume transfer")
-
-    async def write(self, data: bytes) -> bool:
-        """Sends it input; False if it has exited, for which ``read`` gives the reason."""
-        try:
-            await self._loop.sock_sendall(self._connection, data)
-        except (BrokenPipeError, ConnectionResetError):
-            return False
+def needs_another_pass(seconds: list[float]) -> bool:
+    """Whether to copy again while the users run, given the duration of each pass so far. Pure."""
+    if not seconds:
         return True
-
-    def end(self) -> None:
-        """Closes its input."""
-        self._connection.shutdown(socket.SHUT_WR)
+    is_converging = len(seconds) == 1 or seconds[-1] < 0.8 * seconds[-2]
+    return seconds[-1] > SHORT_PASS_SECONDS and is_converging and len(seconds) < PASSES_MAX
 
 
-@asynccontextmanager
-async def _start_helper(role: str, directory: str) -> AsyncIterator[_Helper]:
-    ours, theirs = socket.socketpair()
-    with ours:
-        with theirs:
-            for end in (ours, theirs):
-                with suppress(PermissionError):  # the default size is only slower
-                    end.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _SOCKET_BUFFER_BYTES)
-            process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                *("-E", "-P", "-X", "utf8", str(_PROGRAM), role, directory),
-                stdin=theirs.fileno(),
-                stdout=DEVNULL,
-                stderr=PIPE,
-                env={**_MALLOC, "SQLITE_TMPDIR": str(Path(directory).parent)},
-                start_new_session=True,
-            )
-        try:
-            ours.setblocking(False)  # noqa: FBT003
-            yield _Helper(process, ours)
-        finally:
-            with suppress(ProcessLookupError):
-                process.kill()
-            await asyncio.shield(process.communicate())
+def _start_helper(role: str, directory: str) -> AbstractAsyncContextManager[Helper]:
+    return start_helper(_PROGRAM, role, directory, scratch=Path(directory).parent)
 
 
 async def send_tree(stream: Stream, directory: str) -> None:
@@ -127,13 +64,9 @@ async def send_tree(stream: Stream, directory: str) -> None:
         SwarmdError: the tree cannot be read; the target gets the same error.
     """
 
-    async def relay_output(helper: _Helper) -> None:
-        while True:
-            data = await helper.read()
-            try:
-                await stream.write(data)
-            except UnavailableError:  # the target is gone, which the next read reports too
-                return
+    async def relay_output(helper: Helper) -> None:
+        if await helper.relay_output(stream):  # the next read reports a lost connection
+            raise await helper.error()
 
     with closing(stream):
         async with _start_helper("send", directory) as helper, run_alongside(relay_output(helper)):
@@ -145,14 +78,13 @@ async def send_tree(stream: Stream, directory: str) -> None:
 class TreeReceiver:
     """Makes the existing directory ``staging`` equal to the source's. Leaving the context closes the stream."""
 
-    _helper: _Helper
+    _helper: Helper
 
     def __init__(
         self, stream: Stream, staging: str, on_progress: Callable[[Progress], None]
     ) -> None:
         self._stream, self._staging, self._on_progress = stream, staging, on_progress
         self._cleanup = AsyncExitStack()
-        self._unread = b""
         self._failure: SwarmdError | None = None
 
     async def __aenter__(self) -> Self:
@@ -192,22 +124,8 @@ class TreeReceiver:
         await self._helper.write(request)
         with suppress(UnavailableError):  # the source may have sent its error before it closed
             await self._stream.write(request)
-        async with run_alongside(self._relay_input()):
-            while "progress" in (line := await self._next_line()):
+        async with run_alongside(self._helper.relay_input(self._stream)):
+            while "progress" in (line := await self._helper.next_line()):
                 self._on_progress(Progress(**line["progress"]))
         self._failure = None
         return PassResult(**line["result"], seconds=loop.time() - started)
-
-    async def _relay_input(self) -> None:
-        with suppress(UnavailableError):  # the helper reports it, after the input that it has
-            while data := await self._stream.read():
-                if not await self._helper.write(data):
-                    return
-        self._helper.end()
-
-    async def _next_line(self) -> dict[str, Any]:
-        while b"\n" not in self._unread:
-            self._unread += await self._helper.read()
-        line, _, self._unread = self._unread.partition(b"\n")
-        parsed: dict[str, Any] = json.loads(line)
-        return parsed

@@ -13,13 +13,19 @@ CHECK_BYTES_MAX: Final = 4 * 1024 * 1024
 """Written between two checks."""
 FILE_BYTES: Final = 4096
 """What a file or a write is assumed to take in addition to its data."""
+DISK_FULL_EXIT_CODE: Final = 28
+"""Of a helper process."""
 _MIB: Final = 1024 * 1024
 _HINT: Final = "free some space on the node, or choose another node"
 
 
-def disk_full_error() -> SystemFailureError:
+class DiskFullError(SystemFailureError):
+    """This node lacks the space or the inodes for a copy."""
+
+
+def disk_full_error() -> DiskFullError:
     """The error for ENOSPC and EDQUOT."""
-    return SystemFailureError("not enough space: the disk is full", hint=_HINT)
+    return DiskFullError("not enough space: the disk is full", hint=_HINT)
 
 
 class SpaceGuard:
@@ -33,20 +39,20 @@ class SpaceGuard:
         """Checks that this much fits beside the reserve.
 
         Raises:
-            SystemFailureError: it does not.
+            DiskFullError: it does not.
         """
         found = os.fstatvfs(self._directory)
         free = found.f_bavail * found.f_frsize
         reserve = min(int(found.f_blocks * found.f_frsize * RESERVE_SHARE), RESERVE_BYTES_MAX)
         if found.f_blocks and data_bytes + reserve > free:
             needed = f"{-(-data_bytes // _MIB)} MiB more are needed," if data_bytes else "only"
-            raise SystemFailureError(
+            raise DiskFullError(
                 f"not enough space: {needed} {free // _MIB} MiB are free,"
                 f" and {reserve // _MIB} MiB must stay free",
                 hint=_HINT,
             )
         if found.f_files and files + RESERVE_INODES > found.f_favail:
-            raise SystemFailureError(
+            raise DiskFullError(
                 f"not enough space: {files} more inodes are needed, {found.f_favail} are free,"
                 f" and {RESERVE_INODES} must stay free",
                 hint=_HINT,
@@ -57,7 +63,7 @@ class SpaceGuard:
         """Whether this much fits beside the reserve."""
         try:
             self.require(data_bytes, 0)
-        except SystemFailureError:
+        except DiskFullError:
             return False
         return True
 
@@ -65,7 +71,7 @@ class SpaceGuard:
         """Accounts for a write or a new file before it happens.
 
         Raises:
-            SystemFailureError: it would use the reserve.
+            DiskFullError: it would use the reserve.
         """
         self._allowance -= data_bytes + FILE_BYTES
         if self._allowance < 0:

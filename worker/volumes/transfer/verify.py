@@ -28,7 +28,7 @@ class Verifier:
         Raises:
             SystemFailureError: they differ.
         """
-        self._index.forget_first_names()
+        self._index.begin_pass()
         self._visit(root, TOP, b"", ROOT, self._index.get(TOP, ROOT))
         if self._tree.digest() != digest:
             raise SystemFailureError(
