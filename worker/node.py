@@ -27,7 +27,7 @@ from worker.parts.networks import NetworkParts
 from worker.parts.options import WorkerOptions
 
 if TYPE_CHECKING:
-    from worker.volumes.moves.target import SourceLinks
+    from worker.volumes.peers.dialing import SourceLinks
 
 log = logging.getLogger("swarmd.worker")
 
@@ -55,7 +55,11 @@ class WorkerNode:
     def volume_sync(self) -> VolumeSync:
         """Reports the volumes to the managers, and moves, backs up and restores them."""
         engine = self._engine
-        return VolumeSync(engine.volumes, self.images.supply, self._clock, engine.new_saver)
+        sync = VolumeSync(
+            engine.volumes, self.images.supply, self._clock, engine.new_saver, engine.holds
+        )
+        self.images.of_standbys = sync.standbys.images
+        return sync
 
     def _assignment_handlers(self, node_id: str, sources: "SourceLinks") -> list[AssignmentHandler]:
         """One for each assignment kind other than tasks, for a new agent."""

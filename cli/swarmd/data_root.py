@@ -82,7 +82,7 @@ RULES: Final = (
         IfDamaged.DISCARDED,
         """
         engine-id  swarm/addresses  swarm/raft/features  images/service-use  network/*.json
-        agent/volumes.frozen  swarm/certificates/swarm-node.key.next
+        agent/volumes.frozen  swarm/certificates/swarm-node.key.next  volumes/.standbys/**
         """,
     ),
     *_rules(
@@ -94,7 +94,7 @@ RULES: Final = (
         containers/*/flushed  containers/*/still  containers/*/work/**  volumes/*/unflushed
         network/addresses/*  network/gateway/*  network/networks/*/addresses/*
         agent/assignments  agent/last-answer  swarm/certificates/joined  disk-probe  reserve/*  swarm/raft/reserve
-        swarm/raft/watermark  agent/boot-id
+        swarm/raft/watermark  agent/boot-id  volumes/.index-*/**
         """,
     ),
     *_rules(

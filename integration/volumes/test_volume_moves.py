@@ -21,7 +21,7 @@ from cli.swarmd.node.manager_connection import ManagerDialer
 from cli.swarmd.node.peer_links import SourceDialer
 from common.errors import SwarmdError
 from common.pki.files import NodeFiles, Tls
-from worker.volumes.moves.messages import Request, SourceStatus, receive, send
+from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 
 async def ask(certificates, cluster_id, move_id, source_id, source, leader):
     tls = Tls(NodeFiles(Path(certificates)))

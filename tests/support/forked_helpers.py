@@ -1,4 +1,4 @@
-"""Forks the unpacker and the volume transfer helper from a server, to save their imports at each start.
+"""Forks the unpacker and the volume transfer helpers from a server, to save their imports at each start.
 
 They are real processes that run the same ``main``, with the same confinement. The integration tests execute them.
 """
@@ -16,7 +16,11 @@ ROOT = Path(__file__).resolve().parents[2]
 READ_BYTES = 64 * 1024
 MODULES = {
     f"{ROOT}/{module.replace('.', '/')}.py": module
-    for module in ("worker.images.unpacker.main", "worker.volumes.transfer.main")
+    for module in (
+        "worker.images.unpacker.main",
+        "worker.volumes.transfer.main",
+        "worker.volumes.standbys.helper.main",
+    )
 }
 
 _execute = asyncio.create_subprocess_exec
@@ -58,7 +62,8 @@ async def create_subprocess_exec(program: str, *words: str, **options: Any) -> A
     (stdout, out_end), (stderr, err_end) = _pipe(limit), _pipe(limit)
     arguments = words[words.index(script) + 1 :]
     environment = {**options["env"], "PYTHONPATH": str(ROOT)}
-    streams = (options["stdin"], out_end, err_end)
+    is_piped = options["stdout"] in (asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL)
+    streams = (options["stdin"], out_end if is_piped else options["stdout"], err_end)
     try:
         process = fork_server.fork(program, MODULES[script], arguments, environment, streams)
     finally:

@@ -11,11 +11,13 @@ from common.aio.isolated_task import run_whole
 from common.errors import UnavailableError
 from common.events import EventLog
 from common.model.container_spec import Mount, MountType
+from common.model.standby import StandbyProgress
 from common.model.volume import MoveProgress, VolumeFacts
 from common.protocol.byte_stream import BOUNDS, ByteStream
 from common.protocol.messages import Message
 from common.protocol.volume_messages import (
     AssignedMove,
+    AssignedStandby,
     AssignedVolume,
     MoveReports,
     VolumeAssignments,
@@ -48,6 +50,32 @@ async def eventually(condition: Callable[[], object]) -> None:
             await asyncio.sleep(0.005)
 
 
+class FakeHolds:
+    """Counts the freezes, and calls the test at their start and end."""
+
+    SECONDS = 0.25
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.before = self.after = lambda: None
+        self.gate = asyncio.Event()
+        self.gate.set()
+
+    async def wait(self, _names, _limits) -> bool:
+        return False
+
+    @asynccontextmanager
+    async def hold(self, _names, _limits, on_thawed) -> AsyncIterator[None]:
+        self.before()
+        self.count += 1
+        try:
+            await self.gate.wait()
+            yield
+        finally:
+            on_thawed(self.SECONDS)
+        self.after()
+
+
 class VolumeNode:
     """A daemon's volumes and its agent's part in them; also its links, its images and the channel of its session."""
 
@@ -59,6 +87,8 @@ class VolumeNode:
         self.pull_gate = asyncio.Event()
         self.pull_gate.set()
         self.streams: list[ByteStream] = []
+        self.holds = FakeHolds()
+        self._standbys: tuple[AssignedStandby, ...] = ()
         self.is_up = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._session: asyncio.Task[None] | None = None
@@ -70,7 +100,9 @@ class VolumeNode:
         )
         await self.volumes.open(self.directory / "agent" / "volumes")
         self.volumes.remove_container = self.volumes.release
-        self.sync = VolumeSync(self.volumes, self, clock, _no_backups).for_agent(self.id, self)
+        self.sync = VolumeSync(
+            self.volumes, self, clock, _no_backups, lambda: self.holds
+        ).for_agent(self.id, self)
         self._tasks = {self._world.group.create_task(self.sync.run())}
         self.is_up = True
         self.new_session()
@@ -93,10 +125,13 @@ class VolumeNode:
         self._session = self._world.group.create_task(self.sync.report(self))  # type: ignore[arg-type]
         self._tasks.add(self._session)
 
-    def assign(self, *items: AssignedVolume | AssignedMove) -> None:
+    def assign(self, *items: AssignedVolume | AssignedMove | AssignedStandby) -> None:
         volumes = tuple(item for item in items if isinstance(item, AssignedVolume))
         moves = tuple(item for item in items if isinstance(item, AssignedMove))
-        self.sync.handle(VolumeAssignments(volumes=volumes, moves=moves))
+        self._standbys = standbys = tuple(
+            item for item in items if isinstance(item, AssignedStandby)
+        )
+        self.sync.handle(VolumeAssignments(volumes=volumes, moves=moves, standbys=standbys))
 
     async def create_container(self, container_id: str, name: str, *, is_task: bool) -> None:
         mount = Mount(type=MountType.VOLUME, source=name, target="/data")
@@ -123,6 +158,13 @@ class VolumeNode:
         sent = [one for one in self.sent if isinstance(one, MoveReports)]
         return sent[-1].moves.get(move_id, MoveProgress()) if sent else MoveProgress()
 
+    def standby(self, standby_id: str) -> StandbyProgress | None:
+        sent = [one for one in self.sent if isinstance(one, MoveReports)]
+        return sent[-1].standbys.get(standby_id) if sent else None
+
+    def has(self, image: str) -> bool:
+        return image in self.pulled
+
     async def send(self, message: Message) -> None:
         self.sent.append(message)
 
@@ -139,7 +181,8 @@ class VolumeNode:
         return await self._connect(node_id, lambda sync, end: sync.serve_node(end, self.id))
 
     async def relayed(self, move_id: str) -> ByteStream:
-        source_id = self.volumes.assigned.moves[move_id].source_id
+        work = (*self.volumes.assigned.moves.values(), *self._standbys)
+        source_id = next(one.source_id for one in work if one.id == move_id)
         return await self._connect(source_id, lambda sync, end: sync.serve_relayed(end, move_id))
 
     async def _connect(self, node_id, serve) -> ByteStream:

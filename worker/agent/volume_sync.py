@@ -1,10 +1,10 @@
-"""The agent's part in volumes: applies their assignments, runs moves, backups and restores, reports the inventory."""
+"""The agent's part in volumes: applies their assignments, runs the work on them, and reports the inventory."""
 
 import asyncio
 import logging
 from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING, Final, Never, Self
+from typing import TYPE_CHECKING, Final, Never, Protocol, Self
 
 from common.errors import ConflictError, NotFoundError, SwarmdError
 from common.model.restore import AssignedRestore
@@ -24,13 +24,16 @@ from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
 from worker.agent.attempts import Attempts
 from worker.agent.interfaces import Images
+from worker.agent.standby_sync import StandbySync
 from worker.volumes.inventory import Inventory
 from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
     from worker.agent.backups.part import PartSaver
+    from worker.volumes.holds import Holds
     from worker.volumes.moves.source import MoveSource
-    from worker.volumes.moves.target import MoveTarget, SourceLinks
+    from worker.volumes.moves.target import MoveTarget
+    from worker.volumes.peers.dialing import SourceLinks, TargetDependencies
     from worker.volumes.restores.target import RestoreTarget
 
 GATHER_SECONDS: Final = 0.05
@@ -38,6 +41,14 @@ GATHER_SECONDS: Final = 0.05
 RETRY_SECONDS: Final = 10.0
 """After the disk has failed."""
 _log = logging.getLogger(__name__)
+
+
+class NodeImages(Images, Protocol):
+    """The images of this node."""
+
+    def has(self, image: str) -> bool:
+        """Whether an image is here."""
+        ...
 
 
 class VolumeSync:
@@ -48,15 +59,17 @@ class VolumeSync:
     def __init__(
         self,
         volumes: LocalVolumes,
-        images: Images,
+        images: NodeImages,
         clock: Clock,
         new_saver: Callable[[AssignedPart], "PartSaver"],
+        holds: Callable[[], "Holds"],
     ) -> None:
         self._volumes, self._images, self._clock = volumes, images, clock
         self._sources: Attempts[AssignedMove, MoveSource] = Attempts(self._new_source)
         self._targets: Attempts[AssignedMove, MoveTarget] = Attempts(self._new_target)
         self._parts: Attempts[AssignedPart, PartSaver] = Attempts(new_saver)
         self._restores: Attempts[AssignedRestore, RestoreTarget] = Attempts(self._new_restore)
+        self.standbys = StandbySync(volumes, clock, holds, self._target_dependencies)
         self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
         """Called when the leader relays a stream for a target that cannot reach this node."""
         self._node_id = ""
@@ -80,6 +93,7 @@ class VolumeSync:
         self._targets.assign({one.id: one for one in moves if one.source_id != self._node_id})
         self._parts.assign({part.id: part for part in message.parts})
         self._restores.assign({restore.id: restore for restore in message.restores})
+        self.standbys.assign(self._node_id, message.standbys)
         self._is_assigned = self._is_reporting = True
         self._volumes.membership.assign(self._node_id, message)
 
@@ -127,6 +141,7 @@ class VolumeSync:
             moves=dict(islice(moves.items(), MOVE_REPORTS_MAX)),
             parts={key: one.progress for key, one in self._parts.active().items()},
             restores={key: one.progress for key, one in self._restores.active().items()},
+            standbys=self.standbys.reports(),
         )
 
     # -------------------------------------------------------------------------------- the agent
@@ -144,6 +159,7 @@ class VolumeSync:
         await changed.until(lambda: self._is_assigned)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._remove_expired())
+            group.create_task(self.standbys.run())
             for attempts in (self._sources, self._targets, self._parts, self._restores):
                 group.create_task(attempts.run(changed))
             while True:
@@ -167,17 +183,22 @@ class VolumeSync:
         return MoveSource(move, self._volumes, self._clock)
 
     def _new_target(self, move: AssignedMove) -> "MoveTarget":
-        from worker.volumes.moves import target  # noqa: PLC0415 - rarely needed
+        from worker.volumes.moves.target import MoveTarget  # noqa: PLC0415 - rarely needed
 
-        deps = target.TargetDependencies(
+        return MoveTarget(move, self._target_dependencies(), is_resumed=move.id in self._resumed)
+
+    def _target_dependencies(self) -> "TargetDependencies":
+        from worker.volumes.peers.dialing import TargetDependencies  # noqa: PLC0415 - rarely needed
+
+        return TargetDependencies(
             volumes=self._volumes,
             links=self._links,
             pull=self._pull,
+            has_image=self._images.has,
             settle=self._settle,
             clock=self._clock,
             copying=self._copying,
         )
-        return target.MoveTarget(move, deps, is_resumed=move.id in self._resumed)
 
     def _new_restore(self, assigned: AssignedRestore) -> "RestoreTarget":
         from worker.volumes.restores.target import RestoreTarget  # noqa: PLC0415 - rarely needed
@@ -215,12 +236,16 @@ class VolumeSync:
         await self._serve(stream, node_id=node_id, move_id=None)
 
     async def serve_relayed(self, stream: ByteStream, move_id: str) -> None:
-        """Serves a stream that the leader relays for the target of this move."""
+        """Serves a stream that the leader relays for the target of this move or standby."""
         await self._serve(stream, node_id=None, move_id=move_id)
 
     async def _serve(self, stream: ByteStream, *, node_id: str | None, move_id: str | None) -> None:
-        from worker.volumes.moves.source import serve_stream  # noqa: PLC0415 - as above
+        from worker.volumes.peers.serving import serve_stream  # noqa: PLC0415 - as above
 
         await serve_stream(
-            stream, self._sources.by_id, self._volumes, node_id=node_id, move_id=move_id
+            stream,
+            lambda key: self._sources.by_id.get(key) or self.standbys.sources.by_id.get(key),
+            self._volumes,
+            node_id=node_id,
+            move_id=move_id,
         )

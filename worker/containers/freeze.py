@@ -1,4 +1,4 @@
-"""Freezes containers for a backup.
+"""Freezes containers for a backup or a standby.
 
 Unlike a pause, a freeze is not recorded as the container's state: it expires, and gives way to any request to stop,
 pause or unpause the container.
@@ -6,7 +6,7 @@ pause or unpause the container.
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -48,15 +48,23 @@ class Freezer:
             return "is starting or has just exited"
         if self._stopper.is_stopping(container_id):
             return "is stopping"
+        if self._stopper.is_frozen(container_id):
+            return "is frozen for another backup or standby"
         is_running = live.container.state is ContainerState.RUNNING
         is_starting = is_running and live.container.health.state is Health.STARTING
         return "has not passed its first health check" if is_starting else ""
 
     @asynccontextmanager
     async def frozen(
-        self, ids: Sequence[str], seconds: float, launcher: "FreezeLauncher"
+        self,
+        ids: Sequence[str],
+        seconds: float,
+        launcher: "FreezeLauncher",
+        on_thawed: Callable[[float], None] = lambda _: None,
     ) -> AsyncIterator[None]:
         """Keeps containers frozen, without health checks, while the context is open and for ``seconds`` at most.
+
+        ``on_thawed`` gets the duration, also of a freeze that failed.
 
         Raises:
             ConflictError: they did not stay frozen until the end of the context, which is cancelled then.
@@ -64,7 +72,7 @@ class Freezer:
         """
         lives = [self._registry.known(one) for one in ids]
         running = [live for live in lives if live.container.state is ContainerState.RUNNING]
-        freeze = _Freeze()
+        freeze, clock, began_at = _Freeze(), self._registry.clock, None
         try:
             for live in lives:
                 end = partial(freeze.interrupt, live.container.config.name)
@@ -76,11 +84,15 @@ class Freezer:
                 await run_whole(
                     freeze.start(launcher, [one.container.id for one in running], paused, seconds)
                 )
+            await freeze.expect("freezing")
+            began_at = clock.monotonic()
             await freeze.expect("frozen")
             async with run_alongside(freeze.watch()):
                 yield
             await freeze.finish()
         finally:
+            if began_at is not None:
+                on_thawed(clock.monotonic() - began_at)
             await run_whole(self._thaw(freeze, lives))
 
     async def _thaw(self, freeze: "_Freeze", lives: Sequence[LiveContainer]) -> None:

@@ -23,6 +23,8 @@ TIMED_OUT = -1
 """Exit code of a probe that was killed because its time was up."""
 FIRST_PROBE_SECONDS = 0.25
 """A starting container is asked this soon, and again after twice as long each time, until its first regular probe."""
+THAW_SECONDS = 2.0
+"""After a freeze, a container has this long for its backlog before a probe that is due."""
 SHELL = ("/bin/sh", "-c")
 
 
@@ -127,19 +129,24 @@ class HealthMonitor:
         self._config, self._probe_backends, self._clock = config, means, clock
         self._current, self._report = current, report
 
-    async def run(self) -> None:
-        """Probes until it is cancelled."""
+    async def run(self, *, is_resumed: bool = False) -> None:
+        """Probes until it is cancelled.
+
+        After a freeze it ``is_resumed``: the interval counts from the last probe, or regular freezes would prevent all.
+        """
         while True:
-            container = self._current()
-            await self._clock.sleep(
-                seconds_to_next_probe(
-                    container.health,
-                    self._config,
-                    container_started_at=container.started_at,
-                    now=self._clock.now(),
-                    allowance_seconds=self._probe_backends.lag.allowance_seconds,
-                )
+            container, now = self._current(), self._clock.now()
+            seconds = seconds_to_next_probe(
+                container.health,
+                self._config,
+                container_started_at=container.started_at,
+                now=now,
+                allowance_seconds=self._probe_backends.lag.allowance_seconds,
             )
+            if is_resumed and (log := container.health.log):
+                seconds = min(seconds, max(THAW_SECONDS, log[-1].ended_at + seconds - now))
+            is_resumed = False
+            await self._clock.sleep(seconds)
             probe = await self._probe()
             container = self._current()
             self._report(

@@ -189,7 +189,7 @@ class Lifecycle:
         if live.container.state is ContainerState.RUNNING:
             self.start_healthcheck(live)
 
-    def start_healthcheck(self, live: LiveContainer) -> None:
+    def start_healthcheck(self, live: LiveContainer, *, is_resumed: bool = False) -> None:
         """Runs its healthcheck, if it has one."""
         config = live.container.healthcheck
         if config is None or live.health is not None:
@@ -201,7 +201,7 @@ class Lifecycle:
             current=lambda: live.container,
             report=lambda status: self._report_health(live, status),
         )
-        live.health = self._background.spawn(monitor.run())
+        live.health = self._background.spawn(monitor.run(is_resumed=is_resumed))
 
     def stop_healthcheck(self, live: LiveContainer) -> None:
         """Stops its healthcheck."""

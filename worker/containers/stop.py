@@ -30,7 +30,7 @@ class Stopper:
         self._clock: Clock = registry.clock
         self._stopping = Counter[str]()
         self._freezes: dict[str, Callable[[], Awaitable[None]]] = {}
-        """Ends the freeze of a backup (``freeze.py``), by container id."""
+        """Ends the freeze of a backup or a standby (``freeze.py``), by container id."""
 
     # ------------------------------------------------------------------------------- stopping
 
@@ -195,6 +195,10 @@ class Stopper:
                 raise ConflictError(f"Container {live.container.id} is not paused")
             await self._resume(live)
 
+    def is_frozen(self, container_id: str) -> bool:
+        """Whether a backup or a standby has frozen the container."""
+        return container_id in self._freezes
+
     def note_frozen(self, live: LiveContainer, end: Callable[[], Awaitable[None]]) -> None:
         """Suspends the healthcheck for a freeze, and calls ``end`` before a stop, pause or unpause."""
         self._freezes[live.container.id] = end
@@ -204,7 +208,7 @@ class Stopper:
         """Resumes the healthcheck after a freeze."""
         del self._freezes[live.container.id]
         if live.container.state is ContainerState.RUNNING and live.watcher is not None:
-            self._lifecycle.start_healthcheck(live)
+            self._lifecycle.start_healthcheck(live, is_resumed=True)
             # It may have exited, and its watcher may be past the point where it stops the healthcheck.
             live.watcher.add_done_callback(lambda _: self._lifecycle.stop_healthcheck(live))
 

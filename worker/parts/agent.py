@@ -15,6 +15,7 @@ from worker.agent.interfaces import AssignmentHandler
 from worker.agent.lease import lease_file
 from worker.agent.session import Connect
 from worker.agent.stand_in import StandIn
+from worker.agent.standby_sync import sweep_standbys
 from worker.agent.state_file import StateFile
 from worker.images.pull_policy import Swarm
 from worker.images.sharing.interfaces import NodeBlobs
@@ -111,7 +112,11 @@ class AgentParts:
         Raises:
             SystemFailureError: the disk failed.
         """
-        await self._engine.volumes.membership.leave(is_removed=True)
+        await self._leave_volumes(is_removed=True)
+
+    async def _leave_volumes(self, *, is_removed: bool) -> None:
+        await self._engine.volumes.membership.leave(is_removed=is_removed)
+        await sweep_standbys(self._engine.volumes, self._clock)
 
     async def forget_tasks(self) -> None:
         """Removes the containers of all tasks, and the agent's state. No agent may run.
@@ -142,7 +147,7 @@ class AgentParts:
         await self._networks.cluster.forget_cluster()
         StateFile(self.state_path).clear()
         lease_file(self.state_path).unlink(missing_ok=True)
-        await self._engine.volumes.membership.leave(is_removed=False)
+        await self._leave_volumes(is_removed=False)
         if failures:
             raise SystemFailureError(f"cannot remove {len(failures)} containers: {failures[0]}")
 

@@ -31,6 +31,7 @@ from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
     from worker.agent.backups.part import PartSaver
+    from worker.volumes.holds import Holds
 
 DATA_ROOT_MODE = 0o710
 """No other user of the host can access the files, logs, environments and volumes of containers, nor setuid programs
@@ -112,16 +113,25 @@ class EngineParts:
         self._make_directories()
         self.engine_id = self._load_engine_id()
 
-    def new_saver(self, assigned: AssignedPart) -> "PartSaver":
-        """The work on one part of a backup."""
-        from worker.agent.backups import hold, part  # noqa: PLC0415 - only with backups
+    def holds(self) -> "Holds":
+        """Freezes the writers of volumes, for backups and standbys."""
+        from worker.agent.volume_holds import VolumeHolds  # noqa: PLC0415 - only with those
+        from worker.runtime.freeze import FreezeLauncher  # noqa: PLC0415
 
         options = self.options
-        deps = hold.BackupDependencies(
+        launcher = FreezeLauncher(exec_root=options.exec_root, cgroup_parent=options.cgroup_parent)
+        return VolumeHolds(self.containers, self.volumes, launcher, self._clock)
+
+    def new_saver(self, assigned: AssignedPart) -> "PartSaver":
+        """The work on one part of a backup."""
+        from worker.agent.backups import part  # noqa: PLC0415 - only with backups
+
+        options = self.options
+        deps = part.BackupDependencies(
             engine=self.containers,
             volumes=self.volumes,
             exec_root=options.exec_root,
-            cgroup_parent=options.cgroup_parent,
+            holds=self.holds(),
             data_root=options.data_root,
             clock=self._clock,
         )

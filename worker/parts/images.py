@@ -11,6 +11,7 @@ from common.events import EventLog
 from common.ids import id_source
 from common.images.reference import Reference
 from common.images.registry_auth import decode_credentials
+from common.protocol.image_messages import HeldImage
 from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
 from worker.agent.image_requests import ImageRequests
@@ -69,6 +70,8 @@ class ImageParts:
         self.supply = ImageSupply(store.catalog, self.registries, puller)
         self.named = NamedImages(store, self.registries, puller, self.supply)
         self.kept = KeptImages(self.supply.has, self._bring, clock)
+        self.of_standbys: Callable[[], Collection[str]] = tuple
+        """The images that the standbys on this node need."""
         self._tags = TagReporter(store.tagger, clock)
         held = HeldContent(store, puller.readable, self.kept.keep)
         self.requests = ImageRequests(held, clock, id_source(rng), self._tags)
@@ -80,7 +83,7 @@ class ImageParts:
             self.registries, Pusher(store, self.registries), self.named, clock
         )
         deps = CollectorDependencies(
-            find_needed=partial(self.requests.find_needed, is_automatic=True),
+            find_needed=self._needed_by_collector,
             is_in_use=lambda image: self.kept.is_kept(image) or users.has_task(image),
             expire_cache=users.expire_cache,
             disk_usage=partial(disk_usage, root),
@@ -171,7 +174,16 @@ class ImageParts:
     async def _needed(self, images: Sequence[Image]) -> Collection[str]:
         if not self._users.is_in_swarm():
             return ()
-        return await needed_ids(images, self.requests.find_needed, self.kept.is_kept)
+        needed = await needed_ids(images, self.requests.find_needed, self.kept.is_kept)
+        return self._standby_ids().union(needed)
+
+    async def _needed_by_collector(self, images: Sequence[HeldImage]) -> Collection[str] | None:
+        needed = await self.requests.find_needed(images, is_automatic=True)
+        return None if needed is None else self._standby_ids().union(needed)
+
+    def _standby_ids(self) -> set[str]:
+        present = filter(self.supply.has, self.of_standbys())
+        return {self.store.catalog.inspect(image).id for image in present}
 
     async def _bring(self, image: str) -> None:
         auth = self.kept.registry_auth.get(image, "")

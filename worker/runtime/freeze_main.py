@@ -1,8 +1,8 @@
 """Keeps containers frozen until its standard input closes or its time is up, so that a freeze never outlives swarmd.
 
 Arguments: the cgroup parent, the directory of cgroup links, the seconds, the ids to freeze, and the ids that are
-paused already (both separated by commas). It prints "frozen" once nothing runs. After thawing it prints "intact" if
-standard input closed in time and all were still frozen.
+paused already (both separated by commas). It prints "freezing", and "frozen" once nothing runs. After thawing it
+prints "intact" if standard input closed in time and all were still frozen.
 """
 
 import os
@@ -27,6 +27,7 @@ _POLL_SECONDS = 0.002
 def hold(cgroups: "Cgroups", seconds: float, ids: list[str], paused: list[str]) -> bool:
     """Freezes, waits and thaws; returns whether the freeze was intact."""
     deadline = _now() + seconds
+    _say("freezing")
     with ExitStack() as thaws:
         for one in ids:
             thaws.callback(_thaw, cgroups, one)

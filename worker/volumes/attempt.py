@@ -48,9 +48,15 @@ class VolumeAttempt(Generic[A, P]):
         """Logs and reports an error instead of raising it."""
         try:
             yield
-        except (SwarmdError, OSError) as error:
-            _log.warning("%s failed: %s", what, error)
-            self._report(error=str(error)[:ERROR_CHARACTERS_MAX] or type(error).__name__)
         except Exception as error:  # noqa: BLE001 - a bug in one attempt must not end the agent
-            _log.exception("%s failed", what)
-            self._report(error=f"unexpected internal error: {type(error).__name__}")
+            self._report(error=log_failure(what, error))
+
+
+def log_failure(what: str, error: Exception) -> str:
+    """Logs an error, and returns its text for a report."""
+    if not isinstance(error, SwarmdError | OSError):
+        _log.error("%s failed", what, exc_info=error)
+        return f"unexpected internal error: {type(error).__name__}"
+    text = str(error)[:ERROR_CHARACTERS_MAX] or type(error).__name__
+    _log.warning("%s failed: %s", what, text)
+    return text

@@ -8,13 +8,13 @@ import errno
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from pathlib import Path
 from typing import Protocol
 
 from common.encoding.codec import CodecError, decode, encode
-from common.system.files import sync_directory
+from common.system.files import sync_directory, sync_file
 from common.system.quarantine import Quarantine
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.kernel.fs.paths import sync_filesystem
@@ -23,6 +23,7 @@ from worker.volumes.fill import fill
 from worker.volumes.mounting import MountOptions
 from worker.volumes.volume import Volume
 
+STANDBYS = ".standbys"
 _DATA = "_data"
 _RECORD = "record"
 _NEW = ".new-"
@@ -48,6 +49,15 @@ class Content(Enum):
     ABSENT = auto()
     EMPTY = auto()
     DATA = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SyncedTree:
+    """Takes the place of a staging directory: content that is durable already, and is not removed at startup."""
+
+    path: Path
+    trash: Path
+    """Receives the volume that it replaces, which must never be mistaken for the tree."""
 
 
 class Mounting(Protocol):
@@ -86,6 +96,8 @@ class VolumeDisk:
             self._recover_kept(record.parent)
         found = {}
         for path in self._root.iterdir():
+            if path.name == STANDBYS:
+                continue
             if path.name.startswith("."):
                 remove_tree(str(path))
                 continue
@@ -174,13 +186,14 @@ class VolumeDisk:
         """Removes a staging directory, or the volume that its content has replaced."""
         remove_tree(str(self._root / f"{_STAGING}{key}"))
 
-    def install(self, staged: str, volume: Volume, kept: Volume | None = None) -> None:
+    def install(self, staged: str | SyncedTree, volume: Volume, kept: Volume | None = None) -> None:
         """Makes a staging directory a volume, durably. After an error, ``read`` tells whether it has.
 
         The volume that it replaces becomes ``kept``, or is left for ``unstage``. Data to keep is never in a directory
         that ``open`` removes.
         """
-        staging, place = Path(staged).parent, self._root / volume.name
+        staging, trash = _prepare(staged)
+        place = self._root / volume.name
         old = self._root / (kept.name if kept else f"{_REPLACED}{volume.name}")
         replaces = place.exists()
         self._record(volume, staging)
@@ -188,9 +201,10 @@ class VolumeDisk:
             # A directory that was put there by hand may lack a record with its name.
             self._record(replace(_read(place)[0], name=volume.name), place)
             (place / _KEPT_RECORD).write_bytes(encode(kept))
+            sync_file(place / _KEPT_RECORD)
+            sync_directory(place)
         elif replaces:
             remove_tree(str(old))
-        sync_filesystem(staged)
         with ExitStack() as undo:
             undo.callback(sync_directory, self._root)
             if replaces:
@@ -202,10 +216,19 @@ class VolumeDisk:
             if kept:
                 (old / _KEPT_RECORD).rename(old / _RECORD)
             elif replaces:
-                old.rename(staging)
+                old.rename(trash)
             undo.pop_all()
         if replaces:
             sync_directory(old if kept else self._root)
+
+    def uninstall(self, volume: Volume, tree: Path) -> None:
+        """Turns a volume back into the ``SyncedTree`` at this path; removes it if the tree's owner is gone."""
+        try:
+            (self._root / volume.name).rename(tree.parent)
+        except FileNotFoundError:
+            self.remove(volume)
+        else:
+            sync_directory(self._root)
 
     def is_taken(self, name: str) -> bool:
         """Whether anything has this name, even if it is not a complete volume."""
@@ -303,6 +326,17 @@ class VolumeDisk:
         """Unmounts it."""
         if volume.options:
             self._mounting.unmount(self.path(volume.name))
+
+
+def _prepare(staged: str | SyncedTree) -> tuple[Path, Path]:
+    """Makes the content durable; returns the directory to install, and the place for the volume that it replaces."""
+    if isinstance(staged, str):
+        sync_filesystem(staged)
+        return Path(staged).parent, Path(staged).parent
+    staged.path.parent.chmod(0o701)
+    staged.trash.parent.mkdir(exist_ok=True)
+    remove_tree(str(staged.trash))
+    return staged.path.parent, staged.trash
 
 
 def _is_durable(volume: Volume) -> bool:

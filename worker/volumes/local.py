@@ -32,6 +32,7 @@ from worker.volumes.options import check_driver
 from worker.volumes.records import VolumeRecords, on_disk
 from worker.volumes.slot_volumes import slot_volume
 from worker.volumes.staging import Staging
+from worker.volumes.standby_store import StandbyStore
 from worker.volumes.volume import SlotVolumes, Volume, VolumePlace, check_guard, check_name
 
 __all__ = ["LocalVolumes", "Pruned", "Volume"]
@@ -69,10 +70,11 @@ class LocalVolumes:
         self._counting = asyncio.Semaphore(SIZES_AT_A_TIME)
         self._tasks: set[str] = set()  # the holders that are containers of tasks
         self._writes = Counter[str]()  # name -> copies into it that are in progress
-        self._backed_up: set[str] = set()  # the volumes that a backup holds now
+        self._backed_up: set[str] = set()  # the volumes that a backup or a standby holds now
         self._hold_ended = Broadcast(clock)
         self.staging = Staging(self._disk, self._records, self)
-        self.membership = Membership(self._records)
+        self.standbys = StandbyStore(Path(root))
+        self.membership = Membership(self._records, self.standbys)
         self.assigned = self._records.assigned
         self.changed = self._records.changed
         """Notified when a named volume, the assignments, or the users of a moving or stale volume change."""
@@ -156,6 +158,10 @@ class LocalVolumes:
     def is_being_written(self, name: str) -> bool:
         """Whether files are being copied into the volume, or a container is being given it."""
         return name in self._writes
+
+    def is_being_backed_up(self, name: str) -> bool:
+        """Whether a backup or the pass of a standby holds the volume."""
+        return name in self._backed_up
 
     async def contents(self, names: Collection[str]) -> Mapping[str, Content]:
         """What these volumes without options contain. Notices directories that have disappeared or returned.
@@ -337,7 +343,9 @@ class LocalVolumes:
         """
         self._refuse_moved(names)
         for name in self._backed_up.intersection(names):
-            raise UnavailableError(f"volume {name} is being backed up", hint="try again shortly")
+            raise UnavailableError(
+                f"volume {name} is being backed up or copied to a standby", hint="try again shortly"
+            )
         with self._counted(names):
             yield
 

@@ -6,13 +6,14 @@ from common.aio.isolated_task import run_whole
 from common.model.volume import MovePhase
 from common.protocol.volume_messages import VolumeAssignments
 from worker.volumes.records import VolumeRecords
+from worker.volumes.standby_store import StandbyStore
 
 
 class Membership:
     """The volumes of a node as a member of a swarm."""
 
-    def __init__(self, records: VolumeRecords) -> None:
-        self._records, self._assigned = records, records.assigned
+    def __init__(self, records: VolumeRecords, standbys: StandbyStore) -> None:
+        self._records, self._assigned, self._standbys = records, records.assigned, standbys
 
     def assign(self, node_id: str, assignments: VolumeAssignments) -> None:
         """Applies the assignments of a manager, in memory."""
@@ -51,6 +52,10 @@ class Membership:
             return
         move = self._assigned.moves.get(volume.move_id)
         if move is not None and move.phase is MovePhase.FAILED:
-            await self._records.remove(volume)
+            if volume.standby_id:
+                tree = self._standbys.directory(volume.standby_id).tree(name)
+                await self._records.uninstall(volume, tree)
+            else:
+                await self._records.remove(volume)
         elif keeps_unlisted if move is None else move.phase is MovePhase.DONE:
-            await self._records.rewrite(replace(volume, move_id=""))
+            await self._records.rewrite(replace(volume, move_id="", standby_id=""))

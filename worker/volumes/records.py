@@ -14,7 +14,7 @@ from common.errors import ConflictError, SwarmdError, SystemFailureError
 from common.events import EventLog
 from common.system.clock import Clock
 from worker.volumes.assigned import AssignedVolumes
-from worker.volumes.disk import VolumeDisk
+from worker.volumes.disk import SyncedTree, VolumeDisk
 from worker.volumes.volume import Volume
 
 T = TypeVar("T")
@@ -76,7 +76,7 @@ class VolumeRecords:
         await on_disk(self._disk.make, volume, layers, target)
         await self._add(volume)
 
-    async def install(self, staged: str, volume: Volume, kept: Volume | None) -> None:
+    async def install(self, staged: str | SyncedTree, volume: Volume, kept: Volume | None) -> None:
         """Turns a staging directory into the volume, and the volume that it replaces into ``kept``."""
         if kept:
             self.assigned.note_set_aside(kept.name)
@@ -119,6 +119,14 @@ class VolumeRecords:
     async def remove(self, volume: Volume) -> None:
         """Removes a volume with its content."""
         await on_disk(self._disk.remove, volume)
+        await self._forget(volume)
+
+    async def uninstall(self, volume: Volume, tree: Path) -> None:
+        """Removes a volume, and returns its content to the place that it was installed from."""
+        await on_disk(self._disk.uninstall, volume, tree)
+        await self._forget(volume)
+
+    async def _forget(self, volume: Volume) -> None:
         self._volumes.pop(volume.name, None)
         self.assigned.note_removed(volume.name)
         self._announce(volume)

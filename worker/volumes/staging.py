@@ -1,17 +1,21 @@
 """Staging directories for moves, imports and restores, and their atomic installation as volumes."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from typing import Final, Protocol
 
 from common.aio.isolated_task import run_whole
 from common.errors import ConflictError
-from worker.volumes.disk import Content, VolumeDisk
+from worker.volumes.disk import Content, SyncedTree, VolumeDisk
 from worker.volumes.records import VolumeRecords, on_disk
 from worker.volumes.volume import Volume, check_name
 
 _OWNER_LABELS: Final = ("com.docker.stack.", "com.docker.compose.")
-"""Data that is set aside loses them, so that it is not removed with its stack or project."""
+
+
+def without_owner(labels: Mapping[str, str]) -> dict[str, str]:
+    """The labels for data that is set aside, which must not be removed with its stack or project."""
+    return {key: one for key, one in labels.items() if not key.startswith(_OWNER_LABELS)}
 
 
 class VolumeUsers(Protocol):
@@ -103,16 +107,19 @@ class Staging:
             raise ConflictError(
                 f"cannot keep the data of volume {name}: volume {keeps_as} already exists"
             )
-        labels = {
-            key: one for key, one in existing.labels.items() if not key.startswith(_OWNER_LABELS)
-        }
+        labels = without_owner(existing.labels)
         return Volume(name=keeps_as, created_at=existing.created_at, labels=labels, is_kept=True)
 
     async def _has_data(self, name: str) -> bool:
         return (await on_disk(self._disk.contents, (name,)))[name] is Content.DATA
 
     async def install(
-        self, staged: str, volume: Volume, *, replaces: bool = False, keeps_as: str = ""
+        self,
+        staged: str | SyncedTree,
+        volume: Volume,
+        *,
+        replaces: bool = False,
+        keeps_as: str = "",
     ) -> None:
         """Makes a staging directory the volume with this record, atomically and durably.
 

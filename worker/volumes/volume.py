@@ -34,9 +34,11 @@ class Volume:
     slot_key: str = ""
     """``SlotVolumes.key`` of that slot and mount."""
     restore_id: str = ""
-    """The ``VolumeRestore`` that installed it."""
+    """The ``VolumeRestore`` or the standby that installed it."""
     is_imported: bool = False
     """``volume import`` installed it."""
+    standby_id: str = ""
+    """With ``move_id``: the standby that it was taken from, and returns to if the move fails."""
 
     @property
     def shown_labels(self) -> Mapping[str, str]:

@@ -160,7 +160,7 @@ class PeerLinks:
 
 
 class SourceDialer:
-    """Implements ``worker.volumes.moves.target.SourceLinks``."""
+    """Implements ``worker.volumes.peers.dialing.SourceLinks``."""
 
     def __init__(
         self, tls: Tls, cluster_id: str, relay: Callable[[str], Awaitable[ByteStream]]

@@ -18,8 +18,8 @@ from common.protocol.volume_messages import (
 )
 from tests.support.stream_pairs import stream_pair
 from tests.support.volume_nodes import eventually, volume_nodes
-from worker.volumes.moves.messages import Request, SourceStatus, receive, send
 from worker.volumes.moves.target import OPEN_VOLUMES_MAX
+from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 from worker.volumes.transfer.session import needs_another_pass
 from worker.volumes.volume import Volume
 

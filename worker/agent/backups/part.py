@@ -23,15 +23,18 @@ from common.restic.cache import cache_with_room
 from common.restic.client import Progress, Restic, Summary
 from common.restic.layout import DATA_DIRECTORY, DUMP_FILE, state_directory
 from common.restic.manifest import backup_tag
+from common.system.clock import Clock
 from worker.agent.backups.dump import dump_output
-from worker.agent.backups.hold import BackupDependencies, hold_volumes
+from worker.containers.engine import LocalEngine
 from worker.volumes.attempt import VolumeAttempt
 from worker.volumes.change_times import settle, touch_suspects
-from worker.volumes.local import Volume
+from worker.volumes.holds import HoldLimits, Holds
+from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.records import on_disk
 
 RESTICS_AT_ONCE: Final = 4
 """Each needs 100 MiB or more."""
+HOLD_WAIT_SECONDS_MAX: Final = 300.0
 FIRST_PASSES_MAX: Final = 3
 SHORT_PASS_SECONDS: Final = 30.0
 """After a longer pass, another one reads what has changed meanwhile."""
@@ -41,6 +44,18 @@ DUMP_TAG: Final = "dump"
 _SETTLED_TAG: Final = "settled="
 """Followed by the result of ``settle``. Only a snapshot with this tag can be the parent of another."""
 _log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupDependencies:
+    """The parts of the node that a backup uses."""
+
+    engine: LocalEngine
+    volumes: LocalVolumes
+    holds: Holds
+    data_root: Path
+    exec_root: Path
+    clock: Clock
 
 
 @dataclass(slots=True, kw_only=True)
@@ -196,14 +211,17 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
         if is_stopped:
             self._report(stage=PartStage.COPIED)
             await deps.volumes.changed.until(lambda: self.assigned.phase is PartPhase.SYNCING)
-        names, seconds = [one.volume.name for one in sources], self.assigned.freeze_seconds
-        async with hold_volumes(names, deps, seconds, is_stopped=is_stopped) as is_frozen:
-            started_at = deps.clock.monotonic()
+        limits = HoldLimits(
+            wait_seconds=HOLD_WAIT_SECONDS_MAX,
+            seconds=self.assigned.freeze_seconds,
+            expiry_hint="raise the service's label swarmd.backup.timeout",
+            is_stopped=is_stopped,
+        )
+        names = [one.volume.name for one in sources]
+        async with deps.holds.hold(names, limits, lambda took: self._report(frozen_seconds=took)):
             on_held()
             for window in windows:
                 await window.is_read.wait()
-        if is_frozen:
-            self._report(frozen_seconds=deps.clock.monotonic() - started_at)
         for source in sources:
             if (await self._existing(source.volume.name)).created_at != source.volume.created_at:
                 raise ConflictError(f"volume {source.volume.name} was replaced during the backup")

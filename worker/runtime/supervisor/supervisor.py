@@ -76,7 +76,7 @@ class Supervisor:
         self._foreign_ends = ForeignDeletes(loop, launcher.foreign, log)
         self.attachment_table = AttachmentTable(loop, self.held, log)
         self._markers = RunningMarkers(exec_root)
-        self._leases = Leases(loop, self._send_signal, self._kill_all)
+        self._leases = Leases(loop, self._stop, self._kill_all)
         self._cgroup_verbs = Pause(cgroups, self._running)
         self._leftovers = StaleCgroups(cgroups, loop, log)
         self._host_shutdown = Shutdown(loop, self._stop, self._kill_all, self._give_up)

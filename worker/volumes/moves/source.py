@@ -1,37 +1,31 @@
 """The source of a move: serves its volumes to its target, and tells the target when they are frozen."""
 
-import logging
-from collections.abc import Mapping
-from contextlib import suppress
+from pathlib import Path
 from typing import Final, Never
 
 from common.aio.gather import run_alongside
-from common.aio.isolated_task import run_isolated
-from common.errors import ConflictError, ForbiddenError, SwarmdError, UnavailableError
+from common.errors import ConflictError, UnavailableError
 from common.model.volume import MovePhase, MoveProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedMove
 from common.system.clock import Clock
 from worker.volumes.attempt import VolumeAttempt
 from worker.volumes.local import LocalVolumes
-from worker.volumes.moves.messages import (
+from worker.volumes.peers.messages import (
     HEARTBEAT_SECONDS,
     Request,
     SourceStatus,
-    VolumeRecord,
-    receive,
+    records_of,
     send,
 )
+from worker.volumes.peers.serving import copy_obstacle
 
-ASSIGNMENT_SECONDS_MAX: Final = 5.0
-"""How long a request waits for its move: the target may get its assignments first."""
 FREEZE_SECONDS_MAX: Final = 10.0
 """How long containers may still use the volumes after the leader has seen their tasks stop."""
 SILENCE_SECONDS_MAX: Final = 14.0
 """How long the target may be silent while the users of the volumes are stopped."""
 STREAMS_MAX: Final = 16
 """Data streams of one move."""
-_log = logging.getLogger(__name__)
 
 
 class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
@@ -67,10 +61,8 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
         """Why the volumes cannot be moved; "" if they can."""
         volumes = self._volumes
         for name in self.assigned.volumes:
-            if volumes.find(name) is None:
-                return f"volume {name} does not exist on the source node"
-            if volumes.options(name):
-                return f"volume {name} has driver options: its data is not stored on the node"
+            if obstacle := copy_obstacle(volumes, name):
+                return obstacle
             for container_id in volumes.running(name):
                 if not volumes.is_task(container_id):
                     return f"volume {name} is in use by the standalone container {container_id[:12]}: stop it first"
@@ -119,13 +111,14 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
             self._phase is not None
             and node_id in (None, self.assigned.target_id)
             and request.volume in ("", *self.assigned.volumes)
+            and (not request.pass_id or bool(self.assigned.standby_id))
         )
 
     async def serve(self, stream: ByteStream, request: Request) -> None:
         """Serves a permitted request until the target closes the stream, connects again, or the move ends."""
         if error := self.progress.error or self._obstacle():
             await send(stream, SourceStatus(error=error))
-        elif not request.volume:
+        elif not (request.volume or request.pass_id):
             self._connection += 1
             self._volumes.changed.notify()
             async with run_alongside(self._cut(self._connection)):
@@ -134,7 +127,10 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
             self._streams += 1
             try:
                 async with run_alongside(self._cut(self._connection)):
-                    await self._serve_data(stream, request.volume)
+                    if request.pass_id:
+                        await self._serve_difference(stream)
+                    else:
+                        await self._serve_data(stream, request.volume)
             finally:
                 self._streams -= 1
 
@@ -150,11 +146,25 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
         await send(stream, SourceStatus())
         await send_tree(stream, self._volumes.path(name))
 
+    async def _serve_difference(self, stream: ByteStream) -> None:
+        """One pass into the target's standby, whose final round waits until the users have stopped."""
+        from worker.volumes.standbys.session import send_pass  # noqa: PLC0415 - seldom needed
+
+        volumes = self._volumes
+        paths = {name: volumes.path(name) for name in self.assigned.volumes}
+        await send(stream, SourceStatus())
+        async with (
+            volumes.staging.directory(f"index-{self.assigned.id}") as scratch,
+            send_pass(stream, paths, Path(scratch, "indexes")) as session,
+        ):
+            await session.catch_up(self._clock)
+            await session.run("pause")
+            await volumes.changed.until(lambda: self._status().is_frozen)
+            await session.run("finish")
+            await session.run("commit")
+
     async def _serve_control(self, stream: ByteStream) -> None:
-        records = {
-            volume.name: VolumeRecord(created_at=volume.created_at, labels=volume.labels)
-            for volume in map(self._volumes.get, self.assigned.volumes)
-        }
+        records = records_of(map(self._volumes.get, self.assigned.volumes))
         await send(stream, SourceStatus(records=records))
         async with run_alongside(self._send_statuses(stream)):
             while await stream.read():
@@ -173,31 +183,3 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
     def _status(self) -> SourceStatus:
         is_frozen = self._is_frozen and self._phase is MovePhase.SYNCING and not self.progress.error
         return SourceStatus(error=self.progress.error, is_frozen=is_frozen)
-
-
-async def serve_stream(
-    stream: ByteStream,
-    sources: Mapping[str, MoveSource],
-    volumes: LocalVolumes,
-    *,
-    node_id: str | None,
-    move_id: str | None,
-) -> None:
-    """Serves a stream of the node ``node_id``, or one that the leader relays for the target of ``move_id``."""
-    try:
-        request = await receive(stream, Request)
-        await volumes.changed.until(lambda: request.move_id in sources, ASSIGNMENT_SECONDS_MAX)
-        source = sources.get(request.move_id)
-        if source and move_id in (None, request.move_id) and source.permits(request, node_id):
-            await run_isolated(source.serve(stream, request))
-        else:
-            refusal = "the source node has no active move of this volume to this node"
-            with suppress(UnavailableError):
-                await send(stream, SourceStatus(error=refusal))
-            raise ForbiddenError(
-                f"refused a request from node {node_id or 'unknown (relayed by the leader)'}"
-            )
-    except (SwarmdError, OSError) as error:
-        _log.info("a volume move stream ended: %s", error)
-    finally:
-        stream.close()

@@ -1,23 +1,22 @@
 """The target of a move: pulls the images, copies the volumes into staging directories, and installs them."""
 
+import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
-from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Final
 
-from common.aio.gather import run_alongside
-from common.aio.isolated_task import run_isolated
-from common.errors import ConflictError, SwarmdError, SystemFailureError, UnavailableError
+from common.aio.gather import gather_all, run_alongside
+from common.aio.isolated_task import run_isolated, run_whole
+from common.errors import ConflictError, SwarmdError, UnavailableError
 from common.model.volume import MovePhase, MoveProgress, TransferStage
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedMove, MoveImage
-from common.system.clock import Clock
-from common.text.connection_errors import reason_of
 from worker.volumes.attempt import VolumeAttempt
-from worker.volumes.local import LocalVolumes, Volume
-from worker.volumes.moves.messages import (
+from worker.volumes.local import Volume
+from worker.volumes.peers.dialing import Dialer, TargetDependencies
+from worker.volumes.peers.messages import (
     ACKNOWLEDGEMENT,
     Request,
     SourceStatus,
@@ -25,6 +24,7 @@ from worker.volumes.moves.messages import (
     receive,
     send,
 )
+from worker.volumes.standbys.copy import StandbyCopy
 from worker.volumes.transfer.session import Progress, TreeReceiver, needs_another_pass
 
 COPYING_MAX: Final = 2
@@ -41,40 +41,11 @@ OUTAGE_SECONDS_MAX: Final = 60.0
 """How long the source may be unreachable while the users run: it may restart, or a new leader may be elected."""
 STOPPED_OUTAGE_SECONDS_MAX: Final = 12.0
 """The same while the users are stopped."""
+STANDBY_ATTEMPTS_MAX: Final = 2
+"""After this many failures to update a standby, the volumes are copied in full."""
 PULLS_MAX: Final = 6
 PULL_RETRY_SECONDS: Final = 2.0
 _log = logging.getLogger(__name__)
-
-
-class SourceLinks(Protocol):
-    """Opens streams to the source of a move (implemented by ``cli.swarmd.node.peer_links``)."""
-
-    async def direct(self, node_id: str, address: str) -> ByteStream:
-        """A stream to the node at ``host:port``, whose certificate is verified.
-
-        Raises:
-            SwarmdError: it cannot be reached, or its certificate names a different node.
-            OSError: the same.
-        """
-        ...
-
-    async def relayed(self, move_id: str) -> ByteStream:
-        """A stream through the leader; raises as ``direct`` does."""
-        ...
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TargetDependencies:
-    """What all moves to this node share."""
-
-    volumes: LocalVolumes
-    links: SourceLinks
-    pull: Callable[[MoveImage], Coroutine[Any, Any, None]]
-    settle: Callable[[], Coroutine[Any, Any, object]]
-    """Stores the assignments, and frees the names of the volumes that failed moves have installed."""
-    clock: Clock
-    copying: set[str] = field(default_factory=set)
-    """The moves that count towards ``COPYING_MAX``."""
 
 
 class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
@@ -91,7 +62,8 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
         self._pulled: set[tuple[str, str]] = set()
         self._heard_at = self._copy_seconds = 0.0
         self._connections = 0
-        self._is_relayed = self._is_source_frozen = False
+        self._dialer, self._is_source_frozen = Dialer(deps.links), False
+        self._standby_attempts = 0
 
     async def run(self) -> None:
         """Runs until the volumes are installed or the move has failed; then removes the staging directories."""
@@ -203,23 +175,12 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
             await self._clock.sleep(RETRY_SECONDS)
         raise UnavailableError("timed out")
 
-    async def _dial(self) -> ByteStream:
-        links, move = self._deps.links, self.assigned
-        if move.source_address and not self._is_relayed:
-            try:
-                return await links.direct(move.source_id, move.source_address)
-            except (SwarmdError, OSError) as error:
-                _log.info("move %s is relayed by the leader: %s", move.id, reason_of(error))
-        self._is_relayed = True
-        try:
-            return await links.relayed(move.id)
-        except (SwarmdError, OSError) as error:
-            raise UnavailableError(reason_of(error)) from error
-
     @asynccontextmanager
-    async def _open(self, volume: str) -> AsyncIterator[tuple[ByteStream, SourceStatus]]:
-        with closing(await self._dial()) as stream:
-            await send(stream, Request(move_id=self.assigned.id, volume=volume))
+    async def _open(
+        self, volume: str, pass_id: str = ""
+    ) -> AsyncIterator[tuple[ByteStream, SourceStatus]]:
+        with closing(await self._dialer.dial(self.assigned)) as stream:
+            await send(stream, Request(move_id=self.assigned.id, volume=volume, pass_id=pass_id))
             yield stream, await self._receive_status(stream)
 
     async def _receive_status(self, stream: ByteStream) -> SourceStatus:
@@ -242,23 +203,27 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
     # ----------------------------------------------------------------------------------- passes
 
     async def _connect_and_copy(self) -> None:
-        self._is_relayed = self._is_source_frozen = False
+        self._dialer, self._is_source_frozen = Dialer(self._deps.links), False
         async with self._open("") as (control, status):
             self._connections += 1
-            if status.records.keys() != set(self.assigned.volumes):
-                raise SystemFailureError("the source node sent records for the wrong volumes")
+            status.check_records(self.assigned.volumes)
             async with run_alongside(self._follow_source(control)):
-                await self._copy()
-                await self._install(status.records)
+                self._check_recopy()
+                await self._begin_copying()
+                if not await self._move_into_standby(status.records):
+                    await self._copy()
+                    for volume in self._new_volumes(status.records):
+                        await self._volumes.staging.install(self._staged[volume.name], volume)
             with suppress(UnavailableError):
                 await control.end()
 
-    async def _copy(self) -> None:
+    def _check_recopy(self) -> None:
         if self.assigned.phase is not MovePhase.COPYING and self._copy_seconds > RECOPY_SECONDS_MAX:
             raise ConflictError(
                 "the connection to the source node was lost while the services were stopped"
             )
-        await self._begin_copying()
+
+    async def _copy(self) -> None:
         async with AsyncExitStack() as stack:
             receivers = {
                 name: await stack.enter_async_context(self._receiver(name))
@@ -271,12 +236,7 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
                     await receiver.copy()
                 seconds.append(self._clock.monotonic() - began)
                 self._copy_seconds = max(self._copy_seconds, *seconds)
-            await self._pull_images()
-            self._report(stage=TransferStage.COPIED)
-            self._end_copying()
-            await self._volumes.changed.until(
-                lambda: self._is_source_frozen and self.assigned.phase is MovePhase.SYNCING
-            )
+            await self._await_freeze()
             for name in self._pending():
                 async with AsyncExitStack() as last:
                     receiver = receivers.get(name) or await last.enter_async_context(
@@ -293,16 +253,29 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
         ):
             yield receiver
 
-    async def _install(self, records: Mapping[str, VolumeRecord]) -> None:
-        for name in self._pending():
-            volume = Volume(
+    async def _await_freeze(self) -> None:
+        """Lets the leader stop the users."""
+        await self._pull_images()
+        self._report(stage=TransferStage.COPIED)
+        self._end_copying()
+        await self._volumes.changed.until(
+            lambda: self._is_source_frozen and self.assigned.phase is MovePhase.SYNCING
+        )
+
+    def _new_volumes(
+        self, records: Mapping[str, VolumeRecord], standby_id: str = ""
+    ) -> list[Volume]:
+        return [
+            Volume(
                 name=name,
                 created_at=records[name].created_at,
                 labels=records[name].labels,
                 is_kept=True,
                 move_id=self.assigned.id,
+                standby_id=standby_id,
             )
-            await self._volumes.staging.install(self._staged[name], volume)
+            for name in self._pending()
+        ]
 
     def _on_progress(self, name: str, progress: Progress) -> None:
         self._trees[name] = progress
@@ -313,3 +286,51 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
             files_done=sum(tree.files_done for tree in trees),
             files_total=sum(tree.files_total for tree in trees),
         )
+
+    # --------------------------------------------------------------------------- with a standby
+
+    async def _move_into_standby(self, records: Mapping[str, VolumeRecord]) -> bool:
+        """Updates the standby to the final state and installs it; False if the volumes must be copied in full."""
+        move = self.assigned
+        if not move.standby_id or self._standby_attempts >= STANDBY_ATTEMPTS_MAX:
+            return False
+        self._standby_attempts += 1
+        copy = StandbyCopy(move.standby_id, self._volumes, self._clock)
+        async with self._volumes.standbys.lock(copy.id):
+            try:
+                await run_isolated(self._update_standby(copy, records))
+            except SwarmdError as error:
+                if self.progress.stage is TransferStage.COPIED:
+                    # A full copy would keep the users stopped for too long.
+                    raise ConflictError(f"cannot update the standby: {error}") from error
+                if isinstance(error, UnavailableError):
+                    raise
+                _log.warning(
+                    "move %s cannot use its standby, and copies in full: %s", move.id, error
+                )
+                self._standby_attempts = STANDBY_ATTEMPTS_MAX
+                await copy.tidy()
+                return False
+            await run_whole(self._install_standby(copy, records))
+        return True
+
+    async def _update_standby(self, copy: StandbyCopy, records: Mapping[str, VolumeRecord]) -> None:
+        move_id, caught_up = self.assigned.id, asyncio.Event()
+
+        async def await_freeze() -> None:
+            await caught_up.wait()
+            await self._await_freeze()
+
+        await copy.check_updatable(records)
+        async with self._open("", pass_id=move_id) as (stream, _):
+            await gather_all(
+                [copy.receive(stream, move_id, records, caught_up.set), await_freeze()]
+            )
+        if generation := await copy.generation():
+            self._report_counts(bytes_done=generation.size_bytes, bytes_total=generation.size_bytes)
+
+    async def _install_standby(
+        self, copy: StandbyCopy, records: Mapping[str, VolumeRecord]
+    ) -> None:
+        for volume in self._new_volumes(records, copy.id):
+            await copy.install(volume.name, volume)

@@ -90,6 +90,9 @@ class Helper:
             while data := await self._read(self._data):
                 await stream.write(data)
         except UnavailableError:
+            self._data.shutdown(socket.SHUT_RD)
+            while await self._read(self._data):  # wakes a write that is blocked, which then fails
+                pass
             return False
         return True
 
@@ -117,7 +120,7 @@ async def start_helper(program: Path, *arguments: str, scratch: Path) -> AsyncIt
                 with suppress(PermissionError):  # the default size is only slower
                     end.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _SOCKET_BUFFER_BYTES)
             process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-E", "-P", "-X", "utf8", program, *arguments),
+                *(sys.executable, "-E", "-P", "-X", "utf8", str(program), *arguments),
                 stdin=their_data.fileno(),
                 stdout=their_control.fileno(),
                 stderr=PIPE,

@@ -32,7 +32,7 @@ class _Open(NamedTuple):
 
 
 class TreeWriter:
-    """Calls ``spend`` before each write and new file, and ``close`` with each file and directory that is complete.
+    """Calls ``spend`` before each write and new file, and ``finish`` to close each changed file and directory.
 
     With ``is_replay``, any part of the pass may have been applied before. A pass visits each name once, and never
     removes a file that it changes in place, so it is idempotent if whatever it creates is removed first.
@@ -42,11 +42,11 @@ class TreeWriter:
         self,
         root: int,
         spend: Callable[[int], None],
-        close: Callable[[int], None] = os.close,
+        finish: Callable[[int], None] = os.close,
         *,
         is_replay: bool = False,
     ) -> None:
-        self._root, self._spend, self._close, self._is_replay = root, spend, close, is_replay
+        self._root, self._spend, self._finish, self._is_replay = root, spend, finish, is_replay
         self._open = [_Open(root, b"")]
         """The directories down to the current one, and then the open file."""
         self._unflushed_bytes = 0
@@ -68,6 +68,11 @@ class TreeWriter:
             path = inodes.shown(b"/".join(filter(None, names)))
             raise SystemFailureError(f"cannot write {path}: {error.strerror}") from error
 
+    def close(self) -> None:
+        """Closes what an incomplete pass has left open."""
+        while len(self._open) > 1:
+            os.close(self._open.pop().descriptor)
+
     def _apply(self, current: _Open, change: wire.Change) -> None:
         match change:
             case wire.Write(offset, data):
@@ -80,7 +85,7 @@ class TreeWriter:
             case wire.Leave(metadata) | wire.Close(metadata):
                 inodes.clear_xattrs(current.descriptor)
                 inodes.set_metadata(current.descriptor, metadata)
-                self._close(self._open.pop().descriptor)
+                self._finish(self._open.pop().descriptor)
             case wire.Open(is_new=False):
                 self._open_file(current.descriptor, change, _OLD_FILE)
             case wire.Remove(name):
@@ -101,7 +106,7 @@ class TreeWriter:
                     self._write(file, 0, data)
                     inodes.set_metadata(file, metadata)
                 finally:
-                    self._close(file)
+                    self._finish(file)
             case wire.Open():
                 self._open_file(parent, change, _NEW_FILE)
             case wire.Special(name, metadata, target):

@@ -1,18 +1,20 @@
-"""The messages between the two nodes of a move.
+"""The messages between the two nodes of a move or a standby.
 
 The target opens each stream with a ``Request``, and the source answers with a ``SourceStatus``. A data stream then
 belongs to ``worker.volumes.transfer``. On the control stream the source repeats its status, and the target acknowledges
-each one; the target ends that stream when it has installed the volumes.
+each one; the target ends that stream when it has installed the volumes. A stream with a ``pass_id`` belongs to
+``worker.volumes.standbys`` after the first status.
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from common.encoding.codec import CodecError, decode, encode
-from common.errors import InvalidInputError, UnavailableError
+from common.errors import InvalidInputError, SystemFailureError, UnavailableError
 from common.protocol.byte_stream import ByteStream
+from worker.volumes.volume import Volume
 
 MESSAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 HEARTBEAT_SECONDS: Final = 2.0
@@ -28,8 +30,13 @@ class Request:
     """The first message of a stream."""
 
     move_id: str
+    """Or the id of a standby."""
     volume: str = ""
     """The volume of a data stream; "" opens the control stream."""
+    pass_id: str = ""
+    """Asks for a pass over all volumes into a standby instead. In a move it is the move's id."""
+    is_first: bool = False
+    """The standby has no complete copy yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,17 +49,29 @@ class VolumeRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceStatus:
-    """The state of the move at its source."""
+    """The state of the move or the pass at its source."""
 
     error: str = ""
-    """Why the move cannot continue."""
+    """Why it cannot continue."""
     records: Mapping[str, VolumeRecord] = field(default_factory=dict)
-    """In the first status of the control stream."""
+    """In the first status of the control stream, or of a standby's pass."""
     is_frozen: bool = False
     """Nothing writes to the volumes until the move has ended, even if the source restarts."""
+    is_busy: bool = False
+    """The source runs too many passes; the target asks again later."""
+
+    def check_records(self, names: Iterable[str]) -> None:
+        """Raises ``SystemFailureError`` unless the records are those of these volumes."""
+        if self.records.keys() != set(names):
+            raise SystemFailureError("the source node sent records for the wrong volumes")
 
 
 M = TypeVar("M", Request, SourceStatus)
+
+
+def records_of(volumes: Iterable[Volume]) -> dict[str, VolumeRecord]:
+    """The records for a status."""
+    return {one.name: VolumeRecord(created_at=one.created_at, labels=one.labels) for one in volumes}
 
 
 async def send(stream: ByteStream, message: Request | SourceStatus) -> None:

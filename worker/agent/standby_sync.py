@@ -1,0 +1,117 @@
+"""The agent's part in standbys: runs their sources and targets, and removes those that are no longer assigned."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final, Never
+
+from common.errors import SwarmdError
+from common.model.standby import StandbyProgress
+from common.protocol.volume_messages import MOVE_REPORTS_MAX, AssignedStandby
+from common.system.clock import Clock
+from worker.agent.attempts import Attempts
+from worker.volumes.local import LocalVolumes
+from worker.volumes.records import on_disk
+from worker.volumes.standbys.slots import PassSlots
+
+if TYPE_CHECKING:
+    from worker.volumes.holds import Holds
+    from worker.volumes.peers.dialing import TargetDependencies
+    from worker.volumes.standbys.source import StandbySource
+    from worker.volumes.standbys.target import StandbyTarget
+
+RETRY_SECONDS: Final = 60.0
+"""After a standby could not be removed."""
+_log = logging.getLogger(__name__)
+
+
+class StandbySync:
+    """A part of ``VolumeSync``. The code of standbys is loaded with the first one."""
+
+    def __init__(
+        self,
+        volumes: LocalVolumes,
+        clock: Clock,
+        holds: Callable[[], "Holds"],
+        target_dependencies: Callable[[], "TargetDependencies"],
+    ) -> None:
+        self._volumes, self._clock = volumes, clock
+        self._holds, self._target_dependencies = holds, target_dependencies
+        self.sources: Attempts[AssignedStandby, StandbySource] = Attempts(self._new_source)
+        self._targets: Attempts[AssignedStandby, StandbyTarget] = Attempts(self._new_target)
+        # Separate, so that two nodes with standbys of each other cannot deadlock.
+        self._sending, self._receiving = PassSlots(volumes.changed), PassSlots(volumes.changed)
+        self._kept: dict[str, AssignedStandby] = {}
+        self._needs_sweep = True
+
+    def assign(self, node_id: str, standbys: Sequence[AssignedStandby]) -> None:
+        """Replaces the assignments; notify ``volumes.changed`` afterwards."""
+        before, self._kept = (
+            self._kept,
+            {one.id: one for one in standbys if one.target_id == node_id},
+        )
+        self._needs_sweep |= not before.keys() <= self._kept.keys()
+        self._targets.assign(self._kept)
+        self.sources.assign(
+            {one.id: one for one in standbys if one.source_id == node_id != one.target_id}
+        )
+
+    def reports(self) -> dict[str, StandbyProgress]:
+        """The progress of each standby that has something to report."""
+        found = {key: one.progress for key, one in self._targets.active().items() if one.is_loaded}
+        found |= {
+            key: one.progress for key, one in self.sources.active().items() if one.progress.ended_id
+        }
+        return dict(islice(found.items(), MOVE_REPORTS_MAX))
+
+    def images(self) -> set[str]:
+        """The images that the standbys on this node need."""
+        return {image.image for standby in self._kept.values() for image in standby.images}
+
+    async def run(self) -> Never:
+        """Follows the assignments until cancelled. A manager must have sent them."""
+        changed = self._volumes.changed
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self.sources.run(changed))
+                group.create_task(self._targets.run(changed))
+                while True:
+                    self._needs_sweep = False
+                    is_done = await sweep_standbys(
+                        self._volumes, self._clock, lambda key: key in self._kept
+                    )
+                    await changed.until(
+                        lambda: self._needs_sweep, None if is_done else RETRY_SECONDS
+                    )
+        finally:
+            self._kept = {}
+        raise AssertionError("unreachable: runs until cancelled")
+
+    def _new_source(self, assigned: AssignedStandby) -> "StandbySource":
+        from worker.volumes.standbys.source import StandbySource  # noqa: PLC0415 - rarely needed
+
+        return StandbySource(assigned, self._volumes, self._holds(), self._sending, self._clock)
+
+    def _new_target(self, assigned: AssignedStandby) -> "StandbyTarget":
+        from worker.volumes.standbys.target import StandbyTarget  # noqa: PLC0415 - rarely needed
+
+        return StandbyTarget(assigned, self._target_dependencies(), self._receiving)
+
+
+async def sweep_standbys(
+    volumes: LocalVolumes, clock: Clock, is_assigned: Callable[[str], bool] = lambda _: False
+) -> bool:
+    """Runs ``remove_standby`` for each one that is not assigned. Returns False, and logs why, if any is left."""
+    try:
+        ids = [key for key in await on_disk(volumes.standbys.ids) if not is_assigned(key)]
+    except SwarmdError as error:
+        _log.warning("cannot list the standbys: %s", error)
+        return False
+    if not ids:
+        return True
+    from worker.volumes.standbys.removal import remove_standby  # noqa: PLC0415 - rarely needed
+
+    removed = [await remove_standby(key, volumes, clock, partial(is_assigned, key)) for key in ids]
+    return all(removed)

@@ -1,0 +1,1 @@
+"""The streams between the source and the target of a move or a standby."""

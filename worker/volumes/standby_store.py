@@ -1,0 +1,48 @@
+"""Where the standbys of this node are: beside its volumes, so that a rename installs one."""
+
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+
+from common.aio.key_locks import KeyLocks
+from common.errors import InvalidInputError
+from common.system.files import sync_directory
+from worker.kernel.fs.directory_trees import remove_tree
+from worker.volumes.disk import STANDBYS
+from worker.volumes.standby_directory import StandbyDirectory
+
+
+class StandbyStore:
+    """The standbys by id. ``VolumeDisk`` removes all other hidden directories at startup, and so the indexes."""
+
+    def __init__(self, volumes_root: Path) -> None:
+        self.root, self._locks = volumes_root, KeyLocks()
+
+    def lock(self, standby_id: str) -> AbstractAsyncContextManager[None]:
+        """Held by a pass, a move, a promotion or a removal."""
+        return self._locks.one(standby_id)
+
+    def directory(self, standby_id: str) -> StandbyDirectory:
+        """The files of a standby, which need not exist."""
+        return StandbyDirectory(self.root / STANDBYS / _checked(standby_id))
+
+    def indexes(self, standby_id: str, *, is_source: bool = False) -> Path:
+        """The directory of its indexes. They never outlive swarmd, so no stamp is trusted after a power failure."""
+        return self.root / f".index-{'source' if is_source else 'target'}-{_checked(standby_id)}"
+
+    def ids(self) -> set[str]:
+        """The standbys on disk. Blocks."""
+        return {path.name for path in (self.root / STANDBYS).glob("*")}
+
+    def remove(self, standby_id: str) -> None:
+        """Removes a standby. Blocks."""
+        directory = self.directory(standby_id)
+        directory.invalidate()
+        remove_tree(str(self.indexes(standby_id)))
+        remove_tree(str(directory.path))
+        sync_directory(directory.path.parent)
+
+
+def _checked(standby_id: str) -> str:
+    if standby_id in ("", ".", "..") or "/" in standby_id:
+        raise InvalidInputError(f"invalid standby id {standby_id!r}")
+    return standby_id

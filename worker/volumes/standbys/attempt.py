@@ -1,0 +1,55 @@
+"""What the source and the target of a standby have in common: how a pass ends, and how that is reported."""
+
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from common.aio.gather import run_alongside
+from common.aio.isolated_task import run_isolated
+from common.errors import ConflictError
+from common.model.standby import StandbyProgress
+from common.protocol.volume_messages import AssignedStandby
+from common.system.disk_space import is_disk_full
+from worker.volumes.attempt import VolumeAttempt, log_failure
+from worker.volumes.transfer.space import DiskFullError
+
+PASS_HOURS_MAX: Final = 24
+"""Against a peer that never finishes. A first pass continues where the previous one ended."""
+
+
+class PassCancelledError(ConflictError):
+    """The leader no longer wants the pass, so there is nothing to report."""
+
+
+class StandbyAttempt(VolumeAttempt[AssignedStandby, StandbyProgress]):
+    """One side of one standby."""
+
+    async def _while_requested(
+        self, work: Coroutine[Any, Any, None], is_requested: Callable[[], bool]
+    ) -> None:
+        """Runs a pass, and raises its error or ``PassCancelledError``."""
+
+        async def watch() -> None:
+            if await self._volumes.changed.until(lambda: not is_requested(), PASS_HOURS_MAX * 3600):
+                raise PassCancelledError("the pass was cancelled")
+            raise ConflictError(f"the pass did not end within {PASS_HOURS_MAX} hours")
+
+        async def run() -> None:
+            async with run_alongside(watch()):
+                await work
+
+        try:
+            await run_isolated(run())
+        finally:
+            work.close()  # it may have been cancelled before its start
+
+    def _report_end(self, ended_id: str, error: Exception | None, **fields: object) -> None:
+        self._report(
+            ended_id=ended_id,
+            error=log_failure(f"standby {self.assigned.id}", error) if error else "",
+            is_full=_is_full(error),
+            **fields,
+        )
+
+
+def _is_full(error: Exception | None) -> bool:
+    return isinstance(error, DiskFullError) or is_disk_full(error)

@@ -1,0 +1,215 @@
+"""The redo journal that takes a standby from one generation to the next.
+
+It has a file for each round that changed something. Renaming its directory commits it. A round is idempotent only on
+its own, so the replay makes each one durable and deletes its file before it starts the next.
+"""
+
+import errno
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from itertools import chain
+from pathlib import Path
+from typing import Final
+
+from common.encoding.codec import encode
+from common.errors import SwarmdError, SystemFailureError, brief_os_errors
+from common.system.files import replace_durably, sync_directory
+from worker.kernel.fs.directory_trees import remove_tree
+from worker.kernel.fs.file_ranges import start_writeback
+from worker.volumes.standby_directory import RECORD, Generation, StandbyDirectory
+from worker.volumes.standbys.helper.messages import Message, Round
+from worker.volumes.standbys.helper.trees import Trees
+from worker.volumes.transfer import messages as wire
+from worker.volumes.transfer.checks import ChangeChecker
+from worker.volumes.transfer.space import FILE_BYTES, SpaceGuard
+from worker.volumes.transfer.writer import WRITEBACK_BYTES, TreeWriter
+
+UNSYNCED_FILES_MAX: Final = 256
+"""Files are synced in batches, which share a commit of the file system's own journal."""
+RELEASE_BYTES: Final = 16 * 1024 * 1024
+"""The replay releases its reserved space in such steps."""
+_RESERVE: Final = "reserve"
+_ROUND: Final = "round-"
+_TRANSIENT: Final = frozenset(
+    {errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.ENOMEM, errno.EMFILE, errno.ENFILE}
+)
+"""Errors that say nothing about the journal or the trees: a later replay may succeed."""
+
+
+class JournalWriter:
+    """Writes and commits a journal. The trees stay as they are."""
+
+    def __init__(self, directory: StandbyDirectory, space: SpaceGuard) -> None:
+        self._directory, self._space = directory, space
+        self._rounds = self._replay_bytes = self._replay_files = 0
+        self._probed_xattrs: Mapping[bytes, bytes] = {}
+        directory.incoming.mkdir(mode=0o700)
+
+    def add_round(self, volume: str, changes: Iterator[wire.Change]) -> None:
+        """Stores checked changes durably."""
+        if (first := next(changes, None)) is None:
+            return
+        self._rounds += 1
+        with (self._directory.incoming / f"{_ROUND}{self._rounds:06}").open("xb") as file:
+
+            def write(data: bytes) -> None:
+                self._space.spend(len(data))
+                file.write(data)
+                if file.tell() % WRITEBACK_BYTES < len(data):
+                    start_writeback(file.fileno())
+
+            output = wire.Output(write)
+            output.send(Round(volume))
+            for change in chain((first,), changes):
+                output.send(change, self._account(change))
+            output.send(wire.Confirm())
+            output.flush()
+            file.flush()
+            os.fsync(file.fileno())
+
+    def _account(self, change: wire.Change) -> int:
+        """Adds what the replay needs at most: even an overwrite may allocate. Returns the size of the payload."""
+        if isinstance(change, wire.Write):
+            size = len(change.data)
+        else:
+            size = len(encode(change))
+            self._replay_files += isinstance(
+                change, wire.Enter | wire.SmallFile | wire.Open | wire.Special
+            )
+            if isinstance(change, wire.Leave | wire.Close | wire.SmallFile | wire.Special):
+                self._probe_xattrs(change.metadata.xattrs)
+        if size > wire.FRAME_BYTES_MAX // 2:
+            raise wire.protocol_error(f"an operation of {size} bytes")
+        self._replay_bytes += size + FILE_BYTES
+        return size
+
+    def _probe_xattrs(self, xattrs: Mapping[bytes, bytes]) -> None:
+        """File systems differ in the attributes that they store, and after the commit it is too late to refuse."""
+        if not xattrs or xattrs == self._probed_xattrs:
+            return
+        probe = self._directory.incoming / "probe"
+        probe.mkdir()
+        with brief_os_errors("the target node cannot store the extended attributes of a file"):
+            for name, value in xattrs.items():
+                os.setxattr(probe, name, value)
+        probe.rmdir()
+        self._probed_xattrs = xattrs
+
+    def commit(self, generation: Generation) -> None:
+        """Reserves the space for the replay, and makes the journal the standby's state."""
+        incoming = self._directory.incoming
+        if self._rounds:
+            self._space.require(self._replay_bytes, self._replay_files)
+            with (incoming / _RESERVE).open("xb") as file:
+                os.posix_fallocate(file.fileno(), 0, self._replay_bytes)
+                os.fsync(file.fileno())
+        replace_durably(incoming / RECORD, encode(generation))
+        incoming.rename(self._directory.journal)
+        sync_directory(self._directory.path)
+
+
+def replay(trees: Trees) -> None:
+    """Applies and verifies a committed journal, and deletes any other. It may be interrupted at any point.
+
+    Raises:
+        SwarmdError: the disk is full or failed; or the standby is damaged, and was invalidated.
+        OSError: the disk is full or failed.
+    """
+    directory = trees.directory
+    sync_directory(directory.path)  # a killed process may have committed or invalidated without it
+    remove_tree(str(directory.incoming))
+    generation = directory.generation()
+    if generation is None:
+        directory.invalidate()
+    elif directory.journal.exists():
+        if damage := _apply_rounds(trees) or trees.mismatch(generation):
+            raise invalidated(directory, damage)
+        trees.record(generation)
+    remove_tree(str(directory.journal))
+
+
+def invalidated(directory: StandbyDirectory, damage: str) -> SystemFailureError:
+    """Invalidates a damaged standby, and returns the error to report."""
+    directory.invalidate()
+    remove_tree(str(directory.journal))
+    return SystemFailureError(f"the standby is damaged and will be rebuilt: {damage}")
+
+
+def _apply_rounds(trees: Trees) -> str:
+    """Returns why the journal can never be applied; "" after it was."""
+    journal = trees.directory.journal
+    reserve = _Reserve(journal / _RESERVE)
+    try:
+        for path in sorted(journal.glob(f"{_ROUND}*")):
+            sync_directory(journal)
+            _apply_round(path, trees, reserve)
+            path.unlink()
+    except (SwarmdError, OSError) as error:
+        cause = error if isinstance(error, OSError) else error.__cause__
+        if isinstance(cause, OSError) and cause.errno in _TRANSIENT:
+            raise
+        return f"cannot replay its journal: {error}"
+    finally:
+        (journal / _RESERVE).unlink(missing_ok=True)
+    sync_directory(journal)
+    return ""
+
+
+def _apply_round(path: Path, trees: Trees, reserve: "_Reserve") -> None:
+    with path.open("rb") as file, closing(_SyncBatch()) as batch:
+
+        def read(size: int) -> bytes:
+            if len(data := file.read(size)) < size:
+                raise SystemFailureError(f"{path.name} is truncated")
+            return data
+
+        messages = wire.read_frames(read, list[Message])
+        header = next(messages)
+        if not isinstance(header, Round) or header.volume not in trees.indexes:
+            raise SystemFailureError(f"{path.name} has no valid header")
+        with (
+            trees.open(header.volume) as root,
+            closing(TreeWriter(root, reserve.release, batch.add, is_replay=True)) as writer,
+        ):
+            checker = ChangeChecker()
+            while not isinstance(message := next(messages), wire.Confirm):
+                writer.apply(checker.check(message))
+        batch.sync()
+
+
+class _Reserve:
+    """Releases the reserved space just ahead of the writes, so that little of it is exposed to other programs."""
+
+    def __init__(self, path: Path) -> None:
+        self._path, self._released_bytes = path, 0
+        self._size = path.stat().st_size if path.exists() else 0
+
+    def release(self, data_bytes: int) -> None:
+        self._released_bytes -= data_bytes + FILE_BYTES
+        if self._released_bytes < 0 and self._size:
+            self._released_bytes += RELEASE_BYTES
+            self._size = max(0, self._size - RELEASE_BYTES)
+            os.truncate(self._path, self._size)
+
+
+class _SyncBatch:
+    """Owns the descriptors of changed files and directories until they are synced."""
+
+    def __init__(self) -> None:
+        self._descriptors: list[int] = []
+
+    def add(self, descriptor: int) -> None:
+        self._descriptors.append(descriptor)
+        start_writeback(descriptor)
+        if len(self._descriptors) >= UNSYNCED_FILES_MAX:
+            self.sync()
+
+    def sync(self) -> None:
+        for descriptor in self._descriptors:
+            os.fsync(descriptor)
+        self.close()
+
+    def close(self) -> None:
+        while self._descriptors:
+            os.close(self._descriptors.pop())

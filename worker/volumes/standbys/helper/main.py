@@ -1,0 +1,74 @@
+"""The helper process of one pass: ``main.py send|receive|replay INDEX_DIRECTORY``.
+
+The daemon sends the job as a line of JSON. It then sends the source one line for each step, which that answers. The
+other roles answer once they are done. See ``transfer.process`` for the sockets and errors.
+"""
+
+import json
+import os
+import socket
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[4]))
+
+from common.encoding.codec import decode
+from common.system.files import make_directory
+from worker.volumes.standby_directory import Generation, StandbyDirectory
+from worker.volumes.standbys.helper.journal import replay
+from worker.volumes.standbys.helper.messages import Peer
+from worker.volumes.standbys.helper.receiving import PassReceiver
+from worker.volumes.standbys.helper.sending import PassSender
+from worker.volumes.standbys.helper.trees import Trees, open_indexes
+from worker.volumes.transfer.inodes import DIRECTORY
+from worker.volumes.transfer.process import CONTROL, run_helper, say
+from worker.volumes.transfer.space import SpaceGuard
+
+Lines = Iterator[dict[str, Any]]
+
+
+def _send(lines: Lines, scratch: Path, connection: socket.socket) -> None:
+    with ExitStack() as cleanup:
+        sender = PassSender(Peer(connection, "target"), next(lines)["paths"], scratch, cleanup)
+        for line in lines:
+            say(result=getattr(sender, line["step"])())
+
+
+def _receive(lines: Lines, scratch: Path, connection: socket.socket) -> None:
+    job = next(lines)
+    directory = StandbyDirectory(Path(job["directory"]))
+    draft = decode(Generation, bytes.fromhex(job["draft"]))
+    for path in (directory.path.parent, directory.path):
+        make_directory(path)
+    with open_indexes(scratch, draft.trees) as indexes:
+        PassReceiver(
+            Peer(connection, "source"),
+            Trees(directory, indexes),
+            SpaceGuard(os.open(directory.path, DIRECTORY)),
+            partial(say, is_done=False) if job["is_move"] else None,
+        ).run(draft)
+    say(is_done=True)
+
+
+def _replay(lines: Lines, scratch: Path, _connection: socket.socket) -> None:
+    directory = StandbyDirectory(Path(next(lines)["directory"]))
+    generation = directory.generation()
+    with open_indexes(scratch, generation.trees if generation else ()) as indexes:
+        replay(Trees(directory, indexes))
+    say(is_done=True)
+
+
+def main() -> int:
+    """Runs one role; returns the exit code."""
+    role, scratch = sys.argv[1:]
+    work = {"send": _send, "receive": _receive, "replay": _replay}[role]
+    with os.fdopen(CONTROL, "rb", closefd=False) as control:
+        return run_helper(partial(work, map(json.loads, control), Path(scratch)))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,125 @@
+"""The file work of the target: receives one pass from an untrusted source."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from dataclasses import replace
+from typing import Final
+
+from common.errors import SystemFailureError
+from worker.kernel.fs.paths import sync_filesystem
+from worker.volumes.standby_directory import Generation
+from worker.volumes.standbys.helper.index_exchange import offer_index
+from worker.volumes.standbys.helper.journal import JournalWriter, invalidated, replay
+from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer, Round
+from worker.volumes.standbys.helper.trees import Trees
+from worker.volumes.transfer import messages as wire
+from worker.volumes.transfer.checks import ChangeChecker, check_counts
+from worker.volumes.transfer.inodes import DIGEST_BYTES
+from worker.volumes.transfer.space import SpaceGuard
+from worker.volumes.transfer.writer import TreeWriter
+
+ROUNDS_MAX: Final = 16
+"""Of one volume in one pass."""
+
+
+class PassReceiver:
+    """One pass. Only that of a move has ``on_caught_up``."""
+
+    def __init__(
+        self,
+        source: Peer,
+        trees: Trees,
+        space: SpaceGuard,
+        on_caught_up: Callable[[], None] | None = None,
+    ) -> None:
+        self._source, self._trees, self._space = source, trees, space
+        self._directory, self._on_caught_up = trees.directory, on_caught_up
+        self._digests: dict[str, bytes] = {}
+
+    def run(self, draft: Generation) -> None:
+        """Makes the pass the standby's generation, durably; ``draft`` lacks its digests and size.
+
+        Raises:
+            SwarmdError: the source is faulty, the connection was lost, the disk is full, or the standby is damaged.
+            OSError: the disk failed.
+        """
+        replay(self._trees)
+        if previous := self._directory.generation():
+            self._update(previous, draft)
+        else:
+            self._build(draft)
+
+    def _update(self, previous: Generation, draft: Generation) -> None:
+        if damage := self._trees.mismatch(previous, self._heartbeat):
+            raise invalidated(self._directory, damage)
+        journal = JournalWriter(self._directory, self._space)
+        for name in self._rounds():
+            journal.add_round(name, self._changes(name))
+        journal.commit(self._completed(draft))
+        self._source.send(wire.Confirm())
+        replay(self._trees)
+
+    def _build(self, draft: Generation) -> None:
+        """There is no generation to protect, so it writes in place, and continues where an earlier pass ended."""
+        for name in draft.trees:
+            self._directory.tree(name).mkdir(parents=True, exist_ok=True)
+            self._trees.scan(name, self._heartbeat)
+        for name in self._rounds():
+            with (
+                self._trees.open(name) as root,
+                closing(TreeWriter(root, self._space.spend)) as writer,
+            ):
+                for change in self._changes(name):
+                    writer.apply(change)
+        generation = self._completed(draft)
+        self._source.send(wire.Confirm())
+        if mismatch := self._trees.mismatch(generation):
+            raise SystemFailureError(f"verification failed: {mismatch}")
+        sync_filesystem(str(self._directory.path))
+        self._trees.record(generation)
+
+    def _heartbeat(self) -> None:
+        self._source.send(wire.Scanned(0, 0))
+
+    def _rounds(self) -> Iterator[str]:
+        """Yields the volume of each round, until the source commits."""
+        indexes, rounds = self._trees.indexes, Counter[str]()
+        for index in indexes.values():
+            offer_index(self._source, index)
+        while True:
+            match message := self._source.receive():
+                case Round(name) if name in indexes and rounds[name] < ROUNDS_MAX:
+                    rounds[name] += 1
+                    yield name
+                case CaughtUp() if self._on_caught_up is not None:
+                    self._source.allow_stalls()  # the control stream of the move has the limits
+                    self._on_caught_up()
+                    self._on_caught_up = None
+                case CommitRounds() if rounds.keys() == indexes.keys() and not self._on_caught_up:
+                    return
+                case _:
+                    raise wire.protocol_error(f"unexpected {type(message).__name__}")
+
+    def _changes(self, name: str) -> Iterator[wire.Change]:
+        """Yields the checked changes of one round."""
+        if name not in self._digests:
+            self._check_room(self._source.expect(wire.Totals), self._trees.sizes[name])
+        checker = ChangeChecker()
+        while not isinstance(message := self._source.receive(), wire.End):
+            yield checker.check(message)
+        checker.check_end()
+        self._digests[name] = message.digest[:DIGEST_BYTES]
+        self._source.expect(wire.Confirm)
+
+    def _check_room(self, totals: wire.Totals, present: wire.Scanned) -> None:
+        check_counts(totals)
+        self._space.require(
+            max(0, totals.data_bytes - present.data_bytes), max(0, totals.files - present.files)
+        )
+
+    def _completed(self, draft: Generation) -> Generation:
+        trees = {
+            name: replace(one, digest=self._digests[name]) for name, one in draft.trees.items()
+        }
+        return replace(draft, trees=trees, size_bytes=self._trees.size_bytes)

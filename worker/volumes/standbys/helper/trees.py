@@ -1,0 +1,87 @@
+"""The indexes of a standby's volumes, and how the target finds out what it has."""
+
+import os
+import sqlite3
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from common.encoding.codec import encode
+from common.system.descriptors import closing_fd
+from common.system.files import replace_durably
+from worker.kernel.fs.directory_trees import remove_tree
+from worker.volumes.standby_directory import Generation, StandbyDirectory
+from worker.volumes.transfer import inodes
+from worker.volumes.transfer import messages as wire
+from worker.volumes.transfer.index import Index
+from worker.volumes.transfer.sender import Sender, Settling
+
+
+@contextmanager
+def open_indexes(directory: Path, names: Iterable[str]) -> Iterator[dict[str, Index]]:
+    """The index of each volume, in the order of their names. All are deleted if one fails: they are only a cache."""
+    directory.mkdir(mode=0o700, exist_ok=True)
+    try:
+        with ExitStack() as stack:
+            yield {
+                name: stack.enter_context(closing(Index(str(directory / str(number)))))
+                for number, name in enumerate(sorted(names))
+            }
+    except sqlite3.Error:
+        remove_tree(str(directory))
+        raise
+
+
+class _NoOutput:
+    """Discards changes. A sender flushes at regular intervals, which makes that a heartbeat."""
+
+    def __init__(self, heartbeat: Callable[[], None]) -> None:
+        self.flush = heartbeat
+
+    def send(self, _operation: wire.Operation, _payload_bytes: int = 0) -> None:
+        pass
+
+
+class Trees:
+    """The volumes on the target. They are read as a source reads its own, so digests and indexes are comparable."""
+
+    def __init__(self, directory: StandbyDirectory, indexes: Mapping[str, Index]) -> None:
+        self.directory, self.indexes = directory, indexes
+        self.sizes: dict[str, wire.Scanned] = {}
+        """As of the last scan."""
+
+    @property
+    def size_bytes(self) -> int:
+        """Of all volumes, as of the last scan."""
+        return sum(size.data_bytes for size in self.sizes.values())
+
+    def record(self, generation: Generation) -> None:
+        """Records that the volumes are this generation. They must be verified and synced."""
+        replace_durably(
+            self.directory.record, encode(replace(generation, size_bytes=self.size_bytes))
+        )
+
+    def open(self, name: str) -> AbstractContextManager[int]:
+        """The root directory of a volume."""
+        return closing_fd(os.open(self.directory.tree(name), inodes.DIRECTORY | os.O_NOFOLLOW))
+
+    def scan(self, name: str, heartbeat: Callable[[], None]) -> bytes:
+        """Updates the index of a volume from the files that have changed; returns its digest."""
+        index = self.indexes[name]
+        with self.open(name) as root:
+            sender = Sender(root, _NoOutput(heartbeat), index, Settling.EXCLUSIVE)
+            digest, self.sizes[name] = sender.walk()
+        index.commit(digest)
+        return digest
+
+    def mismatch(self, generation: Generation, heartbeat: Callable[[], None] = lambda: None) -> str:
+        """Describes a volume that differs from the generation; "" if none does."""
+        for name, tree in generation.trees.items():
+            if not self.directory.tree(name).is_dir():
+                return f"the copy of volume {name} is missing"
+            if self.scan(name, heartbeat) != tree.digest:
+                self.indexes[name].clear()  # a coarse timestamp must not condemn a good copy
+                if self.scan(name, heartbeat) != tree.digest:
+                    return f"the copy of volume {name} has a checksum mismatch"
+        return ""

@@ -1,0 +1,150 @@
+"""The source of a standby: serves the pass that the leader has requested, and freezes the writers for its end."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final
+
+from common.aio.isolated_task import run_whole
+from common.errors import ConflictError, SwarmdError, UnavailableError
+from common.model.standby import StandbyProgress
+from common.protocol.byte_stream import ByteStream
+from common.protocol.volume_messages import AssignedStandby
+from common.system.clock import Clock
+from worker.kernel.fs.directory_trees import remove_tree
+from worker.volumes.holds import HoldLimits, Holds
+from worker.volumes.local import LocalVolumes
+from worker.volumes.peers.messages import Request, SourceStatus, records_of, send
+from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, copy_obstacle
+from worker.volumes.records import on_disk
+from worker.volumes.standbys.attempt import PassCancelledError, StandbyAttempt
+from worker.volumes.standbys.session import SourceSession, send_pass
+from worker.volumes.standbys.slots import PassSlots
+
+HOLD: Final = HoldLimits(
+    wait_seconds=60.0,
+    seconds=10.0,
+    expiry_hint="the files that change are too large or too many for a standby",
+)
+_log = logging.getLogger(__name__)
+
+
+class StandbySource(StandbyAttempt):
+    """This node's part as the source of one standby. It serves streams while ``run`` runs."""
+
+    def __init__(
+        self,
+        assigned: AssignedStandby,
+        volumes: LocalVolumes,
+        holds: Holds,
+        slots: PassSlots,
+        clock: Clock,
+    ) -> None:
+        super().__init__(assigned, StandbyProgress(), volumes, clock)
+        self._holds, self._slots = holds, slots
+        self._serving = asyncio.Lock()
+        self._is_withdrawn = False
+        self._frozen_seconds, self._has_held = 0.0, False
+        """Of the pass that is being served."""
+
+    async def run(self) -> None:
+        """Waits until it is cancelled; then ends the pass and removes the indexes."""
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self._is_withdrawn = True
+            self._volumes.changed.notify()
+            await run_whole(self._remove_indexes())
+
+    @property
+    def _indexes(self) -> Path:
+        return self._volumes.standbys.indexes(self.assigned.id, is_source=True)
+
+    async def _remove_indexes(self) -> None:
+        try:
+            async with self._serving:
+                await on_disk(remove_tree, str(self._indexes))
+        except SwarmdError as error:
+            _log.warning("cannot remove the indexes of standby %s: %s", self.assigned.id, error)
+
+    def permits(self, request: Request, node_id: str | None) -> bool:
+        """Whether a node may make this request; None: the leader has verified that it is the target."""
+        return bool(request.pass_id) and node_id in (None, self.assigned.target_id)
+
+    async def serve(self, stream: ByteStream, request: Request) -> None:
+        """Serves a pass that has not ended here yet. So it freezes once, however often the target connects."""
+        pass_id = request.pass_id
+
+        def is_requested() -> bool:
+            return self.assigned.pass_id == pass_id and not self._is_withdrawn
+
+        if not await self._volumes.changed.until(is_requested, ASSIGNMENT_SECONDS_MAX):
+            await send(stream, SourceStatus(error="the leader has not requested this pass"))
+        elif self.progress.ended_id == pass_id:
+            error = self.progress.error or "the connection to the target node was lost"
+            await send(stream, SourceStatus(error=error))
+        elif self._serving.locked() or not self._slots.has_room(is_first=request.is_first):
+            await send(stream, SourceStatus(is_busy=True))
+        else:
+            with self._slots.taken(is_first=request.is_first):
+                async with self._serving:
+                    await self._serve_pass(stream, pass_id, is_requested)
+
+    async def _serve_pass(
+        self, stream: ByteStream, pass_id: str, is_requested: Callable[[], bool]
+    ) -> None:
+        self._frozen_seconds, self._has_held = 0.0, False
+        failure: Exception | None = None
+        try:
+            await self._while_requested(self._send(stream, pass_id), is_requested)
+        except (PassCancelledError, UnavailableError):
+            raise  # the target reports it, and may know the cause
+        except Exception as error:  # noqa: BLE001 - reported below
+            failure = error
+        finally:
+            if failure or self._has_held:
+                self._report_end(pass_id, failure, frozen_seconds=self._frozen_seconds)
+
+    async def _send(self, stream: ByteStream, pass_id: str) -> None:
+        volumes, names = self._volumes, sorted(self.assigned.volumes)
+        await volumes.contents([name for name in names if not volumes.options(name)])
+        self._check_volumes()
+        await send(stream, SourceStatus(records=records_of(map(volumes.get, names))))
+        paths = {name: volumes.path(name) for name in names}
+        roots = await on_disk(_identities, paths.values())
+        async with send_pass(stream, paths, self._indexes) as session:
+            await self._read_instant(session, names)
+            self._check_volumes()
+            if roots != await on_disk(_identities, paths.values()):
+                raise ConflictError("a volume was replaced or populated during the pass")
+            self._report_end(pass_id, None, frozen_seconds=self._frozen_seconds)
+            await session.run("commit")
+
+    async def _read_instant(self, session: SourceSession, names: list[str]) -> None:
+        if await session.catch_up(self._clock):
+            return
+        # The changes that pile up during a wait would lengthen the freeze.
+        if await self._holds.wait(names, HOLD) and await session.catch_up(self._clock):
+            return
+        self._has_held = True
+        async with self._holds.hold(names, HOLD, self._note_thawed):
+            await session.run("spool")
+
+    def _note_thawed(self, seconds: float) -> None:
+        self._frozen_seconds = seconds
+
+    def _check_volumes(self) -> None:
+        volumes = self._volumes
+        for name, created_at in self.assigned.volumes.items():
+            if obstacle := copy_obstacle(volumes, name):
+                raise ConflictError(obstacle)
+            if why := volumes.assigned.stale(name):
+                raise ConflictError(f"volume {name} is stale: {why}")
+            if volumes.get(name).created_at != created_at:
+                raise ConflictError(f"volume {name} was replaced by another of the same name")
+
+
+def _identities(directories: Iterable[str]) -> list[int]:
+    """The helper keeps these directories open, and would not notice that others have taken their place."""
+    return [Path(directory).stat().st_ino for directory in directories]

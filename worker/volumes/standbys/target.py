@@ -1,0 +1,188 @@
+"""The target of a standby: pulls the passes that the leader requests, keeps the images, and promotes the copy."""
+
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from functools import partial
+from typing import Final, Never
+
+from common.aio.gather import run_alongside
+from common.aio.isolated_task import run_isolated
+from common.errors import ConflictError, SwarmdError, UnavailableError
+from common.model.standby import StandbyProgress
+from common.protocol.volume_messages import AssignedPromotion, AssignedStandby, MoveImage
+from worker.kernel.fs.reserve import Reserve
+from worker.volumes.attempt import log_failure
+from worker.volumes.peers.dialing import Dialer, TargetDependencies
+from worker.volumes.peers.messages import Request, SourceStatus, receive, send
+from worker.volumes.standbys.attempt import PassCancelledError, StandbyAttempt
+from worker.volumes.standbys.copy import StandbyCopy
+from worker.volumes.standbys.slots import PassSlots
+
+CONNECTIONS_MAX: Final = 2
+"""For one pass. A source that has failed closes the first, and gives the reason on the second."""
+BUSY_SECONDS: Final = 1.0
+"""Until a busy source is asked again. No stream is held meanwhile."""
+RETRY_SECONDS: Final = 10.0
+"""After the disk has failed."""
+IMAGE_SECONDS_MIN: Final = 2.0
+IMAGE_SECONDS_MAX: Final = 300.0
+"""The time between two checks of the images doubles up to this."""
+_log = logging.getLogger(__name__)
+
+
+class StandbyTarget(StandbyAttempt):
+    """This node's part as the target of one standby."""
+
+    def __init__(
+        self, assigned: AssignedStandby, deps: TargetDependencies, slots: PassSlots
+    ) -> None:
+        super().__init__(assigned, StandbyProgress(), deps.volumes, deps.clock)
+        self._deps, self._slots = deps, slots
+        self._copy = StandbyCopy(assigned.id, deps.volumes, deps.clock)
+        self.is_loaded = False
+        """Whether ``progress`` describes the disk yet."""
+
+    async def run(self) -> Never:
+        """Follows the assignment until it is cancelled, which leaves the copy on disk."""
+        async with run_alongside(self._keep_images()):
+            while True:
+                seen, seconds = self._inputs(), None
+                try:
+                    async with self._volumes.standbys.lock(self.assigned.id):
+                        await self._step()
+                except Exception as error:  # noqa: BLE001 - one standby must not end the agent
+                    log_failure(f"standby {self.assigned.id}", error)
+                    seconds = RETRY_SECONDS
+                await self._volumes.changed.until(partial(self._differs_from, seen), seconds)
+
+    def _inputs(self) -> tuple[object, ...]:
+        """What ``_step`` reacts to. A move changes the copy too."""
+        assigned = self.assigned
+        moves = [self._volumes.assigned.move_of(name) is None for name in assigned.volumes]
+        installed = list(map(self._copy.is_installed, assigned.volumes))
+        return assigned.pass_id, assigned.promotion, assigned.source_id, moves, installed
+
+    def _differs_from(self, inputs: tuple[object, ...]) -> bool:
+        return self._inputs() != inputs
+
+    async def _step(self) -> None:
+        self._report(**await self._disk_state())
+        self.is_loaded = True
+        pass_id, promotion = self.assigned.pass_id, self.assigned.promotion
+        try:
+            if promotion is not None:
+                await self._once(promotion.id, partial(self._promote, promotion))
+            elif pass_id:
+                await self._once(pass_id, partial(self._run_pass, self.assigned))
+        except PassCancelledError:
+            return  # the next step follows at once, and may be an urgent promotion
+        try:
+            await self._copy.tidy()
+            await self._copy.recover()
+        finally:
+            self._report(**await self._disk_state())
+
+    async def _disk_state(self) -> dict[str, object]:
+        """A standby that cannot be read cannot be promoted either."""
+        try:
+            found = await self._copy.generation(self.assigned.volumes)
+        except SwarmdError as error:
+            log_failure(f"reading standby {self.assigned.id}", error)
+            found = None
+        return {"has_data": found is not None, "size_bytes": found.size_bytes if found else 0}
+
+    async def _once(self, work_id: str, work: Callable[[], Awaitable[None]]) -> None:
+        """Runs a pass or a promotion that has not ended yet, and reports its outcome."""
+        if work_id == self.progress.ended_id:
+            return
+        failure: Exception | None = None
+        try:
+            await self._deps.settle()  # a failed move returns the trees
+            await work()
+        except PassCancelledError:
+            raise
+        except Exception as error:  # noqa: BLE001 - reported below
+            failure = error
+        self._report_end(work_id, failure, **await self._disk_state())
+
+    async def _promote(self, promotion: AssignedPromotion) -> None:
+        async with Reserve(self._volumes.standbys.root.parent).room():
+            await self._copy.promote(promotion.keeps_as)
+        _log.info("promoted the standby of %s", ", ".join(promotion.keeps_as))
+
+    # ----------------------------------------------------------------------------------- passes
+
+    async def _run_pass(self, requested: AssignedStandby) -> None:
+        def is_requested() -> bool:
+            now = self.assigned
+            return (now.pass_id, now.source_id, now.promotion) == (
+                requested.pass_id,
+                requested.source_id,
+                None,
+            )
+
+        await self._copy.check_updatable(requested.volumes)
+        await self._while_requested(self._pull(requested), is_requested)
+
+    async def _pull(self, requested: AssignedStandby) -> None:
+        losses = 0
+        while True:
+            await self._copy.recover()
+            found = await self._copy.generation(requested.volumes)
+            if found is not None and found.pass_id == requested.pass_id:
+                return
+            request = Request(
+                move_id=requested.id, pass_id=requested.pass_id, is_first=found is None
+            )
+            try:
+                if not await run_isolated(self._connect(request)):
+                    await self._clock.sleep(BUSY_SECONDS)
+            except UnavailableError as error:
+                losses += 1
+                if losses == CONNECTIONS_MAX:
+                    raise UnavailableError(f"the source node is not reachable: {error}") from error
+
+    async def _connect(self, request: Request) -> bool:
+        """Receives the pass; False if the source is busy."""
+        await self._volumes.changed.until(lambda: self._slots.has_room(is_first=request.is_first))
+        with (
+            self._slots.taken(is_first=request.is_first),
+            closing(await Dialer(self._deps.links).dial(self.assigned)) as stream,
+        ):
+            await send(stream, request)
+            status = await receive(stream, SourceStatus)
+            if status.error:
+                raise ConflictError(f"on the source node: {status.error}")
+            if status.is_busy:
+                return False
+            status.check_records(self.assigned.volumes)
+            await self._copy.receive(stream, request.pass_id, status.records)
+        return True
+
+    # ----------------------------------------------------------------------------------- images
+
+    async def _keep_images(self) -> Never:
+        """Pulls each image by its policy, and later only if it has been removed."""
+        while True:
+            images, seconds = self.assigned.images, IMAGE_SECONDS_MIN
+            pulled: set[str] = set()
+            while not self._has_other_images(images):
+                errors = [await self._pull_image(image, pulled) for image in images]
+                self._report(image_error=next(filter(None, errors), ""))
+                await self._volumes.changed.until(partial(self._has_other_images, images), seconds)
+                seconds = min(2 * seconds, IMAGE_SECONDS_MAX)
+
+    def _has_other_images(self, images: tuple[MoveImage, ...]) -> bool:
+        return self.assigned.images != images
+
+    async def _pull_image(self, image: MoveImage, pulled: set[str]) -> str:
+        """Returns the error."""
+        if image.image in pulled and self._deps.has_image(image.image):
+            return ""
+        try:
+            await run_isolated(self._deps.pull(image))
+        except Exception as error:  # noqa: BLE001 - passes continue without the image
+            return log_failure(f"the pull of {image.image} for a standby", error)
+        pulled.add(image.image)
+        return ""
