@@ -10,6 +10,7 @@ FILES = (
     "integration/images/test_images_survive_kill.py",
     "integration/managers/test_replication.py",
     "integration/networks/test_published_ports.py",
+    "tests/worker/volumes/standbys/test_helper.py",
     # These use the load generator, which slows down in the short form.
     "integration/services/test_services.py",
     "integration/services/test_updates_under_load.py",

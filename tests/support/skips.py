@@ -9,6 +9,7 @@ ALLOWED = (
     "no cgroup2 is mounted",
     "no cgroup v1 freezer",
     "this kernel limits no real-time processes",
+    "is not on ext4, XFS or Btrfs",
     "this host has no IPv6",
     "has wheels for x86-64 alone",
     # test.sh does not install these shells.

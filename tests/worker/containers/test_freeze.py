@@ -64,6 +64,23 @@ async def test_no_probe_runs_during_a_freeze(
     assert engine.find(one).health.state is Health.HEALTHY
 
 
+async def test_regular_freezes_do_not_prevent_probes(
+    machine: Machine, engine: LocalEngine, one: str
+) -> None:
+    await machine.clock.advance(1)
+    probes, durations = len(machine.runtime.probes), []
+    for _ in range(5):
+        async with engine.files.freezer.frozen([one], 600, Holder(), durations.append):
+            await machine.clock.advance(1)
+        await machine.clock.advance(4)
+    assert (len(machine.runtime.probes), durations) == (probes + 2, [1] * 5)
+
+
+async def test_a_container_is_in_one_freeze_at_a_time(engine: LocalEngine, one: str) -> None:
+    async with engine.files.freezer.frozen([one], 600, Holder()):
+        assert engine.files.freezer.obstacle(one) == "is frozen for another backup or standby"
+
+
 @pytest.mark.parametrize("request_name", ["stop", "pause", "unpause", "remove"])
 async def test_a_request_ends_the_freeze_and_fails_it(
     engine: LocalEngine, one: str, request_name: str

@@ -6,7 +6,7 @@ its own, so the replay makes each one durable and deletes its file before it sta
 
 import errno
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from contextlib import closing
 from itertools import chain
 from pathlib import Path
@@ -19,7 +19,7 @@ from worker.kernel.fs.directory_trees import remove_tree
 from worker.kernel.fs.file_ranges import start_writeback
 from worker.volumes.standby_directory import RECORD, Generation, StandbyDirectory
 from worker.volumes.standbys.helper.messages import Message, Round
-from worker.volumes.standbys.helper.trees import Trees
+from worker.volumes.standbys.helper.trees import Trees, open_tree
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker
 from worker.volumes.transfer.space import FILE_BYTES, SpaceGuard
@@ -117,16 +117,25 @@ def replay(trees: Trees) -> None:
         OSError: the disk is full or failed.
     """
     directory = trees.directory
+    if generation := apply_journal(directory):
+        if damage := trees.mismatch(generation):
+            raise invalidated(directory, damage)
+        trees.record(generation)
+    remove_tree(str(directory.journal))
+
+
+def apply_journal(directory: StandbyDirectory) -> Generation | None:
+    """The part of ``replay`` that needs only the reserved space; returns the generation to verify, if there is one."""
     sync_directory(directory.path)  # a killed process may have committed or invalidated without it
     remove_tree(str(directory.incoming))
     generation = directory.generation()
     if generation is None:
         directory.invalidate()
-    elif directory.journal.exists():
-        if damage := _apply_rounds(trees) or trees.mismatch(generation):
-            raise invalidated(directory, damage)
-        trees.record(generation)
-    remove_tree(str(directory.journal))
+    if generation is None or not directory.journal.exists():
+        return None
+    if damage := _apply_rounds(directory, generation.trees):
+        raise invalidated(directory, damage)
+    return generation
 
 
 def invalidated(directory: StandbyDirectory, damage: str) -> SystemFailureError:
@@ -136,14 +145,14 @@ def invalidated(directory: StandbyDirectory, damage: str) -> SystemFailureError:
     return SystemFailureError(f"the standby is damaged and will be rebuilt: {damage}")
 
 
-def _apply_rounds(trees: Trees) -> str:
+def _apply_rounds(directory: StandbyDirectory, names: Container[str]) -> str:
     """Returns why the journal can never be applied; "" after it was."""
-    journal = trees.directory.journal
+    journal = directory.journal
     reserve = _Reserve(journal / _RESERVE)
     try:
         for path in sorted(journal.glob(f"{_ROUND}*")):
             sync_directory(journal)
-            _apply_round(path, trees, reserve)
+            _apply_round(path, directory, names, reserve)
             path.unlink()
     except (SwarmdError, OSError) as error:
         cause = error if isinstance(error, OSError) else error.__cause__
@@ -156,7 +165,9 @@ def _apply_rounds(trees: Trees) -> str:
     return ""
 
 
-def _apply_round(path: Path, trees: Trees, reserve: "_Reserve") -> None:
+def _apply_round(
+    path: Path, directory: StandbyDirectory, names: Container[str], reserve: "_Reserve"
+) -> None:
     with path.open("rb") as file, closing(_SyncBatch()) as batch:
 
         def read(size: int) -> bytes:
@@ -166,10 +177,10 @@ def _apply_round(path: Path, trees: Trees, reserve: "_Reserve") -> None:
 
         messages = wire.read_frames(read, list[Message])
         header = next(messages)
-        if not isinstance(header, Round) or header.volume not in trees.indexes:
+        if not isinstance(header, Round) or header.volume not in names:
             raise SystemFailureError(f"{path.name} has no valid header")
         with (
-            trees.open(header.volume) as root,
+            open_tree(directory, header.volume) as root,
             closing(TreeWriter(root, reserve.release, batch.add, is_replay=True)) as writer,
         ):
             checker = ChangeChecker()

@@ -19,7 +19,7 @@ sys.path.append(str(Path(__file__).resolve().parents[4]))
 from common.encoding.codec import decode
 from common.system.files import make_directory
 from worker.volumes.standby_directory import Generation, StandbyDirectory
-from worker.volumes.standbys.helper.journal import replay
+from worker.volumes.standbys.helper.journal import apply_journal, replay
 from worker.volumes.standbys.helper.messages import Peer
 from worker.volumes.standbys.helper.receiving import PassReceiver
 from worker.volumes.standbys.helper.sending import PassSender
@@ -56,7 +56,7 @@ def _receive(lines: Lines, scratch: Path, connection: socket.socket) -> None:
 
 def _replay(lines: Lines, scratch: Path, _connection: socket.socket) -> None:
     directory = StandbyDirectory(Path(next(lines)["directory"]))
-    generation = directory.generation()
+    generation = apply_journal(directory)  # on a full disk, this frees the space for the indexes
     with open_indexes(scratch, generation.trees if generation else ()) as indexes:
         replay(Trees(directory, indexes))
     say(is_done=True)

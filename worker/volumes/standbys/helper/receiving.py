@@ -12,7 +12,7 @@ from worker.volumes.standby_directory import Generation
 from worker.volumes.standbys.helper.index_exchange import offer_index
 from worker.volumes.standbys.helper.journal import JournalWriter, invalidated, replay
 from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer, Round
-from worker.volumes.standbys.helper.trees import Trees
+from worker.volumes.standbys.helper.trees import Trees, open_tree
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker, check_counts
 from worker.volumes.transfer.inodes import DIGEST_BYTES
@@ -67,7 +67,7 @@ class PassReceiver:
             self._trees.scan(name, self._heartbeat)
         for name in self._rounds():
             with (
-                self._trees.open(name) as root,
+                open_tree(self._directory, name) as root,
                 closing(TreeWriter(root, self._space.spend)) as writer,
             ):
                 for change in self._changes(name):

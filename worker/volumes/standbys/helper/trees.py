@@ -33,6 +33,11 @@ def open_indexes(directory: Path, names: Iterable[str]) -> Iterator[dict[str, In
         raise
 
 
+def open_tree(directory: StandbyDirectory, name: str) -> AbstractContextManager[int]:
+    """The root directory of a volume."""
+    return closing_fd(os.open(directory.tree(name), inodes.DIRECTORY | os.O_NOFOLLOW))
+
+
 class _NoOutput:
     """Discards changes. A sender flushes at regular intervals, which makes that a heartbeat."""
 
@@ -62,14 +67,10 @@ class Trees:
             self.directory.record, encode(replace(generation, size_bytes=self.size_bytes))
         )
 
-    def open(self, name: str) -> AbstractContextManager[int]:
-        """The root directory of a volume."""
-        return closing_fd(os.open(self.directory.tree(name), inodes.DIRECTORY | os.O_NOFOLLOW))
-
     def scan(self, name: str, heartbeat: Callable[[], None]) -> bytes:
         """Updates the index of a volume from the files that have changed; returns its digest."""
         index = self.indexes[name]
-        with self.open(name) as root:
+        with open_tree(self.directory, name) as root:
             sender = Sender(root, _NoOutput(heartbeat), index, Settling.EXCLUSIVE)
             digest, self.sizes[name] = sender.walk()
         index.commit(digest)
