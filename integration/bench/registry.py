@@ -31,6 +31,7 @@ MODULES: Mapping[str, str] = {
     "sharing": "integration.bench.sharing",
     "volumes": "integration.bench.volumes",
     "backup": "integration.bench.backup",
+    "standby": "integration.bench.standby",
 }
 """Modules with a function ``measure``, imported when they are to run."""
 PARTS: Mapping[str, str] = {

@@ -18,6 +18,7 @@ _HIGHER_IS_BETTER = frozenset(
         "lines/s",
         "connections/s",
         "queries/s",
+        "transactions/s",
         "Mbit/s",
         "MB/s",
     }
