@@ -371,6 +371,7 @@ async def test_what_has_a_lease_is_ended_by_the_supervisor_alone(world: World) -
         return RunLease(id=name, stop_signal=signal.SIGTERM, stop_at=stop_at, kill_at=kill_at)
 
     late = now + 600
+    await world.client.pause("polite")  # a freeze must not use up the grace period
     await world.client.lease([lease("kept", now, now), lease("kept", late, late)])
     await world.client.lease([lease("polite", now, late), lease("deaf", now, now + 1)])
     assert (await world.client.wait("polite")).code in (128 + signal.SIGTERM, 0)

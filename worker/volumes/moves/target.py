@@ -318,7 +318,9 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
         move_id, caught_up = self.assigned.id, asyncio.Event()
 
         async def await_freeze() -> None:
+            began = self._clock.monotonic()
             await caught_up.wait()
+            self._copy_seconds = max(self._copy_seconds, self._clock.monotonic() - began)
             await self._await_freeze()
 
         await copy.check_updatable(records)
