@@ -23,6 +23,7 @@ usage: ./test.sh [all | lint | unit [PYTEST ARGS…] | integration [PYTEST ARGS�
                                                   the exhaustive forms of integration tests, kill -9 of a host, faults among managers,
                                                   false alarms under CPU load, kill -9 at every step of a start,
                                                   power cuts that lose unflushed writes (power),
+                                                  faults during the passes of standby copies, and failovers (standby),
                                                   PostgreSQL through updates, faults and volume moves (stateful), 30 pipeline
                                                   steps a round under load (releases) and an upgrade
        ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor, arm64

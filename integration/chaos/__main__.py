@@ -31,6 +31,7 @@ from integration.chaos.overload import run_overload
 from integration.chaos.power import run_power
 from integration.chaos.releases import run_releases
 from integration.chaos.routes import run_routes
+from integration.chaos.standby import run_standby
 from integration.chaos.stateful import run_stateful
 from integration.chaos.upgrade import run_upgrades
 from integration.support import exhaustive
@@ -39,6 +40,7 @@ from integration.support.start_faults import sweep_all
 
 SEEDS_PER_ROUND = 20
 RECOVERY_SEEDS_PER_ROUND = 100
+STANDBY_SEEDS_PER_ROUND = 100
 IMAGE_NODES = 1000
 FLEET_AGENTS, ROUNDS_PER_FLEET = 5000, 5
 CHANGES_PER_ROUND = 4
@@ -95,6 +97,7 @@ def simulate(seed: int, rounds: int) -> None:
         "-x",
         SWARMD_SEEDS=f"{seed}:{seed + count}",
         SWARMD_RECOVERY_SEEDS=f"{seed}:{seed + rounds * RECOVERY_SEEDS_PER_ROUND}",
+        SWARMD_STANDBY_SEEDS=f"{seed}:{seed + rounds * STANDBY_SEEDS_PER_ROUND}",
         SWARMD_IMAGE_NODES=IMAGE_NODES,
     )
 
@@ -249,6 +252,7 @@ PARTS = {
     "operations": work_a_week,
     "power": run_power,
     "stateful": run_stateful,
+    "standby": run_standby,
     "backups": run_backups,
     "releases": run_releases,
     "routes": run_routes,

@@ -46,11 +46,11 @@ UNAVAILABLE = (OSError, InterfaceError, DatabaseError)
 
 
 @functools.cache
-def image_archive() -> bytes:
+def image_archive(packages: Sequence[str] = PACKAGES) -> bytes:
     """The image's root file system."""
     written = io.BytesIO()
     with (
-        tarfile.open(fileobj=io.BytesIO(root_of(PACKAGES))) as root,
+        tarfile.open(fileobj=io.BytesIO(root_of(packages))) as root,
         tarfile.open(fileobj=written, mode="w") as archive,
     ):
         for member in root:

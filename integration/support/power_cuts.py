@@ -163,7 +163,7 @@ class Site:
             self._seconds[key] = time.monotonic() - began if is_over else usual * 1.15
             victim.pause()  # fixes the moment: the steps of a cut take longer than some commands
             if has_neighbour:
-                _sync_a_neighbour(victim)
+                sync_a_neighbour(victim)
             victim.power_cut()
             victim.start()
             done = started.result()
@@ -226,7 +226,7 @@ def removal(kind: str, name: str) -> Sequence[str]:
     return (kind, "rm", "--force", *(["--volumes"] if kind == "container" else []), name)
 
 
-def _sync_a_neighbour(host: Host) -> None:
+def sync_a_neighbour(host: Host) -> None:
     """As any database does. That commits the names and sizes of other files, but not their data."""
     with (host.data_root / "neighbour").open("ab", buffering=0) as file:
         file.write(b"row\n")
