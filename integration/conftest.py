@@ -19,7 +19,7 @@ __all__ = ["make_root", "make_runtime", "make_world"]
 _numbers = itertools.count(1)
 LONGEST = (
     "test_daemon", "test_dashboard", "test_stateful", "test_migrations", "test_releases", "test_swarm_routes",
-    "test_cluster_over_ssh",
+    "test_cluster_over_ssh", "test_standby_faults", "test_standby",
     "test_damaged_files", "test_power_cuts", "test_full_disk", "test_lost_host", "test_scripts", "test_volume_moves",
     "test_install", "test_managers", "test_updates_under_load", "test_stack_application", "test_replication",
     "test_from_0_2_0", "test_consistency", "test_former_release", "test_leaving_hosts", "test_stacks", "test_addresses",

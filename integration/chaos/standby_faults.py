@@ -4,14 +4,21 @@ import contextlib
 import errno
 import os
 import random
+import signal
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
+from typing import Self
 
+from cli.lab.processes import arguments_of
 from common.system.files import sync_directory
+from integration.chaos.standby_moments import Moment
+from integration.support.host import Host
 from integration.support.power_cuts import sync_a_neighbour
 from integration.support.standby_swarm import StandbySwarm
 
+HELPER = "standbys/helper"
 FREE_BYTES_MAX = 256 * 1024
 """What a full disk has left."""
 
@@ -20,11 +27,16 @@ FREE_BYTES_MAX = 256 * 1024
 class Scene:
     """The hosts that take part in a pass."""
 
-    swarm: StandbySwarm
-    rng: random.Random
+    swarm: StandbySwarm = field(repr=False)
+    rng: random.Random = field(repr=False)
     source: str
     target: str
     leader: str
+
+    @classmethod
+    def at(cls, moment: Moment, swarm: StandbySwarm, rng: random.Random) -> Self:
+        source, target = moment.source, moment.target
+        return cls(swarm=swarm, rng=rng, source=source, target=target, leader=swarm.leader)
 
 
 Fault = Callable[[Scene], contextlib.AbstractContextManager[None]]
@@ -34,11 +46,21 @@ Fault = Callable[[Scene], contextlib.AbstractContextManager[None]]
 def _power_cut(scene: Scene, *roles: str) -> Iterator[None]:
     names = [getattr(scene, role) for role in roles]
     for name in names:
-        scene.swarm.cluster.pause(name)  # fixes the moment: a cut takes longer than some passes
+        _halt(scene.swarm.cluster[name])
     for name in scene.rng.sample(names, len(names)):
         cut_power(scene, name)
     yield
     _start(scene, *names)
+
+
+def _halt(host: Host) -> None:
+    """Stops swarmd and its helpers. That fixes the moment: a power cut takes longer than most steps of a pass."""
+    host.pause()
+    for thread in Path(f"/proc/{host.process.pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            for child in map(int, (thread / "children").read_text().split()):
+                if any(HELPER in word for word in arguments_of(child)):
+                    os.kill(child, signal.SIGSTOP)
 
 
 def cut_power(scene: Scene, name: str) -> None:

@@ -52,6 +52,8 @@ class StandbySwarm:
         self.cluster, self.managers, self.holders = cluster, managers, holders
         hosts = [cluster[name] for name in holders]
         self.writers = {one.name: Writers(one, hosts) for one in DATABASES}
+        self.leader = managers[0]
+        """As of the last ``settle``: asking at the moment of a fault would delay it."""
         self.lost = ""
         """A host that is cut off, and is therefore not asked."""
         self.losses: dict[str, list[int]] = {}
@@ -114,7 +116,12 @@ class StandbySwarm:
             self._set_labels(one, LEASE | FAILOVER)
         self.settle()
 
-    def renew_standby(self, database: Database) -> None:
+    def end_postponement(self, database: Database) -> None:
+        """Makes sure that a pass comes soon."""
+        if any(map(is_postponed, self.wait_for("a standby", lambda: self.standbys(database)))):
+            self._renew_standby(database)
+
+    def _renew_standby(self, database: Database) -> None:
         """Turns the standby off and on, which ends the pause after a slow freeze."""
         self.renewals += 1
         self._set_labels(database, LEASE)
@@ -183,6 +190,7 @@ class StandbySwarm:
             self._wait_for_standby(database)
         self.wait_for("every task to have its lease", self._can_fail_over)
         self.check()
+        self.leader = self.cluster.leader(self.managers)
 
     def wait_until_ready(self) -> None:
         self.wait_for(
@@ -196,12 +204,20 @@ class StandbySwarm:
         )
 
     def _wait_for_standby(self, database: Database) -> None:
+        """The interrupted pass must end, and the last one must have succeeded."""
+        now = time.time()
+
+        def has_succeeded(standby: Json) -> bool:
+            if not standby["DataAt"] or standby["Note"]:
+                return False
+            return not standby["IsCopying"] or from_rfc3339(standby["DataAt"]) > now
+
         def is_healthy() -> bool:
             standbys = self.standbys(database)
-            if any(one["DataAt"] and not one["Note"] for one in standbys):
+            if any(map(has_succeeded, standbys)):
                 return True
             if any(is_postponed(one) and not one["IsCopying"] for one in standbys):
-                self.renew_standby(database)
+                self._renew_standby(database)
             return False
 
         self.wait_for(f"a successful pass of {database.name}", is_healthy)

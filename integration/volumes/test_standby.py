@@ -9,17 +9,20 @@ import os
 import re
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
 from common.model.engine_json import from_rfc3339
 from integration.support import manual
 from integration.support.cluster import Cluster, lab
+from integration.support.freezer import freeze_probe
 from integration.support.host import REPOSITORY, wait_for
 
 PAGE = REPOSITORY / "docs/standby.md"
 TABLE_BYTES, PAGE_BYTES = 16_000_000, 8192
 SHARE_PORT = 7946
+FREEZE_POLL_SECONDS = 0.005
 PASS_SECONDS_MAX = 300.0
 """A change that meets a pass causes a freeze, and the next pass waits a hundred times as long."""
 SERVE = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; sleep 9999 & wait'
@@ -147,7 +150,12 @@ def test_the_image_and_the_standby_survive_a_prune_on_the_target(cluster):
 
 
 def test_an_idle_volume_is_not_frozen(cluster):
-    assert run_a_pass(cluster, "w2")["FrozenSeconds"] == 0
+    is_frozen = freeze_probe(cluster["w1"], "db")
+    with ThreadPoolExecutor(1) as pool:
+        passing = pool.submit(run_a_pass, cluster, "w2")
+        while not wait([passing], FREEZE_POLL_SECONDS).done:
+            assert not is_frozen()
+    assert passing.result()["FrozenSeconds"] == 0
 
 
 @pytest.mark.parametrize("node", ["w1", "w2"], ids=["source", "target"])
