@@ -27,8 +27,8 @@ MANAGERS, HOLDERS = ("m1", "m2", "m3"), ("m3", "w1", "w2")
 AIMS = (ANYWHERE, ANYWHERE, TRANSFER, FREEZE, REPLAY, REPLAY)
 FAULT_SECONDS_MAX = 5.0
 """About as long as the lease, and as a node takes to be marked down."""
-LOSS_SECONDS_MAX = 2.0
-"""The source is lost before another node can have got a new standby."""
+LOSS_SECONDS_MAX = 1.0
+"""Until the source is lost: usually too short for another node to get a new standby."""
 
 
 def run_standby(seed: int, rounds: int) -> None:

@@ -18,6 +18,8 @@ from integration.support import manual
 from integration.support.cluster import Cluster, lab
 from integration.support.freezer import freeze_probe
 from integration.support.host import REPOSITORY, wait_for
+from worker.volumes.disk import STANDBYS
+from worker.volumes.standby_directory import StandbyDirectory
 
 PAGE = REPOSITORY / "docs/standby.md"
 TABLE_BYTES, PAGE_BYTES = 16_000_000, 8192
@@ -26,6 +28,9 @@ FREEZE_POLL_SECONDS = 0.005
 PASS_SECONDS_MAX = 300.0
 """A change that meets a pass causes a freeze, and the next pass waits a hundred times as long."""
 SERVE = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; sleep 9999 & wait'
+COUNT = f"""busybox head -c {TABLE_BYTES} /dev/urandom >/first/count
+while :; do n=$((n + 1)); echo $n 1<>/first/count; echo $n 1<>/second/count; done"""
+"""The first file is large, so that the count goes on while it is read."""
 
 
 @pytest.fixture(scope="module")
@@ -252,12 +257,40 @@ def test_the_manuals_failover_restarts_the_task_and_a_lower_limit_is_refused(clu
     wait_for("the restart", lambda: log(cluster, "w2").startswith(f"{before}stopped\nstarted\n"))
 
 
+def test_two_busy_volumes_are_from_the_same_instant(cluster):
+    """Databases survive most copies that were taken without a freeze, but these counters do not."""
+    manager, names = cluster["m1"], ("first", "second")
+    manager.ctl(
+        "service", "create", "--detach", "--name", "pair", "--no-healthcheck", "--stop-signal", "KILL",
+        "--constraint", "node.role==worker", *(f"--mount=source={one},target=/{one}" for one in names),
+        "hello:1", "sh", "-ec", COUNT,
+    )  # fmt: skip
+    counts = [data(cluster, node, "second") / "count" for node in ("w1", "w2")]
+    wait_for("the counters", lambda: any(one.exists() and one.read_text() for one in counts))
+
+    def complete():
+        standbys = manager.engine.get("/swarmd/volumes", name="first").get("Standbys", ())
+        return next((one for one in standbys if one["DataAt"]), None)
+
+    manager.ctl("service", "update", "--detach", "--standby", "1h", "pair")
+    standby = wait_for("the standby", complete, seconds=PASS_SECONDS_MAX)
+
+    copy = StandbyDirectory(
+        cluster[standby["Node"]].data_root / "volumes" / STANDBYS / standby["ID"]
+    )
+    first, second = (
+        int((copy.tree(name) / "count").read_bytes().partition(b"\n")[0]) for name in names
+    )
+    manager.ctl("service", "rm", "pair")
+    assert first - second in (0, 1)
+
+
 def test_swarm_leave_keeps_the_standby_as_a_volume(cluster):
     wait_for_pass(cluster, "w1", since=0)
     cluster.kill("m1")
 
     cluster["w1"].ctl("swarm", "leave")
 
-    [name] = cluster["w1"].ctl("volume", "ls", "--quiet").stdout.split()
+    [name] = cluster["w1"].ctl("volume", "ls", "--quiet", "--filter", "name=pgdata").stdout.split()
     assert re.fullmatch(r"pgdata-standby-\d+-\d+", name)
     assert table(cluster, "w1", name) == table(cluster, "w2")
