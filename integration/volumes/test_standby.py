@@ -258,7 +258,7 @@ def test_the_manuals_failover_restarts_the_task_and_a_lower_limit_is_refused(clu
 
 
 def test_two_busy_volumes_are_from_the_same_instant(cluster):
-    """Databases survive most copies that were taken without a freeze, but these counters do not."""
+    """Unlike the throttled databases, this writer never pauses, so a pass needs the freeze."""
     manager, names = cluster["m1"], ("first", "second")
     manager.ctl(
         "service", "create", "--detach", "--name", "pair", "--no-healthcheck", "--stop-signal", "KILL",
