@@ -29,6 +29,8 @@ ROUTES: Final = "routes"
 """Managers store host names and their certificates; agents run the proxy that serves routes."""
 STANDBY: Final = "standby"
 """Managers store standbys, and fail over to them; agents copy volumes to standbys, and promote those."""
+REQUESTS: Final = "requests"
+"""Managers judge rollouts by responses, autoscale services and let them sleep; agents report their load."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -41,6 +43,7 @@ _SINCE: Final = {
     RECOVERY: (0, 3, 0),
     ROUTES: (0, 3, 0),
     STANDBY: (0, 3, 0),
+    REQUESTS: (0, 3, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

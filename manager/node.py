@@ -242,6 +242,7 @@ class Manager:
                     self._rng,
                     self.dispatcher.confirmations,
                     self.dispatcher.seconds_since_behind,
+                    self.dispatcher.measurements,
                 )
             )
             group.create_task(drive_backups(store, lambda: self._backup_work(store)))

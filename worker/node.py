@@ -13,12 +13,14 @@ from common.events import EventLog
 from common.system.clock import Clock
 from common.system.disk_space import is_disk_full
 from worker.agent.interfaces import AssignmentHandler
+from worker.agent.load_reporter import LoadReporter
 from worker.agent.session import Connect
 from worker.agent.volume_sync import VolumeSync
 from worker.containers.record import Container
 from worker.images.sharing.interfaces import NodeBlobs
 from worker.kernel.fs.reserve import Reserve
 from worker.kernel.nft.nftables import Netfilter
+from worker.metrics.task_cpu import CpuMeter
 from worker.parts.agent import AgentParts
 from worker.parts.api import WorkerApi
 from worker.parts.description import Description
@@ -61,6 +63,9 @@ class WorkerNode:
         """One for each assignment kind other than tasks, for a new agent."""
         return [
             self.volume_sync.for_agent(node_id, sources),
+            LoadReporter(
+                self._networks.routes, CpuMeter(self._engine.sampler).measure, self._clock
+            ),
         ]
 
     async def __aenter__(self) -> Self:

@@ -4,12 +4,13 @@ Validation, what credentials may set, the flags of ``service create`` and ``serv
 value, and docs/labels.md are derived from it. To add a label, add a row and run ``scripts/label_reference.py``.
 """
 
+from collections.abc import Mapping
 from enum import StrEnum
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from common.labels import values
 from common.labels.rulings import Allowed, LabelRuling, Needs
-from common.labels.values import ValueType, one_of, structured
+from common.labels.values import ValueType, one_of, or_off, structured
 from common.privileges import Privilege
 
 PREFIX: Final = "swarmd."
@@ -52,6 +53,14 @@ class Label(NamedTuple):
     """The section of docs/ that has the details."""
     conflicts_with: tuple[tuple[str, str], ...] = ()
     """The names and values of labels beside which it must be blank."""
+
+    def value_in(self, labels: Mapping[str, str]) -> Any:  # noqa: ANN401 - as its type parses it
+        """None without a valid value: release 0.1.0 stored labels unchecked."""
+        text = labels.get(self.name)
+        try:
+            return None if text is None else self.type.parse(text)
+        except ValueError:
+            return None
 
 
 _SERVICE: Final = (Target.SERVICE,)
@@ -219,6 +228,36 @@ PROMOTE_AFTER: Final = Label(
     flag="promote-after",
     manual="services.md#canaries",
 )
+CANARY_WEIGHT: Final = Label(
+    "swarmd.update.canary-weight",
+    _SERVICE,
+    or_off(values.integer_between(0, 100, "%")),
+    Allowed.ANY_VALUE,
+    "the percentage of routed requests that the canaries get",
+    default="off",
+    flag="canary-weight",
+    manual="error-rates.md#send-a-share-to-canaries",
+)
+MAX_ERROR_RATE: Final = Label(
+    "swarmd.update.max-error-rate",
+    _SERVICE,
+    or_off(values.percentage_between(0, 100)),
+    Allowed.ANY_VALUE,
+    "fail an update that raises the share of 5xx responses by more than this, such as `2%`",
+    default="off",
+    flag="max-error-rate",
+    manual="error-rates.md",
+)
+PROMOTE_IDLE: Final = Label(
+    "swarmd.update.promote-idle",
+    _SERVICE,
+    values.BOOLEAN,
+    Allowed.ANY_VALUE,
+    "promote canaries on time even if they had too few requests for an error rate",
+    default="false",
+    flag="promote-idle",
+    manual="error-rates.md#few-requests",
+)
 UPDATE_ACTION: Final = Label(
     "swarmd.update.action",
     _SERVICE,
@@ -246,6 +285,59 @@ DRAIN_DEADLINE: Final = Label(
     flag="deadline",
     commands=("node drain",),
     manual="nodes.md#drain-a-node",
+)
+
+# ------------------------------------------------------------------------------------------- scaling
+
+AUTOSCALE: Final = Label(
+    "swarmd.autoscale",
+    _SERVICE,
+    or_off(values.BOUNDS),
+    Allowed.ANY_VALUE,
+    "scale with the load between these numbers of replicas, such as `2:20`",
+    default="off",
+    flag="autoscale",
+    manual="scaling.md#autoscaling",
+)
+AUTOSCALE_CPU: Final = Label(
+    "swarmd.autoscale.cpu",
+    _SERVICE,
+    or_off(values.percentage_between(1, 10_000)),
+    Allowed.ANY_VALUE,
+    "the autoscaler's target for a task's CPU use, of its reservation, its limit or one core",
+    default="70% without another target",
+    flag="autoscale-cpu",
+    manual="scaling.md#autoscaling",
+)
+AUTOSCALE_REQUESTS: Final = Label(
+    "swarmd.autoscale.requests",
+    _SERVICE,
+    or_off(values.integer_between(1, 100_000)),
+    Allowed.ANY_VALUE,
+    "the autoscaler's target for a task's concurrent requests",
+    default="off",
+    flag="autoscale-requests",
+    manual="scaling.md#autoscaling",
+)
+SLEEP_AFTER: Final = Label(
+    "swarmd.sleep.after",
+    _SERVICE,
+    or_off(values.duration_between(min_seconds=10, max_hours=168)),
+    Allowed.ANY_VALUE,
+    "stop all tasks after this long without a routed request; the next one starts them",
+    default="off",
+    flag="sleep-after",
+    manual="scaling.md#sleep",
+)
+SLEEP_UPTIME_PATH: Final = Label(
+    "swarmd.sleep.uptime-path",
+    _SERVICE,
+    or_off(values.URL_PATH),
+    Allowed.ANY_VALUE,
+    "a path for uptime checks, which the router answers without waking the service",
+    default="off",
+    flag="sleep-uptime-path",
+    manual="scaling.md#uptime-checks",
 )
 
 # ---------------------------------------------------------------------------------------------- jobs

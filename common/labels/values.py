@@ -6,6 +6,10 @@ from typing import Any, Final, NamedTuple
 
 from common.text.numbers import digits, seconds
 
+REPLICAS_MAX: Final = 100_000
+"""The most replicas of one service: the size for which the whole cluster is designed."""
+OFF: Final = "off"
+_WHOLE_PERCENT: Final = 100
 _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 _INTEGER: Final = r"\d{1,9}"
 _CPU_SET: Final = r"\d+(-\d+)?(,\d+(-\d+)?)*"
@@ -74,6 +78,45 @@ def duration_between(min_seconds: int, max_hours: int) -> ValueType:
     return ValueType(f"duration {limits}", parse)
 
 
+def percentage_between(least: int, most: int) -> ValueType:
+    """Parsed to a fraction. The sign is required, because 0.5 could mean either."""
+    limits = f"from {least}% to {most}%"
+
+    def parse(text: str) -> float:
+        if not (
+            re.fullmatch(r"[0-9]{1,5}(\.[0-9]{1,4})?%", text) and least <= float(text[:-1]) <= most
+        ):
+            raise ValueError(f'invalid value "{text[:100]}": use a percentage {limits}')
+        return float(text[:-1]) / _WHOLE_PERCENT
+
+    return ValueType(f"percentage {limits}", parse)
+
+
+def integer_between(least: int, most: int, unit: str = "") -> ValueType:
+    """A whole number, which may be followed by its unit."""
+    name = f"integer from {least} to {most}"
+
+    def parse(text: str) -> int:
+        number = digits(text.removesuffix(unit))
+        if number is None or not least <= number <= most:
+            raise ValueError(f'invalid value "{text[:100]}": use an {name}')
+        return number
+
+    return ValueType(name, parse)
+
+
+def or_off(inner: ValueType) -> ValueType:
+    """Also accepts ``off``, which is parsed to None: a flag can set a label, but not remove it."""
+
+    def parse(text: str) -> object:
+        try:
+            return None if text == OFF else inner.parse(text)
+        except ValueError as error:
+            raise ValueError(f"{error}, or {OFF}") from None
+
+    return ValueType(f"`{OFF}`, or {inner.name}", parse)
+
+
 def structured(syntax: str) -> ValueType:
     """A value that is parsed into model objects, and validated by the module that does so."""
     return ValueType(syntax, str)
@@ -102,6 +145,23 @@ def _integer(text: str) -> int:
     return int(text)
 
 
+def _bounds(text: str) -> tuple[int, int]:
+    least, most = map(digits, text.partition(":")[::2])
+    if least == 0:
+        raise ValueError("only --sleep-after scales to 0: use a minimum of 1 or more")
+    if least is None or most is None or not least <= most <= REPLICAS_MAX:
+        raise ValueError(
+            f'invalid value "{text[:100]}": use MIN:MAX from 1 to {REPLICAS_MAX}, such as 2:20'
+        )
+    return least, most
+
+
+def _url_path(text: str) -> str:
+    if not re.fullmatch(r"/[A-Za-z0-9/._~-]{1,199}", text):
+        raise ValueError(f'invalid value "{text[:100]}": use a path such as /uptime')
+    return text
+
+
 def _list(text: str) -> tuple[str, ...]:
     return tuple(item.strip() for item in text.split(",") if item.strip())
 
@@ -124,6 +184,8 @@ BOOLEAN: Final = ValueType("boolean", _boolean, ("true", "false"))
 ON_OR_OFF: Final = ValueType("`on` or `off`", _on_or_off, ("on", "off"))
 INTEGER: Final = ValueType("integer", _integer)
 DURATION: Final = ValueType("duration", seconds)
+BOUNDS: Final = ValueType("`MIN:MAX`", _bounds)
+URL_PATH: Final = ValueType("path", _url_path)
 CPU_SET: Final = ValueType("CPU set, such as `0-2,4`", _cpu_set)
 CGROUP_PATH: Final = ValueType("cgroup path", _cgroup_path)
 ACTION: Final = ValueType(

@@ -143,7 +143,7 @@ class Rollout:
     is_scaled: bool = False
     """The number of replicas has changed since it started."""
     waits_for: str = ""
-    """What it waits for besides its tasks: a volume that has to move."""
+    """What it waits for besides its tasks: a volume that has to move, or responses."""
     canaries_ready_at: Timestamp = 0.0
     """When all canaries had run for the monitor period."""
 
@@ -218,6 +218,27 @@ class JobStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ScalingDecision:
+    """A change of the number of replicas that the swarm has made by itself."""
+
+    at: Timestamp
+    before: int
+    after: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Scaling:
+    """What the load of a service has decided. Read it through ``common.services.scaling``."""
+
+    replicas: int = 0
+    """The autoscaler's count, before its bounds apply; 0: that of the spec."""
+    is_asleep: bool = False
+    decisions: tuple[ScalingDecision, ...] = ()
+    """The latest ones, oldest first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Service(Stored):
     """A stored service."""
 
@@ -243,3 +264,5 @@ class Service(Stored):
     """Set once a ``deploy`` credential has written a spec with named volumes."""
     sent_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
     """In a stack: when a client last sent its spec, changed or not; 0.0 if that was part of a release."""
+    scaling: Scaling | None = field(default=None, metadata=NOT_IN_JSON)
+    """Written by ``manager.load.transitions``."""

@@ -16,7 +16,6 @@ from common.model.node import NodeDescription, Role
 from common.model.secret import Secret
 from common.model.task import Task, TaskStatus
 from common.protocol.image_messages import (
-    PROTOCOL_OF_TAGS,
     BlobFound,
     ChangeTags,
     FindBlob,
@@ -35,6 +34,7 @@ from common.protocol.image_messages import (
     ServeDecision,
     TagsChanged,
 )
+from common.protocol.load_messages import PROTOCOL_OF_LOAD, LoadReport, MeasureLoad, RequestsHeld
 from common.protocol.network_records import Record
 from common.protocol.volume_messages import (
     MoveReports,
@@ -43,11 +43,11 @@ from common.protocol.volume_messages import (
     VolumeInventory,
 )
 
-PROTOCOL_VERSION = PROTOCOL_OF_TAGS
+PROTOCOL_VERSION = PROTOCOL_OF_LOAD
 """What this code speaks. 1 (release 0.1.0) knows nothing of ``NodeTold``, secrets and configs, and is sent none; who
 speaks less than 3 does not know ``DialBack``, who speaks less than 4 nothing of networks of the cluster, who speaks
 less than 5 nothing of images that nodes give to each other (``image_messages``). Version 6 adds ``volume_messages``,
-version 7 the messages about tags."""
+version 7 the messages about tags, version 8 ``load_messages``."""
 ATTACHMENTS_AT_ONCE_MAX = 64
 """``AttachNetwork`` of one node that may be without an answer."""
 PROTOCOL_OF_NETWORKS = 4
@@ -310,8 +310,8 @@ class NetworkAttached:
     """The Engine API's status code of the error: 400, 404 or 503."""
 
 
-KindAssignment = VolumeAssignments | SendVolumes
-KindReport = VolumeInventory | MoveReports
+KindAssignment = VolumeAssignments | SendVolumes | MeasureLoad
+KindReport = VolumeInventory | MoveReports | LoadReport | RequestsHeld
 """The messages of assignment kinds other than tasks. Each side routes them to the kind that declares them."""
 FromAgent = (
     Register

@@ -97,6 +97,22 @@ class RouterRecord:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Canaries:
+    """Tasks that together get a fixed share of their service's requests."""
+
+    task_ids: tuple[str, ...]
+    percent: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sleep:
+    """Of a service that may sleep. Its requests are held whenever it has no task."""
+
+    is_asleep: bool = False
+    uptime_path: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ServedRoute:
     """A route with its service."""
 
@@ -107,6 +123,8 @@ class ServedRoute:
     """Set if the route asks for a password."""
     users: tuple[str, ...] = field(default=(), repr=False)
     """The digests of the users that may pass (``common.routes.passwords``)."""
+    canaries: Canaries | None = None
+    sleep: Sleep | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

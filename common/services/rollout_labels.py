@@ -50,9 +50,5 @@ def drain_deadline(node: Node) -> float:
 
 
 def _number(labels: Mapping[str, str], label: Label) -> float | None:
-    """None without a valid value: release 0.1.0 stored the labels of nodes unchecked."""
-    text = labels.get(label.name)
-    try:
-        return None if text is None else float(label.type.parse(text))
-    except ValueError:
-        return None
+    value = label.value_in(labels)
+    return None if value is None else float(value)

@@ -22,3 +22,11 @@ def abridged(shown: Sequence[str], count: int, separator: str = " and ") -> str:
     """Some of ``count`` names: ``a, b`` if these are all, else ``a, b and 2 more``."""
     more = f"{separator}{count - len(shown)} more" if count > len(shown) else ""
     return ", ".join(shown) + more
+
+
+def autoscaler_overrides(service: str, replicas: int) -> str:
+    """The warning for a user who scales an autoscaled service."""
+    return (
+        f"the autoscaler overrides the replicas of service {service}, which stay at {replicas}: "
+        f"use `swarmctl service update --autoscale MIN:MAX {service}`, or `--autoscale off`"
+    )

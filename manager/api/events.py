@@ -22,8 +22,11 @@ from common.model.engine_json import NANOSECONDS, in_nanoseconds
 from common.model.network import Network
 from common.model.node import Node
 from common.model.secret import Secret
-from common.model.service import Replicated, Service
+from common.model.service import Replicated, ScalingDecision, Service
 from common.services.revisions import current_revision
+from common.services.scaling import (
+    wanted_replicas,
+)
 from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.service_uses import is_image
@@ -203,7 +206,15 @@ def events_of(changed: Changed) -> Iterator[Told]:
     else:
         action = "update"
     kind = type(item).__name__.lower()
-    yield kind, action, item.id, {"name": _name(item), **_differences(changed.old, changed.new)}
+    attributes = {"name": _name(item), **_differences(changed.old, changed.new)}
+    if (decision := _last_scaling(changed.new)) and decision != _last_scaling(changed.old):
+        attributes["reason"] = decision.reason
+    yield kind, action, item.id, attributes
+
+
+def _last_scaling(item: StoredObject | None) -> ScalingDecision | None:
+    scaling = item.scaling if isinstance(item, Service) else None
+    return scaling.decisions[-1] if scaling and scaling.decisions else None
 
 
 def _is_only_an_outcome(old: StoredObject, new: StoredObject) -> bool:
@@ -254,7 +265,7 @@ def _service_words(service: Service) -> dict[str, str]:
     if container is not None:
         words["image"] = container.image
     if isinstance(service.spec.mode, Replicated):
-        words["replicas"] = str(service.spec.mode.replicas)
+        words["replicas"] = str(wanted_replicas(service))
     if service.update_status is not None:
         words["updatestate"] = service.update_status.state.value
     return words

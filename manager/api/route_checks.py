@@ -10,6 +10,10 @@ from common.model.endpoint import Protocol, PublishMode
 from common.model.policies import UpdateOrder
 from common.model.service import Replicated, Service, ServiceSpec
 from common.routes.labels import LABEL, Route, known_routes, plain_routes
+from common.services.scaling import (
+    awake_replicas,
+    sleep_after_seconds,
+)
 from manager.allocator.published_ports import requested_ports
 from manager.orchestrator.tasks import update_order
 from manager.routes.basic_auth import users_of
@@ -84,8 +88,9 @@ def route_warnings(service: Service) -> Iterator[str]:
     if not plain_routes(service.spec.labels):
         return
     mode = service.spec.mode
-    is_single = isinstance(mode, Replicated) and mode.replicas == 1
-    if is_single and update_order(service) is UpdateOrder.STOP_FIRST:
+    is_single = isinstance(mode, Replicated) and awake_replicas(service) == 1
+    holds_requests = sleep_after_seconds(service.spec) is not None
+    if is_single and not holds_requests and update_order(service) is UpdateOrder.STOP_FIRST:
         yield (
             f"service {service.spec.name} has one replica and the update order stop-first, so its routes "
             "answer with 503 during an update: if two tasks can run at once, use start-first or two replicas"

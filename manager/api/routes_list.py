@@ -11,6 +11,9 @@ from common.model.engine_json import rfc3339
 from common.model.routes import Certificate, RouteHost, Source
 from common.model.service import Service
 from common.routes.labels import known_routes, plain_routes
+from common.services.scaling import (
+    is_asleep,
+)
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
 from manager.orchestrator.convergence import is_serving
@@ -66,6 +69,7 @@ def _routes_of(view: RouteView, service: Service) -> Iterator[dict[str, Any]]:
             "Service": service.spec.name,
             "Stack": stack_of(service.spec),
             "HealthyTasks": healthy,
+            "Sleeping": is_asleep(service),
             "Redirect": route.redirect,
             "Maintenance": bool(route.maintenance),
             "Conflict": view.conflict_of(service, route),

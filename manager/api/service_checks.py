@@ -1,15 +1,22 @@
 """Checks a service's spec against the rest of the swarm: ports, routes, leases, dependencies, secrets and configs."""
 
+from collections.abc import Iterator
+from dataclasses import replace
+
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
 from common.model.endpoint import Protocol
-from common.model.service import ServiceSpec
+from common.model.service import Service, ServiceSpec
 from common.services.depends_on import known_dependencies
 from common.services.disconnect import STOP_AFTER_LABEL, stop_after_seconds
+from common.services.scaling import autoscale_of, awake_replicas
+from common.text.wording import autoscaler_overrides
 from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.api.parse.references import check_named_exist
 from manager.api.route_checks import check_routes
+from manager.load.checks import check_load_labels
 from manager.orchestrator.dependencies import circle
+from manager.orchestrator.spec_changes import Difference, difference
 from manager.store.state import State
 
 PORT_OR_DEPENDENCY = "a published port, a route or a dependency of the service"
@@ -26,9 +33,18 @@ def check_service(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
     """
     _check_ports(state, spec, own_id=own_id)
     check_routes(state, spec, state.services.get(own_id) or state.service_named(spec.name))
+    check_load_labels(state.cluster(), spec)
     _check_lease(state, spec)
     _check_dependencies(state, spec)
     check_named_exist(state, spec.task_template.container_spec)
+
+
+def scale_warnings(before: Service, after: Service) -> Iterator[str]:
+    """For an update that changes nothing but the replicas of an autoscaled service."""
+    old, new = before.spec, after.spec
+    is_overridden = autoscale_of(old) and autoscale_of(new) and old.mode != new.mode
+    if is_overridden and difference(old, replace(new, mode=old.mode)) is Difference.NONE:
+        yield autoscaler_overrides(new.name, awake_replicas(after))
 
 
 def _check_ports(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:

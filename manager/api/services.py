@@ -42,6 +42,10 @@ from common.model.service import (
 )
 from common.model.task import TaskState
 from common.services.jobs import is_of_run, last_run
+from common.services.scaling import (
+    wanted_replicas,
+    without_shown_count,
+)
 from common.system.clock import Clock
 from common.text.random_names import unused_name
 from common.text.wording import and_more
@@ -64,7 +68,7 @@ from manager.api.rollouts import (
     split_action,
 )
 from manager.api.route_checks import route_warnings
-from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
+from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service, scale_warnings
 from manager.api.service_images import (
     ImagePinning,
     moved_tag_warnings,
@@ -220,6 +224,7 @@ class Services:
         spec = store.with_network_ids(
             replace(spec, name=spec.name or before.spec.name), self._engine
         )
+        spec = without_shown_count(spec, before)
         if (action := split_action(spec, before)) is not None:
             return await self._update(request, before, version, self._action(action))
         redeploys, image = flag(request, "redeploy"), None
@@ -233,7 +238,7 @@ class Services:
             tasks, now = state.tasks_of_service(service.id), self._clock.now()
             after = transitions.updated(service, spec, tasks, now, image=image, redeploys=redeploys)
             check_service(state, after.spec, own_id=service.id)
-            return after, [*ignored, *warnings]
+            return after, [*ignored, *warnings, *scale_warnings(service, after)]
 
         return await self._update(request, before, version, transition)
 
@@ -380,7 +385,8 @@ def service_status(state: State, service: Service) -> ServiceStatus:
         completed += is_finished
         desired += task.desired_state == TaskState.RUNNING and not is_finished
     match service.spec.mode:
-        case Replicated(replicas=replicas):
+        case Replicated():
+            replicas = wanted_replicas(service)
             inherited = min(service.job_status.completions, replicas) if service.job_status else 0
             return ServiceStatus(
                 running=running, desired=replicas, completed=max(completed, inherited)

@@ -18,6 +18,7 @@ from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
 from manager.data.volumes.loops import AdoptionLoop, CopyLoop
+from manager.load.measurements import Measurements
 from manager.one_off.loop import OneOffLoop
 from manager.orchestrator.loops import (
     AttachmentTaskLoop,
@@ -27,6 +28,7 @@ from manager.orchestrator.loops import (
     TaskReaperLoop,
     VerificationLoop,
 )
+from manager.orchestrator.scaling_loop import ScalingLoop
 from manager.orchestrator.service_loop import ServiceLoop
 from manager.rebalance.loop import RebalanceLoop
 from manager.routes.claims import ClaimLoop
@@ -42,19 +44,22 @@ async def run_loops(
     rng: random.Random,
     confirmations: LeaderConfirmations | None = None,
     seconds_since_behind: Callable[[], float] = lambda: math.inf,
+    measurements: Measurements | None = None,
 ) -> Never:
     """Runs all control loops while this manager leads; they interact only through the store.
 
     With ``confirmations``, a rollout or a release succeeds only after the nodes have confirmed it.
     ``seconds_since_behind`` gives for how long the swarm has kept up with its work.
+    ``measurements`` are the dispatcher's.
     """
-    new_id = id_source(rng)
+    new_id, measurements = id_source(rng), measurements or Measurements(clock.monotonic)
     gate = None if confirmations is None else SuccessGate(confirmations, new_id)
     loops: Iterable[Loop[Any]] = (
         NetworkLoop(),
         NodeNumberLoop(),
         AllocatorLoop(),
-        ServiceLoop(seconds_since_behind),
+        ServiceLoop(seconds_since_behind, measurements.load_of),
+        ScalingLoop(measurements),
         VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),

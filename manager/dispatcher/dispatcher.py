@@ -32,7 +32,7 @@ from common.system.clock import Clock
 from manager.dispatcher.assignments.exchange import AssignmentKind
 from manager.dispatcher.assignments.network_records import RecordTable, Touched
 from manager.dispatcher.assignments.record_batches import urgency_of
-from manager.dispatcher.assignments.registry import KINDS
+from manager.dispatcher.assignments.registry import assignment_kinds
 from manager.dispatcher.confirmations import NodeConfirmations
 from manager.dispatcher.endpoint_drain import EndpointDrain
 from manager.dispatcher.failures import OutputLimits
@@ -48,6 +48,7 @@ from manager.dispatcher.status_reports import observations, registration
 from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
 from manager.images.resolver import AskRegistry, ask_no_registry
 from manager.images.sharing import ImageSharing
+from manager.load.measurements import Measurements
 from manager.rate_limit import RegistrationLimits
 from manager.store.state import State
 from manager.store.store import Store
@@ -87,7 +88,8 @@ class Dispatcher:
         self._store, self._clock, self._rng = store, clock, rng
         self._sessions: dict[str, Session] = {}
         self.managers, self.allowance = managers, allowance
-        self.kinds: Sequence[AssignmentKind] = KINDS
+        self.measurements = Measurements(clock.monotonic)
+        self.kinds: Sequence[AssignmentKind] = assignment_kinds(self.measurements, clock)
         self._node_told = node_told
         self._new_id = id_source(rng)
         self._output_limits = OutputLimits(clock.monotonic)
@@ -129,6 +131,7 @@ class Dispatcher:
         self._leadership_check = LeadershipCheck(epoch_store or self._store, self._clock)
         self._registrations = RegistrationLimits()
         self.images = self._new_images(epoch_store or self._store)
+        self.measurements.clear()
         try:
             async with self._store.watch() as watch, asyncio.TaskGroup() as group:
                 self.records = RecordTable(self._store.state)

@@ -1,4 +1,4 @@
-"""Problems of a service: slots without a healthy task, and paused updates."""
+"""Problems of a service: slots without a healthy task, paused updates, and an autoscaler at its maximum."""
 
 from bisect import insort
 from collections.abc import Iterator
@@ -9,6 +9,10 @@ from typing import Final
 from common.model.node import Availability, node_name
 from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState
+from common.services.scaling import (
+    autoscale_of,
+    wanted_replicas,
+)
 from manager.health.jobs import job_problems
 from manager.health.problem import NAMED_MAX, ObjectType, Problem, Severity, listed, swarmctl
 from manager.health.restarts import RestartLoops, SlotKey
@@ -21,6 +25,8 @@ from manager.store.state import State
 
 REASONS_MAX: Final = 10
 """Different reasons per problem; further slots share one line."""
+AT_MAXIMUM_MINUTES: Final = 10
+"""Longer than an autoscaler takes to scale down after a spike."""
 _OTHER_REASONS: Final = "other reasons"
 _PAUSED: Final = {
     UpdateState.PAUSED: ("update-paused", "update paused"),
@@ -31,6 +37,7 @@ STARTING_KINDS: Final = ("starting", "no-tasks")
 _COMMANDS: Final = {
     "crash-loop": "service ps --failed",
     "failed": "service ps --failed",
+    "at-maximum": "service stats",
     "exited": "service logs --tail 50",
 }
 
@@ -92,7 +99,7 @@ class ServiceCheck:
     def desired(self) -> int:
         """The number of tasks that should run, after all steps."""
         mode = self._service.spec.mode
-        return mode.replicas if isinstance(mode, Replicated) else self._slots
+        return wanted_replicas(self._service) if isinstance(mode, Replicated) else self._slots
 
     def problems(self) -> Iterator[Problem]:
         """The result, after all steps."""
@@ -107,11 +114,25 @@ class ServiceCheck:
             ordered = sorted(reasons.items(), key=lambda item: item[1].first)
             lines = tuple(f"{self._names(slots)}: {reason}" for reason, slots in ordered)
             yield self._problem(kind, state, lines)
+        if self._stays_at_maximum():
+            reason = (
+                f"the autoscaler has been at its maximum for over {AT_MAXIMUM_MINUTES} minutes: "
+                "raise it with `swarmctl service update --autoscale MIN:MAX`"
+            )
+            yield self._problem("at-maximum", state, (reason,))
         if self._slots < desired:
             missing = f"{desired - self._slots} of its tasks do not exist yet"
             yield self._problem(
                 "no-tasks", state, (missing if self._slots else "it has no tasks yet",)
             )
+
+    def _stays_at_maximum(self) -> bool:
+        service, policy = self._service, autoscale_of(self._service.spec)
+        if policy is None or not policy.replicas_min < policy.replicas_max == self.desired:
+            return False
+        decisions = service.scaling.decisions if service.scaling else ()
+        since = decisions[-1].at if decisions else service.updated_at
+        return self._now - since >= 60 * AT_MAXIMUM_MINUTES
 
     def _should_run(self, tasks: list[Task]) -> bool:
         """A global service also has old tasks on nodes that it no longer covers."""

@@ -9,10 +9,13 @@ from typing import Final
 
 from common.cache import BoundedCache
 from common.model.node import node_name
-from common.model.service import Replicated, Service
+from common.model.service import Service
 from common.protocol.image_messages import IMAGES_PER_MESSAGE_MAX, KEEP_ERROR_CHARS_MAX, HeldImages
 from common.services.jobs import Kind, kind_of
 from common.services.rollout_labels import update_deadline_seconds
+from common.services.scaling import (
+    wants_no_tasks,
+)
 from common.system.clock import Clock
 from common.text.plain_text import plain
 from manager.images.catalog import Catalog
@@ -96,7 +99,6 @@ class Prefetch:
 
 
 def _starts_no_task(service: Service) -> bool:
-    mode = service.spec.mode
     if service.job_status is not None:
         return kind_of(service) is Kind.SCHEDULED
-    return isinstance(mode, Replicated) and mode.replicas == 0
+    return wants_no_tasks(service)

@@ -14,6 +14,11 @@ from common.model.task import TaskState
 from common.pki.certificate import expiry_in
 from common.services.jobs import last_success_at, pending_run
 from common.services.revisions import awaits_promotion, current_revision
+from common.services.scaling import (
+    autoscale_of,
+    is_asleep,
+    sleep_after_seconds,
+)
 from manager.data.backups.last_good import last_good
 from manager.health.jobs import failed_run
 from manager.health.nodes import Managers
@@ -151,6 +156,13 @@ class SwarmSeries:
             ("revision", "Number of the current revision.", current_revision(service).number),
         ):
             self._gauge(f"swarmd_service_{name}", text, value, labels)
+        if autoscale := autoscale_of(service.spec):
+            for bound, value in (("min", autoscale.replicas_min), ("max", autoscale.replicas_max)):
+                self._gauge(
+                    f"swarmd_service_{bound}_replicas", "A bound of the autoscaler.", value, labels
+                )
+        if sleep_after_seconds(service.spec):
+            self._gauge("swarmd_service_sleeping", "Whether it sleeps.", is_asleep(service), labels)
         labels = {**labels, "state": _rollout_state(service)}
         self._gauge("swarmd_service_rollout_state", "State of the latest rollout.", 1, labels)
 

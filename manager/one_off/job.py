@@ -31,6 +31,10 @@ from common.services.revisions import (
     revision_of_task,
     spec_of,
 )
+from common.services.scaling import (
+    awake_replicas,
+    wants_no_tasks,
+)
 from common.services.task_image import own_build
 from common.services.template import Facts, expand_spec
 from manager.one_off.loop import is_one_off
@@ -119,7 +123,7 @@ def serving_revision(state: State, service: Service) -> Revision:
 def _serves(state: State, service: Service, current: Revision) -> bool:
     """Whether a running task has the revision; all of them, if it has failed. Canaries do not count."""
     has_failed = current.outcome is Outcome.FAILED
-    if service.job_status is not None or service.spec.mode == Replicated(replicas=0):
+    if service.job_status is not None or wants_no_tasks(service):
         return not has_failed  # no running task will ever release it
     are_current = [
         revision_of_task(service, task) == current
@@ -148,7 +152,7 @@ def _model_task(state: State, service: Service, slot: int | None) -> Task:
             return task
         case ReplicatedJob(total_completions=total):
             return replace(task, job_iteration=0, slot=_chosen(spec.name, slot, range(total)) + 1)
-        case Replicated(replicas=replicas):
+        case Replicated():
             tasks = state.tasks_of_service(service.id)
             live = {one.slot for one in tasks if one.desired_state < TaskState.SHUTDOWN}
             copies = state.volumes.of_service(spec.name)
@@ -156,7 +160,7 @@ def _model_task(state: State, service: Service, slot: int | None) -> Task:
                 one.slot for copy in copies for one in copy.users if one.service == spec.name
             }
             slots = (live or claimed) if slot is None else live | claimed
-            first = range(1, max(replicas, 1) + 1)
+            first = range(1, max(awake_replicas(service), 1) + 1)
             return replace(task, slot=_chosen(spec.name, slot, slots or first))
 
 

@@ -15,6 +15,10 @@ from common.services.revisions import (
     is_rollback,
     is_under_way,
 )
+from common.services.scaling import (
+    autoscale_of,
+    is_asleep,
+)
 from manager.data.volumes.warnings import data_warnings
 from manager.operations import services
 from manager.operations.kind import Deployed, OperationKind, Query
@@ -45,7 +49,9 @@ def status(state: State, query: Query, now: float) -> Status:
     progress = services.replica_progress(state, service, goal, OVERALL, now)
     is_back = goal.revision is not None and is_rollback(service)
     is_replaced = goal.revision not in (None, current_revision(service).number)
-    if (replicas := query.number("replicas")) not in (None, progress.total) and not is_replaced:
+    follows_load = autoscale_of(service.spec) or is_asleep(service)
+    replicas = None if follows_load else query.number("replicas")
+    if replicas not in (None, progress.total) and not is_replaced:
         verdict = OperationState.SUPERSEDED
         reason = (
             f"another client changed the number of replicas from {replicas} to {progress.total}"

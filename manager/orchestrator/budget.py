@@ -175,7 +175,7 @@ class _Budget:
         self._is_canary_phase = awaits_promotion(view.service)
         # After its rollout nothing judges a revision: a failure keeps it from the remaining slots.
         is_failing = not is_under_way(view.service) and any(map(_is_failing, trials))
-        self._may_update = may_update(view) and not is_failing
+        self._may_update = may_update(view) and not (is_failing or view.holds_updates)
         self._in_flight = 0
         self._stuck: Counter[ReplaceReason] = Counter()
         """Successors without a node. They hold up only replacements for the same reason."""

@@ -22,6 +22,9 @@ from common.services.revisions import (
     revision_numbered,
 )
 from common.services.rollout_labels import update_deadline_seconds
+from common.services.scaling import (
+    wanted_replicas,
+)
 from common.text.wording import and_more
 from manager.data.volumes.placed_tasks import placed_tasks
 from manager.orchestrator.dependencies import waits_for, waits_for_update
@@ -213,7 +216,7 @@ class Replicas:
         self.slots: Final = [tasks for tasks in found.values() if self._counts(tasks)]
         """The tasks of each slot, oldest first."""
         if isinstance(service.spec.mode, Replicated):
-            self.wanted = service.spec.mode.replicas
+            self.wanted = wanted_replicas(service)
         else:
             self.wanted = max(1, len(self.slots) + len(self._open_nodes - found.keys()))
 

@@ -11,8 +11,11 @@ from common.model.node import Node
 from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState, was_refused
 from common.services.depends_on import Condition, Dependency, known_dependencies
-from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run, slot_count
+from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run
 from common.services.revisions import current_revision, is_paused, is_under_way, revisions_of
+from common.services.scaling import (
+    wants_no_tasks,
+)
 from manager.orchestrator.deploys import Stacks, hold_of, migrations_before
 from manager.orchestrator.runs import have_all_completed
 from manager.orchestrator.slots import ended_by_itself, is_running, is_wanted
@@ -136,7 +139,7 @@ def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ..
 
 
 def _is_met(condition: Condition, service: Service, swarm: Swarm, *, takes_old: bool) -> bool:
-    if service.job_status is None and slot_count(service.spec.mode) == 0:
+    if service.job_status is None and wants_no_tasks(service):
         return True
     tasks = swarm.tasks_of_service(service.id)
     if service.job_status is not None and condition is not Condition.HEALTHY:

@@ -5,9 +5,14 @@ from dataclasses import replace
 from typing import Final
 
 from common.encoding.codec import encode
-from common.model.service import Outcome, Replicated, Revision, Service, ServiceSpec
+from common.model.service import Outcome, Revision, Service, ServiceSpec
 from common.model.task import Task, with_registry_auth
 from common.services.revisions import current_revision, last_good_revision, revisions_of
+from common.services.scaling import (
+    autoscale_of,
+    wants_no_tasks,
+)
+from manager.load.checks import with_autoscale_of
 from manager.orchestrator.slots import age, has_failed, is_running, is_wanted
 from manager.orchestrator.spec_changes import auth_of
 from manager.orchestrator.tasks import configured_monitor_seconds, update_config
@@ -40,24 +45,27 @@ def closed(service: Service, tasks: Collection[Task], now: float) -> Revision:
         for task in wanted
     ):
         return replace(revision, outcome=Outcome.SUCCEEDED)
-    is_empty = not own and service.spec.mode == Replicated(replicas=0)
+    is_empty = not own and wants_no_tasks(service)
     return replace(revision, outcome=Outcome.UNTESTED if is_empty else Outcome.SUPERSEDED)
 
 
 def amended(service: Service, spec: ServiceSpec) -> tuple[Revision, ...]:
     """The revisions after a change within the current one.
 
-    A rollback keeps the number of replicas that the service was scaled to, and credentials that were renewed.
+    A rollback keeps the number of replicas that the service was scaled to, its autoscaler, and renewed credentials.
     """
     revisions = revisions_of(service)
     is_scaled = spec.mode != service.spec.mode
     old_auth, new_auth = auth_of(service.spec), auth_of(spec)
-    if not is_scaled and old_auth == new_auth:
+    has_other_autoscaler = autoscale_of(spec) != autoscale_of(service.spec)
+    if not (is_scaled or has_other_autoscaler) and old_auth == new_auth:
         return revisions
 
     def amend(earlier: ServiceSpec) -> ServiceSpec:
         if is_scaled:
             earlier = replace(earlier, mode=spec.mode)
+        if has_other_autoscaler:
+            earlier = with_autoscale_of(earlier, spec)
         if old_auth and auth_of(earlier) == old_auth:
             template = with_registry_auth(earlier.task_template, new_auth)
             earlier = replace(earlier, task_template=template)

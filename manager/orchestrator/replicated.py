@@ -9,6 +9,9 @@ from common.model.service import Replicated
 from common.model.task import Task, TaskState
 from common.services.disconnect import must_end_first
 from common.services.revisions import is_under_way
+from common.services.scaling import (
+    wanted_replicas,
+)
 from manager.orchestrator.restart import is_settled
 from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (
@@ -71,8 +74,9 @@ def decide(view: ServiceView, now: float, new_id: NewId) -> Verdict:
         return Verdict()
     slots = _slots(view)
     leaving = _leaving(view)
-    missing = view.service.spec.mode.replicas - len(slots)
-    excess = _excess(slots, view.service.spec.mode.replicas, view) if missing < 0 else []
+    replicas = wanted_replicas(view.service)
+    missing = replicas - len(slots)
+    excess = _excess(slots, replicas, view) if missing < 0 else []
     victims = [slots.get(number) for number in excess[-REMOVED_PER_LOOK_MAX:]]
     filled = list(islice(_free(slots, leaving, view), _to_create(view, missing)))
     is_cut = missing > len(filled) or len(excess) > len(victims)

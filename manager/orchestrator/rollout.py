@@ -26,6 +26,7 @@ from manager.orchestrator.budget import (
     spend,
     waits_for_move,
 )
+from manager.orchestrator.evidence import Evidence, evidence_of
 from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.slots import (
     ServiceView,
@@ -71,11 +72,18 @@ def advance(
     trials = trials_of(slots, view)
     if _starts(view, trials):
         return _stored(transitions.started(view.service, now))
+    evidence = evidence_of(view, now)
+    if evidence.holds_updates:
+        view = replace(view, holds_updates=True)
     steps, changed = spend(view, trials, busy, now, new_id)
     if not is_under_way(view.service):
         return steps
-    judged = _Rollout(view, trials, {*busy, *changed}, now).judge()
-    return judged if judged.changes else merged([steps, judged])
+    judged = _Rollout(view, trials, {*busy, *changed}, now).judge(evidence)
+    return (
+        judged
+        if judged.changes
+        else merged([steps, judged, Verdict(look_again_at=evidence.look_again_at)])
+    )
 
 
 def _is_at_rest(slot: Slot, view: ServiceView) -> bool:
@@ -110,21 +118,25 @@ class _Rollout:
         self._waiting = [trial for trial in trials if awaits_update(trial, view)]
         self._coming = self._not_arrived()
 
-    def judge(self) -> Verdict:
+    def judge(self, evidence: Evidence) -> Verdict:
         """The service to store, or when to look again."""
         misplaced = self._misplacement()
         due, overdue = self._deadline(misplaced)
-        cause = self._failure() or overdue
+        cause = self._failure() or evidence.failure or overdue
         if cause and (
             self._is_canary_phase or self._config.failure_action != FailureAction.CONTINUE
         ):
             return self._fail(cause)
-        if misplaced != self._service.rollout.waits_for:
-            return _stored(_waiting_for(self._service, misplaced))
+        if (waits_for := misplaced or evidence.waits_for) != self._service.rollout.waits_for:
+            return _stored(_waiting_for(self._service, waits_for))
         if self._is_canary_phase:
-            return merged([self._judge_canaries(), Verdict(look_again_at=due)])
+            return merged([self._judge_canaries(evidence), Verdict(look_again_at=due)])
         is_open = due is not None or self._busy or not is_allocated(self._service)
-        if is_open or (self._waiting and not (overdue and self._is_blocked())):
+        if (
+            is_open
+            or evidence.waits_for
+            or (self._waiting and not (overdue and self._is_blocked()))
+        ):
             return Verdict(look_again_at=due)
         arrivals = list(filter(None, (trial.monitored_from for trial in self._trials)))
         watched = max(arrivals, default=-NEVER) + monitor_seconds(self._config)
@@ -242,7 +254,7 @@ class _Rollout:
 
     # ----------------------------------------------------------------------------------- canaries
 
-    def _judge_canaries(self) -> Verdict:
+    def _judge_canaries(self, evidence: Evidence) -> Verdict:
         """Records when the canaries are ready, and promotes them after the configured time."""
         service, rollout, now = self._service, self._service.rollout, self._now
         canaries = canaries_of(self._trials, self._view)
@@ -257,7 +269,7 @@ class _Rollout:
         if is_ready != bool(rollout.canaries_ready_at):
             changed = replace(rollout, canaries_ready_at=now if is_ready else 0.0)
             return _stored(replace(service, rollout=changed))
-        if not is_ready or rollout.promote_after_seconds is None:
+        if not is_ready or rollout.promote_after_seconds is None or evidence.waits_for:
             return Verdict(look_again_at=ready_at if are_up and not is_ready else None)
         promote_at = since + rollout.promote_after_seconds
         if promote_at > now:
@@ -294,7 +306,7 @@ def _why_late(task: Task, view: ServiceView) -> str:
 
 
 def _waiting_for(service: Service, what: str) -> Service:
-    """Tells clients which volume the update waits for."""
+    """Tells clients what the update waits for."""
     status = service.update_status
     if status is not None and status.state is UpdateState.UPDATING:
         message = f"{transitions.IN_PROGRESS}: {what}" if what else transitions.IN_PROGRESS

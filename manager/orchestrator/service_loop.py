@@ -25,6 +25,7 @@ from common.services.jobs import (
 from common.services.revisions import current_revision, is_under_way
 from manager.data.volumes.holds import HOLD_KINDS, held_services, why_held
 from manager.data.volumes.placed_tasks import affected_users
+from manager.load.view import Load
 from manager.orchestrator import global_services, jobs, replicated, runs, transitions
 from manager.orchestrator.changed_slots import ChangedSlots, Key
 from manager.orchestrator.dependencies import awaits_completion
@@ -59,9 +60,13 @@ class ServiceLoop:
     kinds = (Cluster, Node, Release, Service, Task, VolumeCopy, VolumeMove, *HOLD_KINDS)
     settle_seconds = 0.0
 
-    def __init__(self, seconds_since_behind: Callable[[], float] = lambda: math.inf) -> None:
+    def __init__(
+        self,
+        seconds_since_behind: Callable[[], float] = lambda: math.inf,
+        load_of: Callable[[State, Service], Load] = lambda _state, _service: Load(),
+    ) -> None:
         self._changed = ChangedSlots()
-        self._views = ServiceViews(seconds_since_behind)
+        self._views = ServiceViews(seconds_since_behind, load_of)
         self._per_node: dict[str, None] = {}
         """The services that every change of a node concerns."""
         self._progress: dict[str, JobProgress] = {}

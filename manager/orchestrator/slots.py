@@ -10,6 +10,7 @@ from common.model.task import Task, TaskSpec, TaskState
 from common.services.revisions import last_good_revision, spec_of
 from common.services.rollout_labels import update_deadline_seconds
 from manager.data.volumes.placed_tasks import PlacedTasks
+from manager.load.view import Load
 from manager.orchestrator.tasks import is_dirty
 
 _OWN_ENDS = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
@@ -205,6 +206,10 @@ class ServiceView:
     """When this manager became the leader."""
     behind_at: float = -math.inf
     """When the swarm was last behind with its work; the time of the decision if it still is."""
+    load: Load | None = None
+    """Set during a rollout that is judged by its responses."""
+    holds_updates: bool = False
+    """No further slot is updated now (``evidence``)."""
 
     @property
     def deadline_seconds(self) -> float:

@@ -38,7 +38,11 @@ from common.services.revisions import (
     spec_of,
 )
 from common.services.rollout_labels import canary_count, promote_after_seconds
+from common.services.scaling import (
+    is_asleep,
+)
 from common.services.service_volumes import volumes_of_service
+from manager.load.transitions import scaling_after_update
 from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
 from manager.orchestrator.schedules import starts_held, with_suspension_of
@@ -149,7 +153,7 @@ def _with_update(
         return _released(service, spec, tasks, now, image)
     if changes is Difference.PLACEMENT:
         return _released(service, spec, tasks, now, current.image)
-    after = _within_revision(service, spec)
+    after = _within_revision(service, spec, now)
     if image is not None and not current.image.digest:
         after = _with_current(after, image=image)
     # Another failure action or ratio is an answer to a failure, as it is with Docker.
@@ -205,7 +209,7 @@ def rolled_back(
         InvalidInputError: there is nothing to return to.
     """
     if not to and (undone := _undone_settings(service)) is not None:
-        after = _within_revision(service, undone)
+        after = _within_revision(service, undone, now)
         status = UpdateStatus(
             state=UpdateState.ROLLBACK_COMPLETED,
             started_at=now,
@@ -381,13 +385,14 @@ def _released(
         promote_after_seconds=promote_after_seconds(spec.labels),
     )
     after = replace(
-        _with_spec(service, spec),
+        _with_spec(service, spec, now),
         revisions=(*earlier, closed(service, tasks, now), new),
         rollout=rollout,
         undo_spec=None,
         update_status=None,
     )
-    return trimmed(after)
+    # No outdated task would start the rollout of a sleeping service, and only a rollout has a failure action.
+    return trimmed(started(after, now) if is_asleep(service) else after)
 
 
 def _restored(service: Service, target: Revision, tasks: Tasks, now: float, cause: str) -> Service:
@@ -404,14 +409,14 @@ def _restored(service: Service, target: Revision, tasks: Tasks, now: float, caus
     )
 
 
-def _within_revision(service: Service, spec: ServiceSpec) -> Service:
+def _within_revision(service: Service, spec: ServiceSpec, now: float) -> Service:
     """The service with a spec that needs no other tasks. An unfinished rollout is left as it is."""
     is_scaled = service.rollout.is_scaled or spec.mode != service.spec.mode
     has_changed = difference(service.spec, spec) is not Difference.NONE
     if len(revisions_of(service)) == 1:  # later, a rollback must not stop at renewed credentials
         has_changed |= auth_of(spec) != auth_of(service.spec)
     return replace(
-        _with_spec(service, spec),
+        _with_spec(service, spec, now),
         revisions=amended(service, spec),
         rollout=replace(_with_canary_labels(service, spec), is_scaled=is_scaled),
         undo_spec=service.spec if has_changed else service.undo_spec,
@@ -432,7 +437,7 @@ def _with_canary_labels(service: Service, spec: ServiceSpec) -> Rollout:
     )
 
 
-def _with_spec(service: Service, spec: ServiceSpec) -> Service:
+def _with_spec(service: Service, spec: ServiceSpec, now: float) -> Service:
     """The allocator writes the endpoint's error again if it still applies."""
     endpoint = replace(service.endpoint, err="") if service.endpoint.err else service.endpoint
     return replace(
@@ -441,6 +446,7 @@ def _with_spec(service: Service, spec: ServiceSpec) -> Service:
         endpoint=endpoint,
         previous_spec=service.spec,
         previous_spec_version=service.spec_version,
+        scaling=scaling_after_update(service, spec, now),
     )
 
 

@@ -4,6 +4,7 @@ from common.model.node import NodeState
 from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task
 from common.services.revisions import current_revision, is_unfinished
+from common.services.scaling import wanted_replicas
 from manager.orchestrator import transitions
 from manager.orchestrator.slots import ServiceView, is_running, is_unschedulable, is_wanted
 from manager.orchestrator.tasks import configured_monitor_seconds, is_allocated, update_config
@@ -35,7 +36,7 @@ def decide(view: ServiceView, now: float) -> Verdict:
     placed = [
         task for task in slots.values() if not is_unschedulable(task) and _is_reachable(task, view)
     ]
-    if not placed or (isinstance(mode, Replicated) and len(slots) < mode.replicas):
+    if not placed or (isinstance(mode, Replicated) and len(slots) < wanted_replicas(service)):
         return _NOTHING
     running = (task.running_at for task in placed if is_running(task))
     watched = max(running, default=0.0) + configured_monitor_seconds(update_config(service))

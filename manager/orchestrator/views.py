@@ -6,10 +6,13 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
+from common.labels.table import MAX_ERROR_RATE
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.task import TaskSpec
+from common.services.revisions import is_rollback, is_under_way
 from manager.data.volumes.placed_tasks import placed_tasks, work_per_task
+from manager.load.view import Load
 from manager.orchestrator.dependencies import WaitingServices, waits_for, waits_for_update
 from manager.orchestrator.deploys import hold_of
 from manager.orchestrator.node_loss import takes_no_tasks
@@ -27,8 +30,10 @@ _NETWORK_ID = re.compile(r"[0-9a-z]{25}")
 class ServiceViews:
     """Notes which services wait for others, and since when this manager leads."""
 
-    def __init__(self, seconds_since_behind: Callable[[], float]) -> None:
-        self._seconds_since_behind = seconds_since_behind
+    def __init__(
+        self, seconds_since_behind: Callable[[], float], load_of: Callable[[State, Service], Load]
+    ) -> None:
+        self._seconds_since_behind, self._load_of = seconds_since_behind, load_of
         self.waiting = WaitingServices()
         self._leads_since: float | None = None
 
@@ -59,7 +64,14 @@ class ServiceViews:
             can_run=partial(can_run, state),
             leads_since=self._leads_since,
             behind_at=now - self._seconds_since_behind(),
+            load=self._load_of(state, service) if _is_judged_by_responses(service) else None,
         )
+
+
+def _is_judged_by_responses(service: Service) -> bool:
+    """Not a rollback: it must not wait, and has nothing to return to."""
+    is_update = is_under_way(service) and not is_rollback(service)
+    return is_update and MAX_ERROR_RATE.value_in(service.spec.labels) is not None
 
 
 def stack_key(stack: str) -> str:

@@ -9,6 +9,10 @@ from common.model.service import Outcome, Replicated, Service, ServiceSpec
 from common.model.stack import Member, Release
 from common.model.task import with_registry_auth
 from common.services.revisions import current_revision, is_paused, revision_numbered, spec_of
+from common.services.scaling import (
+    autoscale_of,
+    shown_spec,
+)
 from common.services.written_data import may_share, written_data
 from manager.orchestrator import runs, transitions
 from manager.orchestrator.schedules import suspension_warnings, with_suspension_of
@@ -37,8 +41,13 @@ def _warnings(state: State, member: Member) -> Iterator[str]:
     spec, service = saved_spec(state, member), state.service_named(member.name)
     if spec is None or service is None:
         return
-    old, new = service.spec.mode, spec.mode
-    if isinstance(old, Replicated) and isinstance(new, Replicated) and old != new:
+    old, new = shown_spec(service).mode, spec.mode
+    if (
+        isinstance(old, Replicated)
+        and isinstance(new, Replicated)
+        and old != new
+        and not autoscale_of(spec)
+    ):
         yield (
             f"service {spec.name} is scaled from {old.replicas} back to {new.replicas}; "
             f"`swarmctl service scale {spec.name}={old.replicas}` undoes that"

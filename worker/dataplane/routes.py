@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from common.aio.background import BackgroundTasks
 from common.model.node import RouterReport
+from common.protocol.load_messages import LoadReport, MeasureLoad
 from common.protocol.network_records import ROUTER_KEY, ROUTERS, Record, RouterRecord
 from common.system.clock import Clock
 
@@ -33,6 +34,8 @@ class Routes:
         self._has_looked = self._is_router = False
         self.on_report: Callable[[], None] = lambda: None
         """Called when ``report`` changes."""
+        self.on_held: Callable[[], None] = lambda: None
+        """Called when ``held_services`` grows."""
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[None]:
@@ -61,6 +64,14 @@ class Routes:
                 is_on=isinstance(settings, RouterRecord) and settings.has_access_log
             )
             await self._loaded().sync(self._node_id(), records, changed)
+
+    def held_services(self) -> Collection[str]:
+        """As ``Router.held_services``."""
+        return () if self.router is None else self.router.held_services()
+
+    async def measure(self, wanted: MeasureLoad) -> LoadReport:
+        """As ``Router.measure``."""
+        return LoadReport() if self.router is None else await self.router.measure(wanted)
 
     async def check(self) -> None:
         """Replaces a proxy that does not answer."""
@@ -98,6 +109,7 @@ class Routes:
             from worker.router.router import Router  # noqa: PLC0415 - only with routes
 
             self.router = Router(self._directory, self._clock, lambda: self.on_report())  # noqa: PLW0108 - set later
+            self.router.on_held = lambda: self.on_held()  # noqa: PLW0108 - likewise
             self._background.spawn(self.router.run())
             self._background.spawn(self.router.counts.run())
         return self.router

@@ -118,7 +118,7 @@ class Sampler:
 
     async def peek(self, containers: Sequence[Container]) -> dict[Subject, Sample]:
         """The usage of containers since the latest sample or their start; it is not recorded."""
-        return self._samples(await asyncio.to_thread(self._read_containers, containers))
+        return self._samples(await asyncio.to_thread(self.read_containers, containers))
 
     async def peek_host(self) -> Sample:
         """The usage of the host since the latest sample; it is not recorded."""
@@ -145,7 +145,7 @@ class Sampler:
             self.space, self.device = os.statvfs(self.data_root), self.data_root.stat().st_dev
         except OSError:
             self.space = None  # the agent reports a disk that fails
-        return self._read_host(), self._read_containers(containers)
+        return self._read_host(), self.read_containers(containers)
 
     def _read_host(self) -> Reading:
         times, memory = procfs.read_cpu_times(), procfs.read_memory()
@@ -157,7 +157,8 @@ class Sampler:
             memory.total,
         )
 
-    def _read_containers(self, containers: Sequence[Container]) -> list[tuple[Container, Reading]]:
+    def read_containers(self, containers: Sequence[Container]) -> list[tuple[Container, Reading]]:
+        """The counters of those that still run. It blocks."""
         found = []
         for container in containers:
             try:

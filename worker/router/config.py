@@ -21,10 +21,22 @@ CHALLENGE_PATH: Final = "/.well-known/acme-challenge/"
 KEEPS_IDLE_CLIENTS: Final = "option idle-close-on-response"
 TRUSTED_HOPS: Final = 3
 """How many trusted proxies in a row are skipped to find the client."""
+HOLD_SOCKET, RESUME_SOCKET = "hold.sock", "resume.sock"
+"""In ``CHROOT``: held requests go to swarmd through the first, and return through the second."""
+HELD_HEADER: Final = "x-swarmd-held"
+HOLD_SECONDS: Final = 60
+HELD_PER_NODE_MAX: Final = 4000
+_HOLD, _PAUSE = "hold", "pause"
+_CANARY: Final = "swarmd-canary"
+"""The header and the cookie with which a tester asks for the canaries."""
 _COOKIE: Final = "swarmd-task"
 _REAL_IP: Final = ("x-real-ip", "x_real_ip", "x-real_ip", "x_real-ip")
 _HOST: Final = "req.fhdr(host,1)"
 """Without the number, HAProxy would search all headers for a later one."""
+_RETRIES: Final = (
+    "retry-on conn-failure empty-response",
+    "http-request disable-l7-retry unless { method GET HEAD }",
+)
 _NEXT: Final = "next"
 """The backend and the socket by which a replaced worker hands requests to the current one."""
 
@@ -63,6 +75,10 @@ def config_text(
         ("frontend public", _frontend(machine, logging, has_trusted=has_trusted)),
         (f"backend {_NEXT}", _next("")),
         (f"backend {_NEXT}{GRPC}", _next(" proto h2")),
+        (f"backend {_HOLD}", _hold()),
+        (f"backend {_HOLD}{GRPC}", _hold()),
+        (f"frontend {_PAUSE}", _pause(machine)),
+        ("frontend resume", _resume()),
     ]
     for backend in backends:
         sections.append((f"backend {backend.name}", _backend(backend, is_grpc=False)))
@@ -119,6 +135,10 @@ def _frontend(machine: Machine, logging: Iterable[str], *, has_trusted: bool) ->
     rules += _forwarded(has_trusted=has_trusted)
     rules += (*_host_rules(has_trusted=has_trusted), *_path_rules(), *_option_rules())
     yield from (f"http-request {rule}" for rule in rules)
+    yield from _backend_choice()
+
+
+def _backend_choice() -> Iterator[str]:
     yield "acl grpc req.hdr(content-type) -m beg application/grpc"
     yield "acl grpc_web req.hdr(content-type) -m beg application/grpc-web"
     yield f"use_backend %[var(txn.to)]{GRPC} if grpc !grpc_web"
@@ -218,6 +238,7 @@ def _option_rules() -> Iterator[str]:
         'return status 503 content-type "text/plain; charset=utf-8" lf-string "%[var(txn.maintenance),b64dec]\\n" '
         f"hdr cache-control no-store hdr retry-after 60 if {has('maintenance')}"
     )
+    yield f"return {_page(200, 'OK')} if {has('uptime')} {{ path,strcmp(txn.uptime) eq 0 }}"
     yield f"set-var(txn.password) http_auth_pass if {has('salt')}"
     user = f"http_auth_user,concat(:,txn.password),concat(:,txn.salt),sha2(256),hex,map_str({maps.USERS})"
     challenge = """'Basic realm="%[var(txn.host)]", charset="UTF-8"'"""
@@ -232,6 +253,44 @@ def _option_rules() -> Iterator[str]:
     yield f"add-header x-forwarded-prefix %[var(txn.prefix)] if {has('prefix')}"
     yield f"set-path %[var(txn.rest)] if {has('prefix')}"
     yield "set-var(txn.to) var(txn.backend)"
+    yield f"set-var(txn.lot) rand(100) if {has('canary')}"
+    # A task's cookie counts only within its backend, so a sticky client must draw the same lot each time.
+    yield f"set-var(txn.lot) var(txn.client),concat(),crc32(1),mod(100) if {has('canary')} {has('sticky')}"
+    for is_chosen in (
+        "var(txn.lot),sub(txn.weight) -m int lt 0",
+        f"req.hdr({_CANARY}) -m str always",
+        f"req.cook({_CANARY}) -m str always",
+    ):
+        yield f"set-var(txn.to) var(txn.canary) if {has('canary')} {{ {is_chosen} }}"
+    yield f"set-var(txn.to) str({_HOLD}) if {has('held')}"
+    yield f"unset-var(txn.sticky) if {has('held')}"  # the frontend "resume" handles its cookie
+
+
+def _hold() -> Iterator[str]:
+    yield f"http-request set-header {HELD_HEADER} %[var(txn.held)]"
+    yield from ("option http-server-close", "http-reuse never", "timeout queue 1s")
+    # While swarmd restarts, a request alternates between the two servers.
+    yield from ("balance first", "timeout connect 1s", f"retries {2 * HOLD_SECONDS}", *_RETRIES)
+    yield f"server {_HOLD} unix@/{HOLD_SOCKET} maxconn {HELD_PER_NODE_MAX}"
+    yield f"server {_PAUSE} unix@/{_PAUSE}.sock maxconn {HELD_PER_NODE_MAX} ssl verify none"
+
+
+def _pause(machine: Machine) -> Iterator[str]:
+    """The delay between retries, which HAProxy lacks for Unix sockets: a handshake that is never answered."""
+    yield f"bind unix@{CHROOT}/{_PAUSE}.sock uid {machine.uid} mode 600"
+    yield from ("mode tcp", "tcp-request inspect-delay 2s")
+    yield "tcp-request content reject if WAIT_END"
+
+
+def _resume() -> Iterator[str]:
+    """These requests have passed the rules of their route, so only root may connect."""
+    yield f"bind unix@{CHROOT}/{RESUME_SOCKET} mode 600"
+    yield f"http-request set-var(txn.route) req.fhdr({HELD_HEADER}),map_str({maps.RESUMED})"
+    yield f"http-request del-header {HELD_HEADER}"
+    yield "http-request set-var(txn.to) var(txn.route),field(2,|)"
+    sticky = "var(txn.route),field(3,|)"
+    yield f"http-request set-var(txn.sticky) {sticky} if {{ {sticky} -m beg / }}"
+    yield from _backend_choice()
 
 
 def _next(protocol: str) -> Iterator[str]:
@@ -248,7 +307,6 @@ def _backend(backend: Backend, *, is_grpc: bool) -> Iterator[str]:
         yield f"dynamic-cookie-key {_COOKIE}"
         yield "ignore-persist unless { var(txn.sticky) -m found }"
         # A task may close an idle connection just as a request is sent, or crash.
-        yield "retry-on conn-failure empty-response"
-        yield "http-request disable-l7-retry unless { method GET HEAD }"
+        yield from _RETRIES
     for number, target in enumerate(backend.slots):
         yield f"server s{number} {target or f'{UNUSED} disabled'}"

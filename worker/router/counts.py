@@ -17,8 +17,9 @@ from common.metrics.reports import STATUS_CLASSES, RequestCounters
 from common.metrics.series import INTERVAL_SECONDS, INTERVALS_MAX, MISSING, REQUEST_QUANTITIES
 from common.system.clock import Clock
 from worker.metrics.history import Subject, Track
-from worker.router.pool import GRPC, Pool
+from worker.router.pool import Pool
 from worker.router.runtime_api import RuntimeApi
+from worker.router.stats import read_columns
 
 SCRAPE_SECONDS_MAX: Final = 2.0
 _SHOW_BACKENDS: Final = "show stat -1 2 -1"
@@ -39,18 +40,11 @@ class Row(NamedTuple):
 
 def parse_rows(answer: str, names: Collection[str]) -> dict[str, Row]:
     """The rows of these backends; raises ``ValueError`` if the answer has another format. Pure."""
-    head, *lines = answer.strip().splitlines()
     wanted = (*(f"hrsp_{name}" for name in STATUS_CLASSES), "rtime")
-    columns = [*map(head.split(",").index, wanted)]
-    rows = {}
-    for line in lines:
-        if (name := line.partition(",")[0]) in names:
-            fields = line.split(",", max(columns) + 1)
-            if len(fields) <= max(columns):
-                raise ValueError("a row is incomplete")
-            *responses, milliseconds = (int(fields[column] or 0) for column in columns)
-            rows[name] = Row(tuple(responses), milliseconds / _MILLISECONDS)
-    return rows
+    return {
+        name: Row(tuple(responses), milliseconds / _MILLISECONDS)
+        for name, _, (*responses, milliseconds) in read_columns(answer, wanted, names)
+    }
 
 
 @dataclass(slots=True)
@@ -197,4 +191,4 @@ def _owners(pool: Pool) -> Iterator[tuple[str, str]]:
     """Both twins of each backend that has or had a service, with its id."""
     for backend in pool.backends:
         if backend.owner is not None:
-            yield from ((backend.name + twin, backend.owner.service_id) for twin in ("", GRPC))
+            yield from ((name, backend.owner.service_id) for name in backend.twins)

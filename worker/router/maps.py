@@ -21,8 +21,10 @@ PATHS: Final = "paths.map"
 SUBNETS: Final = "subnets.map"
 USERS: Final = "users.map"
 CHALLENGES: Final = "challenges.map"
+RESUMED: Final = "resumed.map"
+"""``SERVICE/HOST/PATH`` of a held request to its backend, and the path of its cookie."""
 NODE: Final = "node.map"
-ALL: Final = (SUBNETS, USERS, CHALLENGES, PATHS, HOSTS, NODE)
+ALL: Final = (SUBNETS, USERS, CHALLENGES, RESUMED, PATHS, HOSTS, NODE)
 """Entries are added in this order and deleted in reverse, so that none refers to a missing one."""
 BY_PATH: Final = "paths"
 PRESENT: Final = "1"
@@ -45,9 +47,25 @@ class Options(NamedTuple):
     prefix: str = ""
     sticky: str = ""
     """The path of its cookie."""
+    canary: str = ""
+    """The backend that gets ``weight`` percent of the requests."""
+    weight: str = ""
+    uptime: str = ""
+    """A path that is answered with 200."""
+    held: str = ""
+    """The route's key in ``RESUMED``, while its requests wait for a task."""
 
 
-def entries_of(record: HostRecord, backend_of: Callable[[ServedRoute], str]) -> Entries:
+class Destination(NamedTuple):
+    """Where the requests of a route go now."""
+
+    backend: str
+    canary_backend: str = ""
+    """Set while it has a task."""
+    is_held: bool = False
+
+
+def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Destination]) -> Entries:
     """All entries of a host name.
 
     Raises:
@@ -56,12 +74,15 @@ def entries_of(record: HostRecord, backend_of: Callable[[ServedRoute], str]) -> 
     found: dict[tuple[str, str], str] = {}
     has_paths = any(served.route.path for served in record.routes)
     for served in record.routes:
-        route, value = served.route, _value(served, backend_of(served))
+        route, options = served.route, _options(served, destination_of(served))
+        value = _joined(*options) if any(options[1:]) else options.backend
         if not (is_path(route.path) and is_host_name(route.redirect or record.host)):
             raise ValueError("invalid path or redirect")
         found[HOSTS, record.host] = BY_PATH if has_paths else value
         if has_paths:
             found[PATHS, f"{record.host}{route.path}/"] = value
+        if served.sleep is not None:
+            found[RESUMED, _held_key(served)] = _joined(options.backend, options.sticky)
         found.update({(USERS, user): PRESENT for user in served.users})
         prefixes = (prefix for subnet in route.allowed for prefix in address_prefixes(subnet))
         found.update({(SUBNETS, f"{_list_id(served)}/{one}"): PRESENT for one in prefixes})
@@ -73,18 +94,33 @@ def entries_of(record: HostRecord, backend_of: Callable[[ServedRoute], str]) -> 
     return found
 
 
-def _value(served: ServedRoute, backend: str) -> str:
-    route = served.route
-    options = Options(
-        backend=backend,
+def _options(served: ServedRoute, to: Destination) -> Options:
+    route, sleep = served.route, served.sleep
+    return Options(
+        backend=to.backend,
         allow=_list_id(served) if route.allowed else "",
         redirect=route.redirect,
         maintenance=base64.b64encode(route.maintenance.encode(errors="replace")).decode(),
         salt=served.salt,
         prefix=route.path if route.strips_prefix else "",
         sticky=(route.path or "/") if route.is_sticky else "",
+        canary=to.canary_backend,
+        weight=f"{served.canaries.percent:d}" if served.canaries and to.canary_backend else "",
+        # A service that is awake and has no task is not up.
+        uptime=sleep.uptime_path if sleep and (sleep.is_asleep or not to.is_held) else "",
+        held=_held_key(served) if to.is_held else "",
     )
-    return "".join(f"|{field or _NONE}" for field in options) if any(options[1:]) else backend
+
+
+def _joined(*fields: str) -> str:
+    if any("|" in field for field in fields):
+        raise ValueError("invalid characters")
+    return "".join(f"|{field or _NONE}" for field in fields)
+
+
+def _held_key(served: ServedRoute) -> str:
+    """With the service, because the route may go to another one while a request waits."""
+    return f"{served.service_id}/{served.route.name}"
 
 
 def _list_id(served: ServedRoute) -> str:

@@ -25,6 +25,8 @@ class Upstream(NamedTuple):
 
     service_id: str
     port: int
+    is_canary: bool = False
+    """Canaries with a weight have a backend of their own."""
 
 
 class PoolExhaustedError(Exception):
@@ -44,6 +46,11 @@ class Backend:
     """Its service, or the one that had it last."""
     released_at: float | None = -QUARANTINE_SECONDS
     """None while its service has it."""
+
+    @property
+    def twins(self) -> tuple[str, str]:
+        """The names of both."""
+        return self.name, self.name + GRPC
 
     def servers(self, number: int) -> tuple[str, str]:
         """The names of a slot in both twins."""
@@ -91,6 +98,13 @@ class Pool:
         """The name of its backend; "" if it has none."""
         backend = self._used.get(upstream)
         return "" if backend is None else backend.name
+
+    def backends_of(self, service_ids: Collection[str]) -> Iterator[tuple[str, Backend]]:
+        """Those that may have requests of these services, each after its service's id."""
+        for backend in self.backends:
+            is_used = backend.released_at is None or backend.draining
+            if is_used and backend.owner is not None and backend.owner.service_id in service_ids:
+                yield backend.owner.service_id, backend
 
     def assign(
         self, upstream: Upstream, targets: Collection[str], now: float, out: Commands

@@ -3,24 +3,30 @@
 import asyncio
 import logging
 import shutil
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
-from typing import Final, Never
+from typing import TYPE_CHECKING, Final, Never
 
 from common.aio.backoff import doubling
 from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError, SystemFailureError
 from common.metrics.reports import RequestCounters
 from common.model.node import RouterReport
+from common.protocol.load_messages import LoadReport, MeasureLoad
 from common.protocol.network_records import ROUTER_KEY, Record, RouterRecord, ServedRoute
 from common.system.clock import Clock
 from worker.router import config, maps
 from worker.router.certificates import Certificates
 from worker.router.counts import Counts
-from worker.router.pool import GRPC, Commands, Pool, PoolExhaustedError, Upstream
+from worker.router.pool import Commands, Pool, PoolExhaustedError, Upstream
 from worker.router.runtime_api import RuntimeApi
 from worker.router.table import RouteTable, Touched
-from worker.router.workers import StartError, Workers
+from worker.router.workers import StartError, Workers, proxy_user
+
+if TYPE_CHECKING:
+    from worker.router.hold import Hold
+    from worker.router.traffic import Traffic
 
 RETRY_SECONDS, RETRY_SECONDS_MAX = 0.1, 5.0
 """Between attempts to start HAProxy."""
@@ -49,6 +55,10 @@ class Router:
         self._started_with: object = None
         self.report = RouterReport()
         self.counts = Counts(clock)
+        self._hold: Hold | None = None
+        self._traffic: Traffic | None = None
+        self.on_held: Callable[[], None] = lambda: None
+        """Called when ``held_services`` grows."""
 
     async def sync(
         self, node_id: str, records: Mapping[str, Record], changed: Collection[str]
@@ -95,6 +105,7 @@ class Router:
                     pause, retries = None, doubling(RETRY_SECONDS, RETRY_SECONDS_MAX)
                     looks = doubling(DRAIN_LOOK_SECONDS, DRAIN_LOOK_SECONDS_MAX)
         finally:
+            self._close_hold()
             self._workers.close()
 
     async def check(self) -> None:
@@ -114,6 +125,37 @@ class Router:
         """The requests of these services in the last intervals."""
         return self.counts.history(services, intervals)
 
+    def held_services(self) -> Collection[str]:
+        """The ids of the services whose requests wait for a task."""
+        return () if self._hold is None else self._hold.services
+
+    async def measure(self, wanted: MeasureLoad) -> LoadReport:
+        """The traffic, and the responses since the previous call. Empty if HAProxy cannot be read."""
+        if not wanted.traffic:
+            self._traffic = None
+            return LoadReport()
+        from worker.router.lingering import connections_by_peer  # noqa: PLC0415 - only if measured
+        from worker.router.traffic import Traffic  # noqa: PLC0415 - likewise
+
+        async with self._lock:
+            api, pool, table = self._workers.api, self._pool, self._table
+            if api is None or pool is None or table is None:
+                return LoadReport()
+            if self._traffic is None or self._traffic.pool is not pool:
+                self._traffic = Traffic(pool)
+            try:
+                pids = self._workers.replaced_pids()
+                lingering = (
+                    await asyncio.to_thread(connections_by_peer, pids) if pids else Counter[str]()
+                )
+                answer = await api.run(self._traffic.commands(wanted))
+                return self._traffic.report(
+                    wanted, table, answer, lingering, self._clock.monotonic()
+                )
+            except (SystemFailureError, OSError, ValueError) as error:
+                _log.warning("cannot measure requests: %r", error)
+                return LoadReport()
+
     async def clear(self) -> None:
         """Ends all workers, and removes their files: the node is in no swarm."""
         async with self._lock:
@@ -123,6 +165,7 @@ class Router:
         """The pid files of workers that still have connections stay."""
         self._workers.stop(at_once=at_once)
         self.counts.stop()
+        self._close_hold()
         for path in self._directory.glob("*"):
             if path.is_dir():
                 shutil.rmtree(path)
@@ -142,6 +185,7 @@ class Router:
                     self._show(RouterReport(is_serving=self._workers.api is not None))
                     return
                 await self._reload(table, settings)
+            await self._release_held(table)
         except (SwarmdError, OSError) as error:
             self._pool = None
             self._show(RouterReport(fault=str(error) or "HAProxy does not answer"))
@@ -149,6 +193,26 @@ class Router:
         refused = min(self._certificates.refused, default="")
         fault = refused and f"HAProxy cannot use the certificate of {refused}"
         self._show(RouterReport(is_serving=True, fault=fault))
+
+    async def _release_held(self, table: RouteTable) -> None:
+        """Until this has opened the socket, HAProxy keeps trying to connect."""
+        if self._hold is not None:
+            self._hold.release()
+        elif table.sleepers:
+            from worker.router.hold import Hold  # noqa: PLC0415 - only with a service that may sleep
+
+            def must_wait(service_id: str) -> bool:
+                """Without a pool, HAProxy may not have the table's tasks yet."""
+                return self._pool is None or table.is_held(service_id)
+
+            hold = Hold(self._directory / config.CHROOT, must_wait, self.on_held)
+            await hold.open(proxy_user()[0])
+            self._hold = hold
+
+    def _close_hold(self) -> None:
+        if self._hold is not None:
+            self._hold.close()
+        self._hold = None
 
     def _restarts_from_saved(self, table: RouteTable) -> bool:
         """A running worker knows more than the state file. After a reboot, there are no certificates to serve."""
@@ -185,7 +249,7 @@ class Router:
         self, api: RuntimeApi, pool: Pool, table: RouteTable, touched: Touched
     ) -> None:
         if pool.draining:
-            names = (one.name + twin for one in pool.draining for twin in ("", GRPC))
+            names = (name for one in pool.draining for name in one.twins)
             await api.run(pool.free_slots(await api.connections(names)))
         now, servers, hosts = self._clock.monotonic(), Commands([], []), {_NODE, *touched.hosts}
         for upstream in sorted(touched.upstreams):
@@ -217,11 +281,17 @@ class Router:
             )
             return {(maps.NODE, "drained"): maps.PRESENT} if is_drained else {}
 
-        def backend_of(served: ServedRoute) -> str:
-            return pool.name_of(Upstream(served.service_id, served.route.port))
+        def destination_of(served: ServedRoute) -> maps.Destination:
+            upstream = Upstream(served.service_id, served.route.port)
+            canary = upstream._replace(is_canary=True)
+            return maps.Destination(
+                pool.name_of(upstream),
+                pool.name_of(canary) if served.canaries and table.targets(canary) else "",
+                table.is_held(served.service_id),
+            )
 
         try:
-            return maps.entries_of(table.hosts[host], backend_of) if host in table.hosts else {}
+            return maps.entries_of(table.hosts[host], destination_of) if host in table.hosts else {}
         except ValueError as error:
             _log.warning("ignoring the routes of %r: %s", host, error)
             return {}

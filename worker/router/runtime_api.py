@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -34,11 +35,8 @@ class RuntimeApi:
         request = f"set severity-output number; {line}".encode()
         request += b" <<\n" + payload.strip() + b"\n\n" if payload else b"\n"
         async with asyncio.timeout(ANSWER_SECONDS):
-            # The path of the directory may be too long for the address of a socket.
-            with closing_fd(os.open(self._socket.parent, os.O_PATH | os.O_CLOEXEC)) as directory:
-                reader, writer = await asyncio.open_unix_connection(
-                    f"/proc/self/fd/{directory}/{self._socket.name}"
-                )
+            with socket_address(self._socket) as address:
+                reader, writer = await asyncio.open_unix_connection(address)
             try:
                 writer.write(request)
                 answer = (await reader.read()).decode(errors="replace")
@@ -67,6 +65,13 @@ class RuntimeApi:
         answer = await self.run(f"show servers conn {name}" for name in backends)
         rows = (line.split() for line in answer.splitlines() if line and not line.startswith("#"))
         return {row[0]: (int(row[_USED]), int(row[_IDLE])) for row in rows}
+
+
+@contextmanager
+def socket_address(path: Path) -> Iterator[str]:
+    """A short name of a Unix socket, whose path may be too long for an address."""
+    with closing_fd(os.open(path.parent, os.O_PATH | os.O_CLOEXEC)) as directory:
+        yield f"/proc/self/fd/{directory}/{path.name}"
 
 
 def _joined(commands: Iterable[str]) -> Iterator[str]:

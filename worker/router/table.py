@@ -7,7 +7,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from common.network.data_path import stand_in_text
-from common.protocol.network_records import CertificateRecord, EndpointRecord, HostRecord, Record
+from common.protocol.network_records import (
+    CertificateRecord,
+    EndpointRecord,
+    HostRecord,
+    Record,
+    ServedRoute,
+)
 from worker.router.pool import Upstream
 
 _IPV4: Final = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,3}){3})(?:/[0-9]+)?")
@@ -38,6 +44,12 @@ class RouteTable:
         """The addresses of those that may get requests: by service, ports and key. Few tasks differ in their ports."""
         self._routes: defaultdict[str, dict[tuple[str, str], int]] = defaultdict(dict)
         """By service, the port of each host and path."""
+        self._canaries: dict[str, frozenset[str]] = {}
+        """By service, the ids of its tasks that have a weight."""
+        self.sleepers: set[str] = set()
+        """The services that may sleep."""
+        self.tasks: dict[str, EndpointRecord] = {}
+        """By the address at which the router reaches them."""
 
     def update(self, records: Mapping[str, Record], changed: Collection[str]) -> Touched:
         """Takes in changed records."""
@@ -53,21 +65,34 @@ class RouteTable:
                 services.update(self._put_endpoint(key, record, touched))
         for service_id in services:
             touched.upstreams.update(self._upstreams_of(service_id))
+            if service_id in self.sleepers or service_id in self._canaries:
+                touched.hosts.update(host for host, _ in self._routes[service_id])
         return touched
 
     def _put_host(self, name: str, record: HostRecord | None, touched: Touched) -> None:
         before = self.hosts.pop(name, None)
         for served in before.routes if before else ():
+            touched.upstreams.update(self._upstreams_of(served.service_id))
             del self._routes[served.service_id][name, served.route.path]
             if not self._routes[served.service_id]:
                 del self._routes[served.service_id]
-            touched.upstreams.add(Upstream(served.service_id, served.route.port))
+                self._canaries.pop(served.service_id, None)
+                self.sleepers.discard(served.service_id)
         if record is not None:
             self.hosts[name] = record
             for served in record.routes:
                 self._routes[served.service_id][name, served.route.path] = served.route.port
-                touched.upstreams.add(Upstream(served.service_id, served.route.port))
+                self._put_service(served)
+                touched.upstreams.update(self._upstreams_of(served.service_id))
         touched.hosts.add(name)
+
+    def _put_service(self, served: ServedRoute) -> None:
+        self._canaries.pop(served.service_id, None)
+        self.sleepers.discard(served.service_id)
+        if served.canaries is not None:
+            self._canaries[served.service_id] = frozenset(served.canaries.task_ids)
+        if served.sleep is not None:
+            self.sleepers.add(served.service_id)
 
     def _put_certificate(self, name: str, record: Record | None, touched: Touched) -> None:
         before = self.certificates.pop(name, None)
@@ -85,9 +110,13 @@ class RouteTable:
                     del groups[ports]
                 if not groups:
                     del self._serving[before.service_id]
+            for address in _addresses(before):
+                if self.tasks.get(address) is before:
+                    del self.tasks[address]
             yield before.service_id
         if isinstance(record, EndpointRecord) and (ports := _routed_ports(record)):
             self._endpoints[key] = record
+            self.tasks.update(dict.fromkeys(_addresses(record), record))
             if record.is_serving:
                 groups = self._serving.setdefault(record.service_id, {})
                 groups.setdefault(ports, {})[key] = list(_addresses(record))
@@ -96,7 +125,13 @@ class RouteTable:
             yield record.service_id
 
     def _upstreams_of(self, service_id: str) -> set[Upstream]:
-        return {Upstream(service_id, port) for port in self._routes.get(service_id, {}).values()}
+        ports = set(self._routes.get(service_id, {}).values())
+        sides = (False, True) if service_id in self._canaries else (False,)
+        return {Upstream(service_id, port, is_canary) for port in ports for is_canary in sides}
+
+    def is_held(self, service_id: str) -> bool:
+        """Whether the requests of a service have to wait for a task."""
+        return service_id in self.sleepers and service_id not in self._serving
 
     def upstreams(self) -> list[Upstream]:
         """All ports of services that routes lead to."""
@@ -104,6 +139,8 @@ class RouteTable:
 
     def routes_to(self, upstream: Upstream) -> list[tuple[str, str]]:
         """The hosts and paths that lead there."""
+        if upstream.is_canary and upstream.service_id not in self._canaries:
+            return []
         routes = self._routes.get(upstream.service_id, {})
         return [route for route, port in routes.items() if port == upstream.port]
 
@@ -111,16 +148,20 @@ class RouteTable:
         """``ADDRESS:PORT`` of the tasks that may get requests.
 
         While an update changes the port of a route, an old task keeps getting its requests at the old port.
+        Canaries get all requests while there is no other task.
         """
         names = [host + path for host, path in self.routes_to(upstream)]
-        found = set[str]()
+        canary_ids = self._canaries.get(upstream.service_id, ())
+        canaries, others = set[str](), set[str]()
         for group, tasks in self._serving.get(upstream.service_id, {}).items():
             ports = dict(group)
             former = {ports[name] for name in names if name in ports}
             own = {upstream.port} if upstream.port in ports.values() else former
             if len(own) == 1 and (port := own.pop()):
-                found.update(f"{address}:{port:d}" for task in tasks.values() for address in task)
-        return frozenset(found)
+                for key, addresses in tasks.items():
+                    side = canaries if self._endpoints[key].task_id in canary_ids else others
+                    side.update(f"{address}:{port:d}" for address in addresses)
+        return frozenset(canaries if upstream.is_canary else others or canaries)
 
 
 def _routed_ports(task: EndpointRecord) -> _Ports:

@@ -110,7 +110,7 @@ class Workers:
         )
         code, _ = await self._run([program, "-c", "-C", str(self._directory), "-f", "probe.cfg"])
         descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-        uid, gid = _user()
+        uid, gid = proxy_user()
         return Machine(
             uid=uid,
             gid=gid,
@@ -119,6 +119,10 @@ class Workers:
             has_ipv6=has_ipv6,
             keeps_idle_clients=code == 0,
         )
+
+    def replaced_pids(self) -> list[int]:
+        """Of the workers that still finish their connections."""
+        return [worker.pid for worker in self._living() if worker != self._current]
 
     def next_number(self) -> int:
         """That of the next worker. Each has its own socket, or a replaced one could get a command."""
@@ -213,7 +217,7 @@ class Workers:
         return await process.wait(), output.decode(errors="replace")
 
 
-def _user() -> tuple[int, int]:
+def proxy_user() -> tuple[int, int]:
     """The user of the distribution's package, or nobody."""
     try:
         entry = pwd.getpwnam("haproxy")

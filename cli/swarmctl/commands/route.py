@@ -74,6 +74,8 @@ def _row(route: dict[str, Any]) -> Row:
         target += f" (redirects to {route['Redirect']})"
     elif route["Maintenance"]:
         target += " (maintenance)"
+    elif route.get("Sleeping"):
+        target += " (sleeping)"
     return {
         "Name": route["Host"] + route["Path"].removesuffix("/"),
         "Host": route["Host"],

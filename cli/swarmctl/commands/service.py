@@ -68,6 +68,13 @@ def _update_note(service: dict[str, Any]) -> str:
     return f" ({state}: {running} new)"
 
 
+def _scaling_note(service: dict[str, Any]) -> str:
+    scaling = service.get("SwarmdScaling") or {}
+    if scaling.get("Sleeping"):
+        return " (sleeping)"
+    return f" (autoscale {scaling['Min']}:{scaling['Max']})" if "Max" in scaling else ""
+
+
 def service_row(service: dict[str, Any]) -> dict[str, str]:
     """What lists of services show of one."""
     spec, status = service["Spec"], service.get("ServiceStatus") or {}
@@ -84,7 +91,7 @@ def service_row(service: dict[str, Any]) -> dict[str, str]:
             mode, mode.lower()
         ),
         "Replicas": replicas,
-        "_Replicas": replicas + list_note(service, now()),
+        "_Replicas": replicas + list_note(service, now()) + _scaling_note(service),
         "Image": formatting.image(spec["TaskTemplate"].get("ContainerSpec", {}).get("Image", "")),
         "Ports": formatting.ports(service.get("Endpoint", {}).get("Ports") or []),
     }

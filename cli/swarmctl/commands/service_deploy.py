@@ -33,6 +33,7 @@ from cli.swarmctl.source_commit import send_commit
 from common.images.reference import parse_reference
 from common.labels.table import CANARY, UPDATE_ACTION
 from common.text.numbers import digits
+from common.text.wording import autoscaler_overrides
 
 _SPEC_FLAGS = (
     *map(option_of, service_flags.SETTINGS),
@@ -257,7 +258,12 @@ def scale(targets: tuple[str, ...], *, detach: bool, quiet: bool, wait_seconds: 
 
 
 def _scale(name: str, replicas: int) -> Written:
+    autoscaled = 0
+
     def prepare(present: Spec) -> tuple[Client, Spec]:
+        nonlocal autoscaled
+        if replicas and (autoscaled := service_flags.autoscaled_replicas(present)):
+            return current_client(), present
         try:
             mode = service_flags.with_replicas(present, replicas)
         except ValueError:
@@ -267,7 +273,10 @@ def _scale(name: str, replicas: int) -> Written:
         return current_client(), {**present, "Mode": mode}
 
     written = update_service(name, prepare, {}, skips_unchanged=True)
-    echo(f"{name} scaled to {replicas}")
+    if autoscaled:
+        show_warnings({"Warnings": [autoscaler_overrides(name, autoscaled)]})
+    else:
+        echo(f"{name} scaled to {replicas}")
     return written
 
 

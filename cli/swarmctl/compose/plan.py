@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from cli.swarmctl.compose.faults import Fault, Place
 from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json, Payload, Stack
+from cli.swarmctl.flags.service_flags import autoscaled_replicas
 from cli.swarmctl.output.job_text import job_kind
 from common.model.engine_json import parse, render
 from common.model.service import Replicated, ServiceSpec
@@ -231,6 +232,8 @@ def service_step(spec: Json, found: Json | None, networks: Mapping[str, str]) ->
     step = Step(action=Action.CREATE, noun="service", name=spec["Name"], spec=spec)
     if found is None:
         return step
+    if autoscaled_replicas(spec) and autoscaled_replicas(found["Spec"]):
+        spec = {**spec, "Mode": found["Spec"]["Mode"]}  # the manager keeps the count
     changed = _changes(found["Spec"], spec, networks)
     if any(map(_replaces_tasks, changed)):
         meant = _changes(_canonical(found["Spec"]), _canonical(spec), networks)

@@ -89,6 +89,12 @@ interface Service {
   /** HOST[/PATH]; older managers send none. */
   Routes?: string[];
   Revisions: Deploy[];
+  Scaling?: {
+    Min?: number;
+    Max?: number;
+    Sleeping: boolean;
+    Decisions: { At: number; From: number; To: number; Reason: string }[];
+  };
   Rollout?: { Message: string; StartedAt: number; WaitsFor: string; Canaries: number };
   Job?: { Kind: string; Schedule: string; Suspended: boolean; NextRunAt?: string; LastRun?: Run };
 }

@@ -20,7 +20,7 @@ from cli.swarmctl.flags.flag_tables import (
     items,
 )
 from cli.swarmctl.flags.route_flags import apply_routes
-from common.labels.table import LABELS, SCHEDULE, SCHEDULE_SUSPEND, Label
+from common.labels.table import AUTOSCALE, LABELS, SCHEDULE, SCHEDULE_SUSPEND, Label
 from common.labels.values import INTEGER
 
 _FIELDS: Final = {"Aliases", "DriverOpts"}
@@ -549,6 +549,12 @@ def with_replicas(spec: Spec, replicas: int) -> dict[str, Any]:
     if "Replicated" not in mode:
         raise ValueError(_ONLY_REPLICATED)
     return {"Replicated": {"Replicas": replicas}}
+
+
+def autoscaled_replicas(spec: Spec) -> int:
+    """The replicas of a spec that has an autoscaler; 0 if it has none, or is stopped."""
+    is_autoscaled = AUTOSCALE.value_in(spec.get("Labels") or {}) is not None
+    return int(spec["Mode"].get("Replicated", {}).get("Replicas", 0)) if is_autoscaled else 0
 
 
 def _mode(given: Mapping[str, Any]) -> dict[str, Any]:

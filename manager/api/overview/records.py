@@ -12,7 +12,13 @@ from common.model.webhook import ReleaseSummary
 from common.routes.labels import plain_routes
 from common.services import revisions
 from common.services.jobs import is_per_node, is_suspended, pending_run
+from common.services.scaling import (
+    autoscale_of,
+    is_asleep,
+    wants_no_tasks,
+)
 from manager.api.render.jobs import render_job
+from manager.api.render.scaling import render_scaling
 from manager.api.services import service_status
 from manager.health.services import STARTING_KINDS
 from manager.health.slots import why_unreachable
@@ -136,6 +142,8 @@ def service_record(
         "RollbackTo": target.number if target is not None else 0,
         "Actions": [*_actions(service, can_roll_back=target is not None)],
     }
+    if scaling := render_scaling(service, float):
+        record["Scaling"] = scaling
     if service.job_status is not None:
         record["Job"] = render_job(service, service.job_status)["SwarmdJob"] | {
             "Schedule": spec.labels.get(SCHEDULE.name, ""),
@@ -177,7 +185,8 @@ def _condition(service: Service, problem_kinds: Sequence[str], *, is_short: bool
         return "rolling-back" if revisions.is_rollback(service) else "updating"
     if problem_kinds or is_short:
         return "degraded" if is_troubled else "starting"
-    return "stopped" if service.spec.mode == Replicated(replicas=0) else "healthy"
+    without_tasks = "sleeping" if is_asleep(service) else "stopped"
+    return without_tasks if wants_no_tasks(service) else "healthy"
 
 
 def _actions(service: Service, *, can_roll_back: bool) -> Iterator[str]:
@@ -191,7 +200,9 @@ def _actions(service: Service, *, can_roll_back: bool) -> Iterator[str]:
         "promote": has_canaries and not is_paused and bool(service.rollout.canaries_ready_at),
         "pause": job is None and revisions.is_under_way(service),
         "resume": job is None and is_paused,
-        "scale": job is None and isinstance(service.spec.mode, Replicated),
+        "scale": job is None
+        and isinstance(service.spec.mode, Replicated)
+        and not autoscale_of(service.spec),
         "restart": job is None and not (is_paused or has_canaries),
         "rollback": can_roll_back and (job is None or has_failed_revision),
     }

@@ -8,6 +8,7 @@ from common.encoding.codec import encode
 from common.errors import InvalidInputError, NotImplementedHereError, TooLargeError
 from common.labels.table import CANARY, PREFIX, ROUTE
 from common.labels.validation import check_service_labels
+from common.labels.values import REPLICAS_MAX
 from common.model.endpoint import (
     ClientAddress,
     EndpointMode,
@@ -34,8 +35,6 @@ from manager.api.parse.limits import check_lists, check_placeholders
 from manager.api.parse.raw import body_object, member, with_member
 from manager.api.parse.task_template import check_task_template
 
-REPLICAS_MAX = 100_000
-"""The most replicas of one service: the size for which the whole cluster is designed."""
 SPEC_MAX_BYTES = 1024 * 1024
 """The largest encoded spec in the Raft log."""
 CONTAINER_RUNTIME = "container"

@@ -18,10 +18,14 @@ from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, show
 from common.network.driver_options import VNI_OPTION
 from common.network.host_ports import ports_at_of
 from common.services.revisions import awaits_promotion, current_revision
+from common.services.scaling import (
+    shown_spec,
+)
 from manager.allocator.service_networks import uses_ingress
 from manager.api.filters import desired_state_of
 from manager.api.parse.service_spec import CONTAINER_RUNTIME
 from manager.api.render.jobs import render_job, update_status_of_job
+from manager.api.render.scaling import render_scaling
 from manager.health.slots import why_unreachable
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.store.state import State
@@ -198,7 +202,7 @@ class ServiceStatus:
 
 def render_service(service: Service, status: ServiceStatus | None = None) -> Json:
     """Engine API ``Service``."""
-    result = {**head(service), "Spec": service_spec(service.spec)}
+    result = {**head(service), "Spec": service_spec(shown_spec(service))}
     if service.previous_spec is not None:
         result["PreviousSpec"] = service_spec(service.previous_spec)
     result["Endpoint"] = render(service.endpoint)
@@ -211,6 +215,8 @@ def render_service(service: Service, status: ServiceStatus | None = None) -> Jso
     if update is not None:
         result["UpdateStatus"] = _update_status(update)
     result["SwarmdRollout"] = _rollout(service)
+    if scaling := render_scaling(service, rfc3339):
+        result["SwarmdScaling"] = scaling
     if status is not None:
         result["ServiceStatus"] = {
             "RunningTasks": status.running,

@@ -10,6 +10,9 @@ from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState, restarts_after_success, slot_name
 from common.restic.layout import series_name
 from common.services.backup_labels import dump_command
+from common.services.scaling import (
+    wanted_replicas,
+)
 from manager.data.backups.records import newest_first
 from manager.data.volumes.claims import is_node_lost
 from manager.store.state import State
@@ -80,10 +83,11 @@ def _slots(state: State, service: Service) -> list[str]:
     )
     by_age = sorted(tasks, key=lambda one: (_is_wanted(one), one.created_at))
     latest = {slot_name(task): task for task in by_age}
-    if isinstance(mode := service.spec.mode, Replicated):
+    if isinstance(service.spec.mode, Replicated):
+        replicas = wanted_replicas(service)
         known = sorted(latest, key=lambda slot: (not _is_wanted(latest[slot]), latest[slot].slot))
         unfilled = (slot for slot in map(str, count(1)) if slot not in latest)
-        slots = [*known, *islice(unfilled, max(0, mode.replicas - len(known)))][: mode.replicas]
+        slots = [*known, *islice(unfilled, max(0, replicas - len(known)))][:replicas]
     else:
         slots = sorted(slot for slot, task in latest.items() if _is_expected(state, task))
     return [slot for slot in slots if slot not in latest or not _has_finished(latest[slot])]

@@ -7,7 +7,9 @@ from common.model.node import Node, NodeState
 from common.model.service import Service
 from common.model.task import TaskState, may_run
 from common.network.host_ports import ports_at_of
-from common.services.jobs import slot_count
+from common.services.scaling import (
+    awake_replicas,
+)
 from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.data.volumes.obstacles import unsuitable_target
 from manager.scheduler.filters import all_filters
@@ -78,7 +80,7 @@ def _with_tasks(group: VolumeGroup, staying: Collection[str]) -> Iterator[Servic
         (user.service.id, user.slot): user.service for user in group.users if not user.is_dormant
     }
     for service in active.values():
-        count = left.get(service.id, slot_count(service.spec.mode) or 0)
+        count = left.get(service.id, awake_replicas(service))
         left[service.id] = count - 1
         if count > 0 and service.spec.name not in staying:
             yield service

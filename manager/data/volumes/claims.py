@@ -10,8 +10,11 @@ from common.model.task import Task, TaskSpec, TaskState, may_run
 from common.model.volume import StaleReason, VolumeCopy, VolumeMove, VolumeUser
 from common.services.constraints import node_satisfies, parse_constraints, runs_on
 from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
-from common.services.jobs import is_per_node, slot_count
+from common.services.jobs import is_per_node
 from common.services.revisions import is_paused, last_good_revision, spec_of
+from common.services.scaling import (
+    most_replicas,
+)
 from common.services.service_volumes import (
     NamedVolume,
     slot_of_volume,
@@ -63,7 +66,7 @@ def follows_volumes(service: Service) -> bool:
 def is_single(service: Service, volume: NamedVolume) -> bool:
     """Whether the service wants one copy of the volume, and not one on each node of its replicas."""
     mode = service.spec.mode
-    count = slot_count(mode)
+    count = most_replicas(service.spec)
     return count is not None and (
         count <= 1 or volume.is_per_slot or isinstance(mode, ReplicatedJob)
     )

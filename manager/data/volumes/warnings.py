@@ -9,6 +9,9 @@ from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
+from common.services.scaling import (
+    most_replicas,
+)
 from common.services.service_volumes import NamedVolume, volumes_of_service
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
 from common.text.wording import and_more
@@ -137,7 +140,7 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
             )
     elif isinstance(service.spec.mode, Replicated) and not _is_tied_to_one_node(service):
         yield (
-            f"service {service.spec.name} has {service.spec.mode.replicas} replicas, and every node "
+            f"service {service.spec.name} has {most_replicas(service.spec)} replicas, and every node "
             f"has its own copy of volume {volume.name}: use shared storage, put {{{{.Task.Slot}}}} in "
             f"its name, or set the label {PIN}=false if it is a cache"
         )

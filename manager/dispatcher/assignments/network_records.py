@@ -50,6 +50,7 @@ from manager.dispatcher.assignments.diffs import (
     split_records,
 )
 from manager.dispatcher.status_reports import WIREGUARD_KEYS_BYTES_MAX
+from manager.routes.canaries import is_weighted_canary
 from manager.routes.routers import choice_of, is_router
 from manager.store.indexes import hosts_of
 from manager.store.kinds import StoredObject
@@ -272,7 +273,13 @@ class RecordTable:
                 self._see_task(task.id)
 
     def _see_task(self, task_id: str) -> None:
-        self._renew("task", task_id, _of_task(self._state.tasks.get(task_id), self._state))
+        task = self._state.tasks.get(task_id)
+        if task is not None and task.service_id in self._hosts_of:
+            service = self._state.services.get(task.service_id)
+            if service is not None and is_weighted_canary(service, task):
+                for name in sorted(self._hosts_of[service.id]):
+                    self._see_host(name)
+        self._renew("task", task_id, _of_task(task, self._state))
 
     def _renew(self, kind: str, object_id: str, now: Iterable[Record]) -> None:
         """Replaces the records that are derived from an object."""

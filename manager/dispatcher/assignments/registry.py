@@ -1,7 +1,12 @@
 """The assignment kinds that the dispatcher sends besides tasks."""
 
-from typing import Final
-
+from common.system.clock import Clock
 from manager.dispatcher.assignments import volumes
+from manager.dispatcher.assignments.exchange import AssignmentKind
+from manager.dispatcher.assignments.load import load_kind
+from manager.load.measurements import Measurements
 
-KINDS: Final = (volumes.KIND,)
+
+def assignment_kinds(measurements: Measurements, clock: Clock) -> tuple[AssignmentKind, ...]:
+    """In the order in which they are sent."""
+    return (volumes.KIND, load_kind(measurements, clock))

@@ -1,8 +1,10 @@
 """Derives the records of routes from the store. Only routers get them."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from common.errors import InvalidInputError
+from common.labels.table import SLEEP_UPTIME_PATH
 from common.model.node import Availability
 from common.model.service import Service
 from common.model.task import Task
@@ -12,11 +14,17 @@ from common.protocol.network_records import (
     Record,
     RouterRecord,
     ServedRoute,
+    Sleep,
 )
 from common.routes.labels import Route, plain_routes, routed_ports
 from common.routes.passwords import digest_of, salt_of
 from common.services.revisions import revision_of_task, spec_of
+from common.services.scaling import (
+    is_asleep,
+    sleep_after_seconds,
+)
 from manager.routes.basic_auth import users_of
+from manager.routes.canaries import canaries_of
 from manager.routes.claims import served_routes
 from manager.routes.routers import routing_of
 from manager.store.state import State
@@ -60,17 +68,25 @@ def routes_of_task(task: Task, state: State) -> tuple[Route, ...]:
 
 
 def _served(state: State, service: Service, route: Route) -> ServedRoute:
+    served = ServedRoute(
+        route=route,
+        service_id=service.id,
+        service_name=service.spec.name,
+        canaries=canaries_of(state, service),
+        sleep=_sleep_of(service),
+    )
     if not route.secret:
-        return ServedRoute(route=route, service_id=service.id, service_name=service.spec.name)
+        return served
     try:
         secret_id, users = users_of(state, service.spec, route)
     except InvalidInputError:  # The API refuses it. If it is stored anyway, no user gets in.
         secret_id, users = "", []
     salt = salt_of(secret_id, route.name)
-    return ServedRoute(
-        route=route,
-        service_id=service.id,
-        service_name=service.spec.name,
-        salt=salt,
-        users=tuple(digest_of(user, salt) for user in users),
-    )
+    return replace(served, salt=salt, users=tuple(digest_of(user, salt) for user in users))
+
+
+def _sleep_of(service: Service) -> Sleep | None:
+    if sleep_after_seconds(service.spec) is None:
+        return None
+    path = SLEEP_UPTIME_PATH.value_in(service.spec.labels) or ""
+    return Sleep(is_asleep=is_asleep(service), uptime_path=path)

@@ -9,8 +9,10 @@ from itertools import islice
 from typing import Final
 
 from common.model.copy import changed
-from common.model.service import Replicated
 from common.model.task import Task, TaskState, may_run
+from common.services.scaling import (
+    wants_no_tasks,
+)
 from common.services.written_data import may_share, written_data
 from manager.store.state import State
 
@@ -49,7 +51,5 @@ def _data_to_open(task: Task) -> set[str]:
 def _is_stopping(state: State, task: Task) -> bool:
     service = state.services.get(task.service_id)
     return may_run(task) and (
-        service is None
-        or task.desired_state >= TaskState.SHUTDOWN
-        or (isinstance(service.spec.mode, Replicated) and service.spec.mode.replicas == 0)
+        service is None or task.desired_state >= TaskState.SHUTDOWN or wants_no_tasks(service)
     )

@@ -16,14 +16,16 @@ from manager.dispatcher.assignments.exchange import (
     AssignmentKind,
     ReportKind,
 )
-from manager.dispatcher.assignments.registry import KINDS
+from manager.dispatcher.assignments.registry import assignment_kinds
 from manager.dispatcher.status_writer import StatusUpdate
+from manager.load.measurements import Measurements
 from manager.store.changes import Create, Update
 from tests.support.agent_world import NODE, World
 from tests.support.fake_clock import FakeClock, settle
 from worker.node import WorkerNode
 from worker.parts.options import WorkerOptions
 
+KINDS = assignment_kinds(Measurements(float), FakeClock())
 LINES_MAX = 2 * UPDATES_BURST * ENTRIES_PER_UPDATE
 
 

@@ -57,7 +57,7 @@ export const serviceTable = (services, withStack = true) =>
 /** @param {Service} service */
 function rolloutText({ Rollout, Condition, Actions }) {
   if (!Rollout) return "";
-  if (Condition !== "canary") return sentence(Rollout.WaitsFor || Rollout.Message);
+  if (Condition !== "canary" || Rollout.WaitsFor) return sentence(Rollout.WaitsFor || Rollout.Message);
   return Actions.includes("promote")
     ? "The canaries are healthy. Promote them to update the other tasks, or roll back"
     : "The canaries must stay healthy for the monitor period before they can be promoted";

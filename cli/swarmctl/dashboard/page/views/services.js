@@ -8,6 +8,7 @@ import { failures } from "../parts/failures.js";
 import { serviceHistory } from "../parts/history.js";
 import { serviceLogs } from "../parts/logs.js";
 import { problemCard } from "../parts/problems.js";
+import { replicasText, scalingDecisions } from "../parts/scaling.js";
 import { ports, rollout, routeLinks, serviceBadge, serviceTable, stackLink } from "../parts/services.js";
 import { taskTable } from "../parts/tasks.js";
 import { command, empty, heading, matching, noMatch, notFound, search, section, tabs } from "../parts/ui.js";
@@ -63,14 +64,13 @@ function status(one) {
   const ended = tasksOf(one.ID)
     .filter((task) => task.Ended)
     .sort((a, b) => b.Since - a.Since);
-  const none = empty(
-    "This service has no tasks",
-    one.Desired === 0 && !one.Global && h("p", {}, "It is scaled to 0 replicas."),
-  );
+  const why = one.Scaling?.Sleeping ? "It sleeps until its next request." : "It is scaled to 0 replicas.";
+  const none = empty("This service has no tasks", one.Desired === 0 && !one.Global && h("p", {}, why));
   return [
     rollout(one),
     charts(usage),
     section("Tasks", tasks.length ? taskTable(tasks, { usage: usage.data }) : none),
+    scalingDecisions(one),
     ended.length > 0 && section("Recently ended", taskTable(ended)),
   ];
 }
@@ -88,7 +88,7 @@ export function service(route) {
   const one = findService(route.name);
   if (!one) return notFound(route.section === "jobs" ? "job" : "service", route.name, route.section);
   const list = one.Job ? h("a", { href: href("jobs") }, "Jobs") : h("a", { href: href("services") }, "Services");
-  const mode = one.Global ? "on every node" : count(one.Desired, "replica");
+  const mode = one.Global ? "on every node" : replicasText(one);
   const content = [
     heading({
       title: one.Name,

@@ -13,7 +13,7 @@ import { href } from "../router.js";
 import { allServices, problemsOf } from "../swarm.js";
 
 /** The manager's conditions of services, most urgent first. */
-const URGENT = ["degraded", "failing", "paused", "rolling-back", "canary", "updating", "starting", "healthy"];
+const URGENT = "degraded failing paused rolling-back canary updating starting healthy sleeping".split(" ");
 
 /** @param {Service[]} services */
 export const stackBadge = (services) =>

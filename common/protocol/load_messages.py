@@ -1,0 +1,68 @@
+"""The messages about the load of services: what nodes are to measure, and their reports."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from common.encoding.codec import tagged
+
+PROTOCOL_OF_LOAD: Final = 8
+REPORT_SECONDS: Final = 2.0
+LOAD_ENTRIES_MAX: Final = 5000
+"""Of each list in a report. It covers the services of all routes that a swarm can have."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MeasureLoad:
+    """The ids of the services to report on every ``REPORT_SECONDS``. Those that sleep are not among them."""
+
+    traffic: tuple[str, ...] = ()
+    responses: tuple[str, ...] = ()
+    """These are also in ``traffic``."""
+    cpu: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServiceTraffic:
+    """The use of a service through one router."""
+
+    service_id: str
+    concurrency: int = 0
+    """Requests and websockets that are open now."""
+    idle_seconds: float = 0.0
+    """For how long it is known to have had none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskResponses:
+    """What a task has answered through one router since the previous report."""
+
+    task_id: str
+    total: int
+    errors: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskCpu:
+    """The CPU use of one of the node's tasks since the previous report."""
+
+    task_id: str
+    cores: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoadReport:
+    """What could not be measured is left out. A report that is lost makes samples smaller, but does not bias them."""
+
+    traffic: tuple[ServiceTraffic, ...] = ()
+    responses: tuple[TaskResponses, ...] = ()
+    cpu: tuple[TaskCpu, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequestsHeld:
+    """The services for whose tasks requests wait at this router. Sent at once, and repeated while they do."""
+
+    service_ids: tuple[str, ...]
+
+
+tagged(MeasureLoad, LoadReport, RequestsHeld)

@@ -1,0 +1,36 @@
+"""What has to be measured of a service for its error rate, its autoscaler and its sleep. Pure."""
+
+from enum import Enum, auto
+
+from common.labels.table import MAX_ERROR_RATE
+from common.model.service import Service
+from common.services.scaling import autoscale_of, is_asleep, sleep_after_seconds
+
+
+class Measure(Enum):
+    """One kind of report."""
+
+    TRAFFIC = auto()
+    RESPONSES = auto()
+    CPU = auto()
+    HELD_REQUESTS = auto()
+    """The only one that is not polled."""
+
+
+def measures_of(service: Service) -> tuple[Measure, ...]:
+    """Responses are also counted between rollouts, so that the next one has a baseline."""
+    spec = service.spec
+    if not spec.labels or service.job_status is not None:
+        return ()
+    if is_asleep(service):
+        return (Measure.HELD_REQUESTS,)
+    autoscale, is_judged = autoscale_of(spec), MAX_ERROR_RATE.value_in(spec.labels) is not None
+    needs = (
+        (
+            Measure.TRAFFIC,
+            is_judged or sleep_after_seconds(spec) or (autoscale and autoscale.requests),
+        ),
+        (Measure.RESPONSES, is_judged),
+        (Measure.CPU, autoscale and autoscale.cpu),
+    )
+    return tuple(measure for measure, is_needed in needs if is_needed)

@@ -1,0 +1,1 @@
+"""The load of services: measurements, and the decisions on error rates, autoscaling and sleep."""

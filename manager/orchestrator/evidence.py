@@ -1,0 +1,96 @@
+"""What the responses of a service mean for its rollout: it fails, waits for more of them, or continues.
+
+A rollout waits twice: for a baseline before its first task, and for the responses of its first new tasks before the
+others. So it cannot end before its verdict, and old and new tasks are compared at the same time.
+"""
+
+from typing import Final, NamedTuple
+
+from common.labels.table import MAX_ERROR_RATE, PROMOTE_IDLE
+from common.protocol.load_messages import REPORT_SECONDS
+from common.services.revisions import awaits_promotion, current_revision
+from manager.load.error_rate import BASELINE_RESPONSES, RESPONSES_MIN, Comparison, compare
+from manager.load.view import Load, Responses
+from manager.orchestrator.slots import ServiceView, is_running, is_wanted
+from manager.orchestrator.trials import deadline_after
+
+BASELINE_SECONDS: Final = 10.0
+EVIDENCE_SECONDS: Final = 30.0
+"""How long the two waits last for a service with few requests."""
+FOR_BASELINE: Final = "measuring the error rate of the old tasks"
+FOR_RESPONSES: Final = (
+    f"waiting for {RESPONSES_MIN} or more responses of the new tasks within the error rate"
+)
+
+
+class Evidence(NamedTuple):
+    """The default lets the rollout continue."""
+
+    failure: str = ""
+    """The cause for the failure action."""
+    waits_for: str = ""
+    """Why it is neither promoted nor completed yet."""
+    holds_updates: bool = False
+    """No further slot is updated meanwhile."""
+    look_again_at: float | None = None
+
+
+def evidence_of(view: ServiceView, now: float) -> Evidence:
+    """No change in the store announces responses, so a rollout that they judge is polled."""
+    if view.load is None:
+        return Evidence()
+    return _weigh(view, view.load, now)._replace(look_again_at=now + REPORT_SECONDS)
+
+
+def _weigh(view: ServiceView, load: Load, now: float) -> Evidence:
+    service, found = view.service, compare(load.intervals)
+    limit = MAX_ERROR_RATE.value_in(service.spec.labels)
+    if found.fails(limit):
+        return Evidence(failure=_cause(found, limit))
+    if found.passes(limit):
+        return Evidence()
+    number = current_revision(service).number
+    new = [task for task in view.tasks if task.revision == number]
+    if not any(task.running_at for task in new):
+        waits = not new and _lacks_baseline(view, load, now)
+        return Evidence(waits_for=FOR_BASELINE if waits else "", holds_updates=waits)
+    since = max(min(task.running_at for task in new if task.running_at), service.rollout.started_at)
+    has_waited = min(now - since, load.covered_seconds or 0.0) >= EVIDENCE_SECONDS
+    if awaits_promotion(service):
+        may_be_idle = PROMOTE_IDLE.value_in(service.spec.labels) and found.excess <= limit
+        needs_none = service.rollout.promote_after_seconds is None or (has_waited and may_be_idle)
+        return Evidence(waits_for="" if needs_none else FOR_RESPONSES)
+    if load.covered_seconds is None and now >= deadline_after(
+        _last_start(view) + EVIDENCE_SECONDS, view
+    ):
+        return Evidence(failure="because its error rate is unknown: a router does not report")
+    return Evidence(waits_for="" if has_waited else FOR_RESPONSES, holds_updates=not has_waited)
+
+
+def _last_start(view: ServiceView) -> float:
+    return max(task.running_at for task in view.tasks)
+
+
+def _lacks_baseline(view: ServiceView, load: Load, now: float) -> bool:
+    waited = max(now - view.service.rollout.started_at, load.covered_seconds or 0.0)
+    return (
+        waited < BASELINE_SECONDS
+        and sum(one.old.total for one in load.intervals) < BASELINE_RESPONSES
+        and any(is_running(task) and is_wanted(task) for task in view.tasks)
+    )
+
+
+def _cause(found: Comparison, limit: float) -> str:
+    old = (
+        f"the old ones {_counts(found.old)}"
+        if found.old.total
+        else "the old ones had none to compare"
+    )
+    return (
+        f"because the error rate rose by more than {100 * limit:g}%: "
+        f"the new tasks failed {_counts(found.new)}, {old}"
+    )
+
+
+def _counts(responses: Responses) -> str:
+    return f"{responses.errors} of {responses.total} requests ({responses.errors / responses.total:.1%})"

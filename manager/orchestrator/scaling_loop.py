@@ -1,0 +1,102 @@
+"""The controller of autoscaling and sleep. It polls only the services that use them and are awake."""
+
+from collections import deque
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+
+from common.model.service import Service
+from common.model.task import Task
+from common.protocol.load_messages import REPORT_SECONDS
+from common.services.backup_labels import dump_command
+from common.services.measures import Measure, measures_of
+from common.services.revisions import is_under_way
+from common.services.scaling import (
+    Autoscale,
+    autoscale_of,
+    is_asleep,
+    sleep_after_seconds,
+    wanted_replicas,
+)
+from manager.load import autoscaler, transitions
+from manager.load.sleep import falls_asleep
+from manager.load.view import Load, Loads
+from manager.orchestrator.convergence import is_serving
+from manager.store.changes import Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.store.watch import Changed
+
+
+@dataclass(slots=True)
+class _History:
+    """The recent demands under one policy. A new leader has none, so it cannot scale down yet."""
+
+    policy: Autoscale
+    demands: deque[autoscaler.Demand] = field(
+        default_factory=lambda: deque(maxlen=autoscaler.DOWN_SAMPLES)
+    )
+
+
+class ScalingLoop:
+    """Scales services, and puts them to sleep; its key is a service id. The dispatcher wakes them."""
+
+    name = "autoscaler"
+    kinds = (Service,)
+    settle_seconds = 0.0
+
+    def __init__(self, measurements: Loads) -> None:
+        self._measurements = measurements
+        self._histories: dict[str, _History] = {}
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All services that are measured."""
+        return [one.id for measure in Measure for one in state.services_by_measure.of(measure)]
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:  # noqa: ARG002 - a Loop's
+        """A service whose settings have changed. Other changes must not add samples to its history."""
+        item = changed.new or changed.old
+        return (item.id,) if item and _settings(changed.old) != _settings(changed.new) else ()
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+        """Takes one sample, and decides."""
+        service = state.services.get(key)
+        if service is None or is_asleep(service) or not measures_of(service):
+            self._measurements.forget(key)
+            self._histories.pop(key, None)
+            return Verdict()
+        if autoscale_of(service.spec) is None:
+            self._histories.pop(key, None)
+            if sleep_after_seconds(service.spec) is None:
+                return Verdict()
+        load = self._measurements.load_of(state, service)
+        serving = [task for task in state.tasks_of_service(key) if is_serving(task, state.nodes)]
+        if falls_asleep(service, serving, load, now) and not _is_being_dumped(state, service):
+            after = transitions.put_to_sleep(service, now)
+        else:
+            after = self._autoscaled(service, serving, load, now)
+        changes = () if after is service else (Update(object=after),)
+        return Verdict(changes=changes, look_again_at=now + REPORT_SECONDS)
+
+    def _autoscaled(
+        self, service: Service, serving: Collection[Task], load: Load, now: float
+    ) -> Service:
+        policy, replicas = autoscale_of(service.spec), wanted_replicas(service)
+        if policy is None:
+            return service
+        history = self._histories.get(service.id)
+        if history is None or history.policy != policy or is_under_way(service):
+            history = self._histories[service.id] = _History(policy)
+        history.demands.append(autoscaler.demand_of(policy, replicas, serving, load, now))
+        decision = autoscaler.decide(policy, replicas, history.demands)
+        return service if decision is None else transitions.scaled(service, *decision, now)
+
+
+def _settings(item: object) -> object:
+    if not isinstance(item, Service) or not (measures := measures_of(item)):
+        return None
+    return measures, autoscale_of(item.spec), sleep_after_seconds(item.spec)
+
+
+def _is_being_dumped(state: State, service: Service) -> bool:
+    """A backup fails without the task that it has planned a dump for."""
+    return bool(dump_command(service.spec.labels)) and state.backup.active() is not None

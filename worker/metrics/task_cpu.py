@@ -1,0 +1,37 @@
+"""The CPU use of the tasks of autoscaled services, at shorter intervals than the history has."""
+
+import asyncio
+import math
+from collections.abc import Collection
+
+from common.protocol.load_messages import TaskCpu
+from worker.metrics.sampler import SERVICE_ID_LABEL, Reading, Sampler, sample_between
+
+
+class CpuMeter:
+    """Remembers one reading of each task."""
+
+    def __init__(self, sampler: Sampler) -> None:
+        self._sampler = sampler
+        self._readings: dict[str, Reading] = {}
+
+    async def measure(self, service_ids: Collection[str]) -> tuple[TaskCpu, ...]:
+        """Since the previous call; a task that is new since then is left out."""
+        containers = [
+            one
+            for one in self._sampler.running()
+            if one.config.task_id and one.config.labels.get(SERVICE_ID_LABEL) in service_ids
+        ]
+        found = (
+            await asyncio.to_thread(self._sampler.read_containers, containers) if containers else []
+        )
+        before, self._readings = (
+            self._readings,
+            {one.config.task_id: reading for one, reading in found},
+        )
+        uses = (
+            TaskCpu(task_id=task_id, cores=sample_between(before[task_id], reading)[0])
+            for task_id, reading in self._readings.items()
+            if task_id in before
+        )
+        return tuple(one for one in uses if not math.isnan(one.cores))
