@@ -196,7 +196,7 @@ lint() {
     "$venv/bin/mypy"
     "$venv/bin/lint-imports" --no-cache >/tmp/lint-imports.$$ 2>&1 || { cat /tmp/lint-imports.$$; rm -f /tmp/lint-imports.$$; exit 1; }
     rm -f /tmp/lint-imports.$$
-    shellcheck -x quickstart.sh test.sh install.sh scripts/*.sh .ci/run examples/hello/*.sh examples/hello/serve examples/site/index.cgi \
+    shellcheck -x quickstart.sh test.sh install.sh scripts/*.sh .ci/run examples/*/*.sh examples/hello/serve examples/site/index.cgi \
         cli/swarmctl/cluster/remote/*.sh integration/real_hosts/*.sh
     (cd cli/swarmctl/dashboard && "$venv/page-tools/node_modules/.bin/biome" ci --error-on-warnings .)
     "$venv/page-tools/node_modules/.bin/tsc" --project cli/swarmctl/dashboard

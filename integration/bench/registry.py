@@ -37,6 +37,7 @@ PARTS: Mapping[str, str] = {
     "failover": "integration.bench.failover",
     "pipeline": "integration.bench.pipeline",
     "recovery": "integration.bench.recovery",
+    "scaling": "integration.bench.scaling",
 }
 """Rows of those benchmarks that can also be run alone."""
 

@@ -20,7 +20,7 @@ from typing import Any
 from common.metrics.series import INTERVAL_SECONDS
 from common.network.data_path import stand_in_text
 from common.routes.labels import LABEL
-from integration.bench import processes, routes_load, routes_peers
+from integration.bench import processes, routes_load, routes_peers, scaling
 from integration.bench.engine import Engine, EngineError, wait
 from integration.bench.fresh_process import pss_bytes
 from integration.bench.optional_peer import if_it_runs
@@ -83,6 +83,7 @@ def measure(size: Size | None = None) -> Iterator[Row]:
             delays = [_new_route(cluster, engine, f"few{n}") for n in range(size.new_routes)]
             yield row(BENCH, "healthy task to answer on 3 nodes", "ms", delays)
             yield from _many_routes(cluster, engine, size, before)
+    yield from scaling.measure(scaling.FULL if size is FULL else scaling.QUICK)
 
 
 def _engine(host: Host) -> Engine:

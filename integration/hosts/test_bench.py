@@ -182,5 +182,6 @@ def test_routes_are_measured_and_cost_nothing_until_one_exists() -> None:
         routes.BY_HAND,
         routes.WITH_RETRIES,
         "Traefik",
+        "dockerd, from 0 to 1 replica",
     ]
     assert min(row.value for row in rows if row.unit in ("requests/s", "MiB", "ms")) > 0

@@ -10,6 +10,8 @@ FILES = (
     "integration/images/test_images_survive_kill.py",
     "integration/managers/test_replication.py",
     "integration/networks/test_published_ports.py",
+    "tests/simulation/test_error_rates.py",
+    "tests/simulation/test_scaling.py",
     # These use the load generator, which slows down in the short form.
     "integration/services/test_services.py",
     "integration/services/test_updates_under_load.py",

@@ -87,7 +87,9 @@ class LoneRouter:
     def put(self, *records) -> None:
         self.records = self.records | {record_key(one): one for one in records}
 
-    def serve(self, service: str, routes: str, tasks=(), **options: str) -> None:
+    def serve(
+        self, service: str, routes: str, tasks=(), *, canaries=None, sleep=None, **options: str
+    ) -> None:
         """Replaces the routes and the tasks of a service. ``options`` are the endings of labels."""
         labels = {f"swarmd.route.{key.replace('_', '-')}": text for key, text in options.items()}
         listed = ",".join(f"{name}:{PORT}" for name in routes.split())
@@ -98,6 +100,8 @@ class LoneRouter:
                 service_id=service,
                 salt="salt" * bool(one.secret),
                 users=(digest_of(USER, "salt"),) * bool(one.secret),
+                canaries=canaries,
+                sleep=sleep,
             )
             for one in parsed
         ]
@@ -148,6 +152,10 @@ class LoneRouter:
             await stream.write(b"data: first\n\n")
             await self.release.wait()
             return stream
+        if request.path == "/drop":
+            request.transport.close()
+        if request.path in ("/fail", "/drop"):
+            return web.Response(status=500)
         if request.path == "/slow":
             self.slow.set()
             await self.release.wait()

@@ -24,6 +24,7 @@ from manager.control.registry import run_loops
 from manager.data.moves.drains import with_spec
 from manager.data.restores.rolled_back_state import rolled_back_objects
 from manager.data.volumes.lineage import rolled_back
+from manager.load.measurements import Measurements
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import image_of
 from manager.store.changes import Create, Delete, ObserveTask, Update
@@ -48,6 +49,7 @@ class World:
         self.store, self.clock, self.rng = store, clock, rng
         self._loops: asyncio.Task[None] | None = None
         self.disks = FakeDisks()
+        self.measurements = Measurements(clock.monotonic)
         self._features: tuple[str, ...] = ()
         self.tags: dict[str, str] = {}
         """What tags are resolved to. A "digest" is an image, too, and says how its tasks behave."""
@@ -60,6 +62,7 @@ class World:
     async def lead(self) -> None:
         """Runs the loops, instead of those that ran before: a change of leader."""
         await self.abdicate()
+        self.measurements.clear()
         self._loops = asyncio.get_running_loop().create_task(self._run_loops())
 
     async def abdicate(self) -> None:
@@ -71,11 +74,25 @@ class World:
 
     async def _run_loops(self) -> None:
         if self.also_leads is None:
-            await run_loops(self.store, self.clock, self.rng, None, self._seconds_since_behind)
+            await run_loops(
+                self.store,
+                self.clock,
+                self.rng,
+                None,
+                self._seconds_since_behind,
+                self.measurements,
+            )
             return
         async with asyncio.TaskGroup() as group:
             group.create_task(self.also_leads())
-            await run_loops(self.store, self.clock, self.rng, None, self._seconds_since_behind)
+            await run_loops(
+                self.store,
+                self.clock,
+                self.rng,
+                None,
+                self._seconds_since_behind,
+                self.measurements,
+            )
 
     def _seconds_since_behind(self) -> float:
         return max(0.0, self.clock.now() - self.behind_until)

@@ -34,13 +34,19 @@ while read -r method path version; do
     fi
     [ "$length" = 0 ] || size=$(head -c "$length" | wc -c)
     page="$SERVICE $BUILD $size"
-    printf 'HTTP/1.1 200 OK\r\nContent-Length: %s\r\n\r\n%s' "${#page}" "$page"
+    [ -z "$SLOW" ] || sleep "$SLOW"
+    status='200 OK'
+    [ $((RANDOM % 100)) -ge "${FAIL:-0}" ] || status='500 Internal Server Error'
+    printf 'HTTP/1.1 %s\r\nContent-Length: %s\r\n\r\n%s' "$status" "${#page}" "$page"
 done
 """
 
 
 def import_image(host: Host) -> None:
-    """The image has no healthcheck. Its variables are SERVICE, BUILD and PORT, and optionally DELAY and CRASH."""
+    """The image has no healthcheck. Its variables are SERVICE, BUILD and PORT, and optionally DELAY and CRASH.
+
+    SLOW is the seconds that each response takes, and FAIL the percentage of them with status 500.
+    """
     path = host.directory / "site.tar"
     path.write_bytes(hello_archive())
     with tarfile.open(path, "a") as archive:

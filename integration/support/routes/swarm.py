@@ -62,6 +62,10 @@ class Swarm:
         self.note(f"  exit code {done.returncode} {done.stderr.strip()}")
         return done
 
+    def connect(self, node: str) -> Connection:
+        """It accepts any certificate."""
+        return Connection(self._namespace, self.cluster[node].address)
+
     def ask(self, node: str, route: str, method: str = "GET", *, verifies: bool = True) -> Answer:
         """One request on a new connection, as from a browser that trusts the local CA."""
         if verifies and not self._ca:

@@ -16,6 +16,7 @@ from tests.support.api_port import free_port, open_port
 from tests.support.mock_issuer import DISCOVERY, GITLAB, mock_issuer
 
 EXAMPLES = Path(__file__).parents[4] / "examples" / "pipelines"
+PREVIEWS = Path(__file__).parents[4] / "examples" / "previews"
 RULE = "ci --repository-id 42 --branch main --role deploy --stack shop"
 LOGIN = "access login --connection swarm.tar -o ci.tar"
 
@@ -116,7 +117,11 @@ async def test_no_rule_is_created_without_a_repository_or_its_file(port, swarmct
     assert not port.swarm.store.state.trust_rules
 
 
-@pytest.mark.parametrize("example", sorted(EXAMPLES.iterdir()), ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    "example",
+    [*sorted(EXAMPLES.iterdir()), PREVIEWS / "README.md", PREVIEWS / "github.yml"],
+    ids=lambda path: f"{path.parent.name}/{path.name}",
+)
 def test_the_command_lines_of_an_example_parse(example):
     text = example.read_text()
     assert example.suffix == ".md" or isinstance(yaml.safe_load(text), dict)

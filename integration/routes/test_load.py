@@ -1,0 +1,196 @@
+"""What the real HAProxy does for sleep and canary weights, and what is measured of it."""
+
+import asyncio
+import base64
+import json
+from collections import Counter
+
+import pytest
+
+from common.protocol.load_messages import MeasureLoad
+from common.protocol.network_records import Canaries, RouterRecord, Sleep
+from integration.support.lone_router import USER, lone_router, send, session, until
+from worker.router import hold
+
+SHOP = "shop.test"
+ASLEEP, AWAKE = Sleep(is_asleep=True, uptime_path="/up"), Sleep(uptime_path="/up")
+WANTED = MeasureLoad(traffic=("shop",), responses=("shop",))
+
+
+@pytest.fixture
+async def lone(tmp_path):
+    async with lone_router(tmp_path) as made:
+        yield made
+
+
+async def serve(lone, tasks, routes=SHOP, **more):
+    lone.serve("shop", routes, tasks, **more)
+    await lone.sync()
+    assert not lone.router.report.fault
+
+
+async def until_held(lone, count=1):
+    async def is_held():
+        return sum(one.length for one in lone.router._hold._queues.values()) == count
+
+    await until("held requests", is_held)
+
+
+async def tasks_of(requests, **more):
+    async with session(SHOP) as client:
+        return Counter(
+            [(await (await client.get("/", **more)).json())["task"] for _ in range(requests)]
+        )
+
+
+async def test_an_upload_and_a_websocket_are_held_through_a_reload(lone):
+    await serve(lone, [], sleep=ASLEEP)
+    async with session(SHOP) as first, session(SHOP) as second:
+        upload = asyncio.ensure_future(first.post("/", data=b"x" * 1_000_000))
+        connecting = asyncio.ensure_future(second.ws_connect("/socket"))
+        await until_held(lone, 2)
+        assert [*lone.router.held_services()] == ["shop"]
+        lone.put(RouterRecord(trusted_proxies=("192.0.2.1/32",)))
+        await serve(lone, [1], sleep=AWAKE)
+        assert (await (await upload).json())["size"] == 1_000_000
+        async with await connecting as socket:
+            await socket.send_str("hello")
+            assert await socket.receive_str() == "hello"
+    assert not lone.router.held_services()
+
+
+async def test_only_a_request_that_passes_the_options_is_held_and_they_apply_once(lone):
+    options = {
+        "routes": f"{SHOP} {SHOP}/a",
+        "basic_auth": "users",
+        "allow": "127.0.0.1",
+        "strip_prefix": "true",
+        "sticky": "true",
+    }
+    await serve(lone, [], sleep=ASLEEP, **options)
+    answers = [
+        await send(SHOP),
+        await send(SHOP, source="127.0.0.2"),
+        await send(SHOP, secure=False),
+        await send(SHOP, "/up"),
+    ]
+    assert [one[0] for one in answers] == [401, 403, 308, 200]
+    assert not lone.router.held_services()
+
+    headers = [f"Authorization: Basic {base64.b64encode(USER).decode()}", "X-Swarmd-Held: other/x"]
+    request = asyncio.ensure_future(send(SHOP, "/a/a", headers=headers))
+    await until_held(lone)
+    await serve(lone, [1], sleep=AWAKE, **options)
+    held, direct = await request, await send(SHOP, "/a/a", headers=headers[:1])
+    seen = [json.loads(one[2]) for one in (held, direct)]
+    assert [one["path"] for one in seen] == ["/a", "/a"]
+    assert dict(seen[0]["headers"], connection="") == dict(seen[1]["headers"], connection="")
+    assert held[1]["set-cookie"] == direct[1]["set-cookie"]
+
+
+async def test_no_request_fails_while_the_last_task_comes_and_goes(lone):
+    await serve(lone, [1], sleep=AWAKE)
+    statuses, is_done = set(), False
+
+    async def post():
+        async with session(SHOP) as client:
+            while not is_done:
+                async with client.post("/", data=b"x") as response:
+                    statuses.add(response.status)
+                    await response.read()
+
+    async with asyncio.TaskGroup() as group:
+        for _ in range(3):
+            group.create_task(post())
+        for task in range(2, 12):
+            await serve(lone, [], sleep=ASLEEP)
+            await until_held(lone, 3)
+            await serve(lone, [task], sleep=AWAKE)
+            await send(SHOP)
+        is_done = True
+    assert statuses == {200}
+
+
+async def test_requests_are_held_through_a_restart_of_swarmd(lone):
+    await serve(lone, [], sleep=ASLEEP)
+    before = asyncio.ensure_future(send(SHOP))
+    await until_held(lone)
+    await lone.stop()
+    during = asyncio.ensure_future(send(SHOP, method="POST"))
+    assert (await send(SHOP, "/up"))[0] == 200
+    lone.start()
+    await lone.sync()
+    await until_held(lone, 2)
+    await serve(lone, [1], sleep=AWAKE)
+    assert [(await before)[0], (await during)[0]] == [200, 200]
+
+
+@pytest.mark.parametrize("limit", ["HOLD_SECONDS", "HELD_PER_SERVICE_MAX"])
+async def test_beyond_a_limit_a_service_without_a_task_is_unavailable(lone, monkeypatch, limit):
+    monkeypatch.setattr(hold, limit, 0)
+    await serve(lone, [], sleep=AWAKE)
+    assert (await send(SHOP, "/up"))[::2] == (503, "503 Service Unavailable\n")
+
+
+async def test_a_held_request_does_not_follow_its_route_to_another_service(lone):
+    await serve(lone, [], sleep=ASLEEP)
+    request = asyncio.ensure_future(send(SHOP))
+    await until_held(lone)
+    lone.serve("shop", "")
+    lone.serve("other", SHOP, [2], sleep=AWAKE)
+    await lone.sync()
+    assert (await request)[0] == 503
+
+
+async def test_canaries_get_their_weight_and_their_testers(lone):
+    await serve(lone, [1, 2], canaries=Canaries(task_ids=("t2",), percent=0))
+    pid = lone.pid()
+    assert await tasks_of(200) == {1: 200}
+    for headers in ({"Swarmd-Canary": "always"}, {"Cookie": "a=b; swarmd-canary=always"}):
+        assert await tasks_of(4, headers=headers) == {2: 4}
+    tenth = Canaries(task_ids=("t2",), percent=10)
+    await serve(lone, [1, 2], canaries=tenth)
+    assert 15 < (await tasks_of(500))[2] < 95
+    await serve(lone, [1, 2], canaries=tenth, sticky="true")
+    assert len(await tasks_of(50)) == 1
+    for only in (1, 2):
+        await serve(lone, [only], canaries=tenth)
+        assert await tasks_of(40) == {only: 40}
+    await serve(lone, [1, 2])
+    assert (await tasks_of(10)).keys() == {1, 2}
+    assert lone.pid() == pid
+
+
+async def test_each_response_counts_once_and_for_its_own_task(lone):
+    async def measured():
+        return {
+            one.task_id: (one.total, one.errors)
+            for one in (await lone.router.measure(WANTED)).responses
+        }
+
+    await serve(lone, [1, 200])
+    await measured()
+    assert [(await send(SHOP, path))[0] for path in ("/", "/", "/fail")] == [200, 200, 500]
+    assert await measured() == {"t1": (3, 1)}, "a retry that succeeds is no error"
+    await serve(lone, [1])
+    assert (await send(SHOP, "/drop", method="POST"))[0] == 502
+    assert await measured() == {"t1": (1, 1)}
+    lone.put(RouterRecord(has_access_log=True))
+    await lone.sync()
+    assert await measured() == {}
+
+
+async def test_a_websocket_is_use_also_after_a_reload_and_an_uptime_check_is_not(lone):
+    async def traffic():
+        return (await lone.router.measure(WANTED)).traffic[0]
+
+    await serve(lone, [1], sleep=AWAKE)
+    await traffic()
+    assert (await send(SHOP, "/up"))[0] == 200
+    assert (await traffic()).idle_seconds > 0
+    async with session(SHOP) as client, client.ws_connect("/socket"):
+        found = [await traffic(), await traffic()]
+        lone.put(RouterRecord(has_access_log=True))
+        await lone.sync()
+        found += [await traffic(), await traffic()]
+    assert {(one.concurrency, one.idle_seconds) for one in found} == {(1, 0.0)}

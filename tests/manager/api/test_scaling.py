@@ -1,0 +1,111 @@
+"""What the API accepts and shows of services that follow their load."""
+
+from dataclasses import replace
+
+import pytest
+
+from common.features import REQUESTS, SUPPORTED
+from common.services.scaling import wanted_replicas
+from manager.api.overview.records import service_record
+from manager.load.transitions import put_to_sleep, scaled
+from manager.store.changes import Update
+from tests.support.api_swarm import api_swarm, service_body
+
+ROUTE, AUTOSCALE, SLEEP = (
+    {"swarmd.route": "a.test:80"},
+    {"swarmd.autoscale": "2:9"},
+    {"swarmd.sleep.after": "1m"},
+)
+
+
+def mounting(source, **more):
+    mount = {"Type": "volume", "Source": source, "Target": "/data", **more}
+    return {"TaskTemplate": {"ContainerSpec": {"Image": "hello:1", "Mounts": [mount]}}}
+
+
+async def store(swarm, item):
+    await swarm.store.propose([Update(object=item)])
+
+
+@pytest.fixture
+async def swarm():
+    async with api_swarm() as made:
+        await store(made, replace(made.store.state.cluster(), features=SUPPORTED))
+        yield made
+
+
+REFUSED = {
+    "only --sleep-after scales to 0": ({"swarmd.autoscale": "0:3"}, {}),
+    "such as 2:20, or off": ({"swarmd.autoscale": "3:2"}, {}),
+    "from 1 to 100000": ({"swarmd.autoscale": "1:100001"}, {}),
+    "use a percentage": (ROUTE | {"swarmd.update.max-error-rate": "0.02"}, {}),
+    "from 0 to 100,": (ROUTE | {"swarmd.update.canary-weight": "101"}, {}),
+    "use a path": (ROUTE | SLEEP | {"swarmd.sleep.uptime-path": "/a|b"}, {}),
+    "add --autoscale": ({"swarmd.autoscale.cpu": "50%"}, {}),
+    "needs a route": (SLEEP, {}),
+    "needs a replicated service": (AUTOSCALE, {"Mode": {"Global": {}}}),
+    "only a route wakes a service": (ROUTE | SLEEP, {"port": 8080}),
+    "volume db, which has a single writer": (AUTOSCALE, mounting("db")),
+}
+
+
+async def test_refused(swarm):
+    for text, (labels, more) in REFUSED.items():
+        status, message = await swarm.call(
+            "POST", "/services/create", json=service_body(Labels=labels, **more)
+        )
+        assert (status, text in message) == (400, True), message
+
+
+async def test_accepted(swarm):
+    await swarm.create(name="a", Labels=AUTOSCALE, **mounting("db", ReadOnly=True))
+    await swarm.create(name="b", Labels=AUTOSCALE, **mounting("db{{.Task.Slot}}"))
+    await swarm.create(
+        name="c", Labels=AUTOSCALE | {"swarmd.volume.pin": "false"}, **mounting("cache")
+    )
+    await swarm.create(
+        name="d", Labels=dict.fromkeys(SLEEP | AUTOSCALE, "off"), Mode={"Global": {}}
+    )
+
+
+async def test_the_labels_wait_for_their_feature(swarm):
+    features = tuple(one for one in SUPPORTED if one != REQUESTS)
+    await store(swarm, replace(swarm.store.state.cluster(), features=features))
+    status, message = await swarm.call(
+        "POST", "/services/create", json=service_body(Labels=AUTOSCALE)
+    )
+    assert (status, "upgrade swarmd on all managers" in message) == (409, True)
+
+
+async def update(swarm, shown, **fields):
+    path = f"/services/web/update?version={shown['Version']['Index']}"
+    status, answer = await swarm.call("POST", path, json=shown["Spec"] | fields)
+    assert status == 200, answer
+    return " ".join(answer["Warnings"])
+
+
+async def test_clients_see_the_count_and_can_update_while_it_changes(swarm):
+    await swarm.create(Labels=AUTOSCALE)
+    earlier = await swarm.get("/services/web")
+    await store(swarm, scaled(swarm.service(), 5, "load", 1.0))
+    assert "overrides" not in await update(swarm, earlier, Labels=AUTOSCALE | {"a": "b"})
+    shown = await swarm.get("/services/web")
+    assert shown["Spec"]["Mode"] == {"Replicated": {"Replicas": 5}}
+    await update(swarm, shown, Labels=shown["Spec"]["Labels"] | {"swarmd.update.action": "restart"})
+    assert "stay at 5" in await update(
+        swarm, await swarm.get("/services/web"), Mode={"Replicated": {"Replicas": 8}}
+    )
+    await update(swarm, await swarm.get("/services/web"), Labels={"swarmd.autoscale": "off"})
+    assert (wanted_replicas(swarm.service()), swarm.service().scaling) == (5, None)
+
+
+async def test_sleep_is_shown_and_turning_it_off_wakes(swarm):
+    await swarm.create(Labels=ROUTE | SLEEP | AUTOSCALE)
+    await store(swarm, put_to_sleep(swarm.service(), 1.0))
+    record = service_record(swarm.store.state, swarm.service(), (), ())
+    assert (record["Condition"], record["Desired"]) == ("sleeping", 0)
+    assert record["Scaling"]["Decisions"] == [
+        {"At": 1.0, "From": 2, "To": 0, "Reason": "no requests for 1m"}
+    ]
+    await update(swarm, await swarm.get("/services/web"), Labels=ROUTE)
+    assert wanted_replicas(swarm.service()) == 2

@@ -1,0 +1,111 @@
+"""Rollouts that are judged by their responses, with all of a leader's loops in virtual time."""
+
+import os
+import re
+
+import pytest
+
+from common.model.policies import FailureAction
+from common.model.service import Outcome, UpdateState
+from common.services.revisions import awaits_promotion
+from manager.orchestrator.evidence import FOR_RESPONSES
+from tests.simulation.traffic import traffic
+from tests.support.world import container_of
+
+RELEASES = 1000 if os.environ.get("SWARMD_EXHAUSTIVE") else 20
+JUDGED = {"update.max-error-rate": "2%"}
+CANARY = JUDGED | {"update.canary": 1, "update.canary-weight": 5, "update.promote-after": "30s"}
+KINDS = {
+    "rolling": (JUDGED, {"replicas": 3}),
+    "all at once": (JUDGED, {"parallelism": 0}),
+    "one replica": (JUDGED, {"replicas": 1}),
+    "canary": (CANARY, {}),
+}
+
+
+async def test_good_releases_pass_despite_background_errors_and_failovers():
+    outcomes = []
+    for seed, (options, more) in enumerate(KINDS.values()):
+        async with traffic(options, seed=seed, **more) as web:
+            web.background_errors, rng = 0.01, web.world.rng
+            for release in range(RELEASES // len(KINDS)):
+                web.per_second = rng.choice((10, 50, 300))
+                number = await web.start_deploy(f"good:{release}")
+                if rng.random() < 0.2:
+                    await web.run(rng.randrange(10))
+                    await web.world.lead()
+                outcomes.append((await web.finish(number, 3600)).outcome)
+    print(f"{outcomes.count(Outcome.SUCCEEDED)} of {len(outcomes)} good releases succeeded")  # noqa: T201 - shown with -s
+    assert outcomes.count(Outcome.SUCCEEDED) >= RELEASES - RELEASES // 1000
+
+
+@pytest.mark.parametrize("fails_over", [False, True])
+@pytest.mark.parametrize("kind", KINDS)
+async def test_a_release_that_fails_a_fifth_of_its_requests_is_rolled_back(kind, fails_over):
+    options, more = KINDS[kind]
+    async with traffic(options, **more) as web:
+        web.per_second = 50
+        number = await web.start_deploy("bad")
+        if fails_over:
+            await web.run(20, until=lambda: any(task.revision == number for task in web.serving))
+            await web.world.lead()
+        assert re.search(r"new tasks failed \d+ of \d+ requests", (await web.finish(number)).reason)
+        assert {container_of(task).image for task in web.serving} == {"web:1"}
+        assert kind != "canary" or web.errors / web.requests < 0.02
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_an_outage_of_old_and_new_blames_neither(kind):
+    options, more = KINDS[kind]
+    async with traffic(options, **more) as web:
+        web.per_second = 50
+        await web.run(60)
+        web.background_errors = 0.5
+        await web.run(4)
+        number = await web.start_deploy("good")
+        await web.run(60)
+        web.background_errors = 0.0
+        assert (await web.finish(number)).outcome is Outcome.SUCCEEDED
+
+
+@pytest.mark.parametrize(
+    ("action", "state", "updated"),
+    [
+        (FailureAction.PAUSE, UpdateState.PAUSED, 1),
+        (FailureAction.CONTINUE, UpdateState.COMPLETED, 4),
+    ],
+)
+async def test_the_failure_action_applies_after_the_first_task(action, state, updated):
+    async with traffic(JUDGED, replicas=4, failure_action=action) as web:
+        web.per_second = 100
+        assert (await web.deploy("bad")).outcome is Outcome.FAILED
+        assert web.service.update_status.state is state
+        assert sum(task.revision == 2 for task in web.serving) == updated
+
+
+async def test_without_requests_an_update_completes_but_not_without_reports():
+    async with traffic(JUDGED | {"update.deadline": "1m"}) as web:
+        assert (await web.deploy("good", 50)).outcome is Outcome.SUCCEEDED
+        web.silent = {"n2"}
+        assert "a router does not report" in (await web.deploy("unknown")).reason
+
+
+async def test_a_canary_without_requests_is_promoted_only_if_the_user_allows_it():
+    async with traffic(CANARY) as web:
+        await web.deploy("good", 120)
+        assert (awaits_promotion(web.service), web.service.rollout.waits_for) == (
+            True,
+            FOR_RESPONSES,
+        )
+        await web.world.lead()
+        await web.relabel({"update.promote-idle": "true"})
+        await web.run(20)
+        assert awaits_promotion(web.service), "a new leader has no history"
+        assert (await web.finish(2)).outcome is Outcome.SUCCEEDED
+
+
+async def test_turning_it_off_ends_the_wait():
+    async with traffic(CANARY) as web:
+        await web.deploy("good", 60)
+        await web.relabel({"update.max-error-rate": "off"})
+        assert (await web.finish(2, 10)).outcome is Outcome.SUCCEEDED
