@@ -15,6 +15,7 @@ from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.api.parse.references import check_named_exist
 from manager.api.route_checks import check_routes
 from manager.load.checks import check_load_labels
+from manager.api.standby_checks import check_standby
 from manager.orchestrator.dependencies import circle
 from manager.orchestrator.spec_changes import Difference, difference
 from manager.store.state import State
@@ -35,6 +36,7 @@ def check_service(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
     check_routes(state, spec, state.services.get(own_id) or state.service_named(spec.name))
     check_load_labels(state.cluster(), spec)
     _check_lease(state, spec)
+    check_standby(state.cluster(), spec)
     _check_dependencies(state, spec)
     check_named_exist(state, spec.task_template.container_spec)
 
