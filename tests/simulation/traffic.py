@@ -22,7 +22,7 @@ from manager.dispatcher.assignments.load import load_kind
 from manager.orchestrator.convergence import is_serving
 from manager.routes.canaries import canaries_of
 from manager.store.changes import Create
-from tests.support.builders import ingress, template
+from tests.support.builders import template
 from tests.support.routes import routed, router
 from tests.support.world import World, container_of, world
 
@@ -153,7 +153,7 @@ async def traffic(
     """``options`` are labels without their prefix, and ``update`` has fields of the update config."""
     async with world(seed=seed) as made:
         await made.upgrade()
-        await made.store.propose([Create(object=one) for one in (ingress(), *map(router, NODES))])
+        await made.store.propose([Create(object=router(one)) for one in NODES])
         web = routed(
             "web",
             "web.test:80",
