@@ -286,6 +286,15 @@ def test_a_problem_leads_to_why_a_task_is_waiting(cluster: Cluster, page: Page):
     expect(page.get_by_role("heading", level=1)).to_have_text("The swarm is healthy")
 
 
+def test_a_scaling_decision_is_shown_with_its_reason(cluster: Cluster, page: Page):
+    flags = ("--autoscale=1:2", "--autoscale-cpu=5%", "--limit-cpu=0.05", "--stop-signal=KILL")
+    create(cluster, "busy", *flags, script="while :; do :; done")
+    follow(page, "Services", "busy")
+    expect(page.get_by_text("2 replicas, autoscaled from 1 to 2")).to_be_visible()
+    expect(page.get_by_role("row").filter(has_text="1 → 2")).to_contain_text("target 5%")
+    cluster["m1"].ctl("service", "rm", "busy")
+
+
 def test_a_job_is_triggered_and_each_run_has_its_logs(cluster: Cluster, page: Page):
     create(
         cluster,

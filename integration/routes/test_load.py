@@ -3,13 +3,19 @@
 import asyncio
 import base64
 import json
+import ssl
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
+from google.protobuf.wrappers_pb2 import StringValue
+from grpclib.client import Channel, UnaryUnaryMethod
+from grpclib.const import Cardinality, Handler
+from grpclib.server import Server
 
 from common.protocol.load_messages import MeasureLoad
 from common.protocol.network_records import Canaries, RouterRecord, Sleep
-from integration.support.lone_router import USER, lone_router, send, session, until
+from integration.support.lone_router import PORT, USER, lone_router, send, session, until
 from worker.router import hold
 
 SHOP = "shop.test"
@@ -57,6 +63,29 @@ async def test_an_upload_and_a_websocket_are_held_through_a_reload(lone):
             await socket.send_str("hello")
             assert await socket.receive_str() == "hello"
     assert not lone.router.held_services()
+
+
+async def test_a_held_grpc_call_keeps_its_trailers(lone):
+    async def echo(stream):
+        await stream.send_message(await stream.recv_message())
+
+    handlers = {"/a.B/C": Handler(echo, Cardinality.UNARY_UNARY, StringValue, StringValue)}
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols(["h2"])
+    await serve(lone, [], sleep=ASLEEP)
+    async with (
+        Server([SimpleNamespace(__mapping__=lambda: handlers)]) as server,
+        Channel("127.0.0.1", 443, ssl=context) as channel,
+    ):
+        await server.start("250.0.0.200", PORT)
+        channel._authority = SHOP
+        method = UnaryUnaryMethod(channel, "/a.B/C", StringValue, StringValue)
+        call = asyncio.ensure_future(method(StringValue(value="hello"), timeout=60))
+        await until_held(lone)
+        await serve(lone, [200], sleep=AWAKE)
+        assert (await call).value == "hello"
+        await lone.router.clear()  # the server waits for its connections
 
 
 async def test_only_a_request_that_passes_the_options_is_held_and_they_apply_once(lone):

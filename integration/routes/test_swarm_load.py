@@ -51,6 +51,7 @@ def test_an_idle_service_sleeps_and_a_request_wakes_it(swarm):
         host.ctl("volume", "prune", "--all", "--force")
     assert "nap" in swarm.ctl("volume", "ls", "--all-nodes").stdout
     assert "0/0 (sleeping)" in swarm.ctl("service", "ls").stdout
+    assert "from 1 to 0: no requests" in swarm.ctl("service", "inspect", "--pretty", "nap").stdout
     assert "nap:80 (sleeping)" in swarm.ctl("route", "ls").stdout
     assert swarm.ask("w1", "nap.test", "POST") == Answer(200, "nap", swarm.sites["nap"].build)
     events = swarm.ctl(

@@ -1,13 +1,12 @@
 """Decides which tasks get a fixed share of a service's routed requests. Pure."""
 
 from common.labels.table import CANARY_WEIGHT
-from common.model.service import Service
+from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState
 from common.protocol.network_records import Canaries
 from common.services.revisions import (
     awaits_promotion,
     current_revision,
-    is_rollback,
     revisions_of,
     spec_of,
 )
@@ -22,25 +21,25 @@ def is_weighted_canary(service: Service, task: Task) -> bool:
 
 def canaries_of(state: State, service: Service) -> Canaries | None:
     """None if requests are spread evenly over all tasks."""
-    tasks = state.tasks_of_service(service.id)
     weight = CANARY_WEIGHT.value_in(service.spec.labels)
-    if weight is not None and awaits_promotion(service):
-        found = [task.id for task in tasks if is_weighted_canary(service, task)]
-    elif is_rollback(service) and (number := _weighted_predecessor(service)):
-        # They stop a moment after the rollback begins, and must not get a full share meanwhile.
-        found = [one.id for one in tasks if one.revision == number and _is_extra(state, one)]
-        weight = 0
-    else:
-        return None
+    found = _abandoned(state, service)
+    if weight is None or not awaits_promotion(service):
+        return Canaries(task_ids=tuple(sorted(found)), percent=0) if found else None
+    found += (
+        one.id for one in state.tasks_of_service(service.id) if is_weighted_canary(service, one)
+    )
     return Canaries(task_ids=tuple(sorted(found)), percent=weight)
 
 
-def _weighted_predecessor(service: Service) -> int:
-    """The number of the previous revision if it had a weight, or 0."""
-    for revision in revisions_of(service)[-2:-1]:
-        if CANARY_WEIGHT.value_in(spec_of(service, revision).labels) is not None:
-            return revision.number
-    return 0
+def _abandoned(state: State, service: Service) -> list[str]:
+    """The previous revision's canaries stop a moment after it is replaced, and must not get a full share until then."""
+    *earlier, current = revisions_of(service)
+    if not earlier or current.outcome is not Outcome.PENDING:
+        return []
+    if CANARY_WEIGHT.value_in(spec_of(service, earlier[-1]).labels) is None:
+        return []
+    tasks = state.tasks_of_service(service.id)
+    return [one.id for one in tasks if one.revision == earlier[-1].number and _is_extra(state, one)]
 
 
 def _is_extra(state: State, task: Task) -> bool:

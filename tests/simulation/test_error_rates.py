@@ -7,8 +7,10 @@ import pytest
 
 from common.model.policies import FailureAction
 from common.model.service import Outcome, UpdateState
+from common.protocol.network_records import Canaries
 from common.services.revisions import awaits_promotion
 from manager.orchestrator.evidence import FOR_RESPONSES
+from manager.routes.canaries import canaries_of
 from tests.simulation.traffic import traffic
 from tests.support.world import container_of
 
@@ -109,3 +111,13 @@ async def test_turning_it_off_ends_the_wait():
         await web.deploy("good", 60)
         await web.relabel({"update.max-error-rate": "off"})
         assert (await web.finish(2, 10)).outcome is Outcome.SUCCEEDED
+
+
+async def test_an_abandoned_canary_gets_no_requests_until_it_stops():
+    async with traffic(CANARY) as web:
+        await web.deploy("good", 20)
+        (canary,) = (task.id for task in web.serving if task.revision == 2)
+        assert canaries_of(web.world.state, web.service) == Canaries(task_ids=(canary,), percent=5)
+        await web.world.abdicate()
+        await web.world.act("web", "rollback")
+        assert canaries_of(web.world.state, web.service) == Canaries(task_ids=(canary,), percent=0)

@@ -23,6 +23,7 @@ def _lines(service: dict[str, Any], now: float, networks: Mapping[str, str]) -> 
     yield f"Name:\t\t{spec.get('Name', '')}"
     yield from _pairs("Labels:", spec.get("Labels"))
     yield from _mode(spec["Mode"])
+    yield from _scaling(service.get("SwarmdScaling") or {})
     yield from _job(service, now)
     yield from _revision(service.get("SwarmdRollout") or {})
     if not job_kind(service):  # a job has one only for the docker CLI
@@ -83,6 +84,13 @@ def _pairs(title: str, items: dict[str, str] | None) -> Iterator[str]:
     if items:
         yield title
         yield from (f" {key}={value}" for key, value in sorted(items.items()))
+
+
+def _scaling(scaling: dict[str, Any]) -> Iterator[str]:
+    if scaling.get("Sleeping"):
+        yield " Sleeping:\ttrue"
+    for one in scaling.get("Decisions", ()):
+        yield f" Scaled:\t{one['At'][:19]}Z from {one['From']} to {one['To']}: {one['Reason']}"
 
 
 def _mode(modes: dict[str, Any]) -> Iterator[str]:

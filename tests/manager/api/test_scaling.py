@@ -8,6 +8,7 @@ from common.features import REQUESTS, SUPPORTED
 from common.services.scaling import wanted_replicas
 from manager.api.overview.records import service_record
 from manager.load.transitions import put_to_sleep, scaled
+from manager.metrics.swarm_series import SwarmSeries
 from manager.store.changes import Update
 from tests.support.api_swarm import api_swarm, service_body
 
@@ -107,5 +108,10 @@ async def test_sleep_is_shown_and_turning_it_off_wakes(swarm):
     assert record["Scaling"]["Decisions"] == [
         {"At": 1.0, "From": 2, "To": 0, "Reason": "no requests for 1m"}
     ]
+    series = SwarmSeries(swarm.store.state, {}, 2.0)
+    list(series.steps())
+    values = {one.name: one.samples[0].value for one in series.families.collect()}
+    names = ("sleeping", "desired_replicas", "min_replicas", "max_replicas")
+    assert [values[f"swarmd_service_{name}"] for name in names] == [1, 0, 2, 9]
     await update(swarm, await swarm.get("/services/web"), Labels=ROUTE)
     assert wanted_replicas(swarm.service()) == 2
