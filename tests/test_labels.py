@@ -167,7 +167,7 @@ def test_accepted(target, name, value):
 
 REFUSED = [
     ("swarmd.volume.pn", "false", "did you mean swarmd.volume.pin?"),
-    ("swarmd.zzz", "1", "known labels: swarmd.backup, swarmd.backup.dump"),
+    ("swarmd.zzz", "1", "known labels: swarmd.autoscale, swarmd.autoscale.cpu"),
     ("swarmd.run.privileged", "true", "set it on a container, not on a service"),
     ("swarmd.drain.volumes", "wait", "set it on a node, not on a service"),
     ("swarmd.publish.PORT.client-address", "preserve", "replace PORT with a port number"),

@@ -40,8 +40,12 @@ class Comparison(NamedTuple):
         return self.new.total >= RESPONSES_MIN and self.excess <= limit
 
 
-def compare(intervals: Sequence[Interval]) -> Comparison:
-    """The margins of both sides are combined as in Newcombe's interval for a difference of proportions."""
+def compare(intervals: Sequence[Interval], *, is_final: bool = False) -> Comparison:
+    """The margins of both sides are combined as in Newcombe's interval for a difference of proportions.
+
+    A few old responses without an error are no certainty, so they are smoothed while more may come. When the comparison
+    ``is_final`` they are not: such a baseline would excuse any release, which not even a missing one does.
+    """
     new = reduce(Responses.plus, (one.new for one in intervals), Responses())
     if not new.total:
         return Comparison(new, Responses())
@@ -53,9 +57,8 @@ def compare(intervals: Sequence[Interval]) -> Comparison:
     whole = sum(weight for weight, _ in weighted)
     old_rate = sum(weight * one.errors / one.total for weight, one in weighted) / whole
     effective_size = whole**2 / sum(weight**2 / one.total for weight, one in weighted)
-    # Smoothed, so that a few responses without an error do not count as certainty.
-    smoothed = (old_rate * effective_size + 1) / (effective_size + 2)
-    old_margin = STANDARD_ERRORS * math.sqrt(smoothed * (1 - smoothed) / (effective_size + 2))
+    assumed = old_rate if is_final else (old_rate * effective_size + 1) / (effective_size + 2)
+    old_margin = STANDARD_ERRORS * math.sqrt(max(assumed * (1 - assumed), 0) / effective_size)
     old = reduce(Responses.plus, (one for _, one in weighted))
     return Comparison(new, old, rate - old_rate, math.hypot(margin, old_margin))
 

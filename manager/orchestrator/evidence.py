@@ -18,9 +18,7 @@ BASELINE_SECONDS: Final = 10.0
 EVIDENCE_SECONDS: Final = 30.0
 """How long the two waits last for a service with few requests."""
 FOR_BASELINE: Final = "measuring the error rate of the old tasks"
-FOR_RESPONSES: Final = (
-    f"waiting for {RESPONSES_MIN} or more responses of the new tasks within the error rate"
-)
+FOR_RESPONSES: Final = f"the new tasks need {RESPONSES_MIN} or more responses within the error rate"
 
 
 class Evidence(NamedTuple):
@@ -43,32 +41,28 @@ def evidence_of(view: ServiceView, now: float) -> Evidence:
 
 
 def _weigh(view: ServiceView, load: Load, now: float) -> Evidence:
-    service, found = view.service, compare(load.intervals)
-    limit = MAX_ERROR_RATE.value_in(service.spec.labels)
+    service = view.service
+    limit, number = MAX_ERROR_RATE.value_in(service.spec.labels), current_revision(service).number
+    new = [task for task in view.tasks if task.revision == number]
+    starts = [task.running_at for task in new if task.running_at]
+    if not starts:
+        waits = not new and _lacks_baseline(view, load, now)
+        return Evidence(waits_for=FOR_BASELINE if waits else "", holds_updates=waits)
+    since = max(min(starts), service.rollout.started_at)
+    has_waited = min(now - since, load.covered_seconds or 0.0) >= EVIDENCE_SECONDS
+    found = compare(load.intervals, is_final=now - since >= EVIDENCE_SECONDS)
     if found.fails(limit):
         return Evidence(failure=_cause(found, limit))
     if found.passes(limit):
         return Evidence()
-    number = current_revision(service).number
-    new = [task for task in view.tasks if task.revision == number]
-    if not any(task.running_at for task in new):
-        waits = not new and _lacks_baseline(view, load, now)
-        return Evidence(waits_for=FOR_BASELINE if waits else "", holds_updates=waits)
-    since = max(min(task.running_at for task in new if task.running_at), service.rollout.started_at)
-    has_waited = min(now - since, load.covered_seconds or 0.0) >= EVIDENCE_SECONDS
     if awaits_promotion(service):
         may_be_idle = PROMOTE_IDLE.value_in(service.spec.labels) and found.excess <= limit
         needs_none = service.rollout.promote_after_seconds is None or (has_waited and may_be_idle)
         return Evidence(waits_for="" if needs_none else FOR_RESPONSES)
-    if load.covered_seconds is None and now >= deadline_after(
-        _last_start(view) + EVIDENCE_SECONDS, view
-    ):
+    deadline = deadline_after(max(starts) + EVIDENCE_SECONDS, view)
+    if load.covered_seconds is None and now >= deadline:
         return Evidence(failure="because its error rate is unknown: a router does not report")
     return Evidence(waits_for="" if has_waited else FOR_RESPONSES, holds_updates=not has_waited)
-
-
-def _last_start(view: ServiceView) -> float:
-    return max(task.running_at for task in view.tasks)
 
 
 def _lacks_baseline(view: ServiceView, load: Load, now: float) -> bool:

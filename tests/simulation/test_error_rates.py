@@ -85,6 +85,16 @@ async def test_the_failure_action_applies_after_the_first_task(action, state, up
         assert sum(task.revision == 2 for task in web.serving) == updated
 
 
+async def test_a_sliver_of_a_baseline_does_not_save_a_failing_release():
+    async with traffic(JUDGED, parallelism=0) as web:
+        web.per_second = 2
+        await web.run(2)
+        web.per_second = 0
+        number = (await web.deploy("bad", 12)).number
+        web.per_second = 50
+        assert "the old ones 0 of 4 requests" in (await web.finish(number)).reason
+
+
 async def test_without_requests_an_update_completes_but_not_without_reports():
     async with traffic(JUDGED | {"update.deadline": "1m"}) as web:
         assert (await web.deploy("good", 50)).outcome is Outcome.SUCCEEDED

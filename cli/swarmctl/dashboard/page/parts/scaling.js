@@ -9,7 +9,7 @@ export const replicasText = ({ Desired, Scaling }) =>
 
 /** The newest first. @param {Service} service */
 export function scalingDecisions({ Scaling }) {
-  if (!Scaling?.Decisions.length) return false;
+  if (!Scaling?.Decisions.length) return null;
   const rows = table([...Scaling.Decisions].reverse(), (one) => String(one.At), {
     Replicas: (one) => `${one.From} → ${one.To}`,
     Reason: (one) => sentence(one.Reason),
