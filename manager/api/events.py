@@ -24,9 +24,7 @@ from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Replicated, ScalingDecision, Service
 from common.services.revisions import current_revision
-from common.services.scaling import (
-    wanted_replicas,
-)
+from common.services.scaling import wanted_replicas
 from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.service_uses import is_image

@@ -10,10 +10,7 @@ from common.model.endpoint import Protocol, PublishMode
 from common.model.policies import UpdateOrder
 from common.model.service import Replicated, Service, ServiceSpec
 from common.routes.labels import LABEL, Route, known_routes, plain_routes
-from common.services.scaling import (
-    awake_replicas,
-    sleep_after_seconds,
-)
+from common.services.scaling import awake_replicas, sleep_after_seconds
 from manager.allocator.published_ports import requested_ports
 from manager.orchestrator.tasks import update_order
 from manager.routes.basic_auth import users_of

@@ -11,9 +11,7 @@ from common.model.engine_json import rfc3339
 from common.model.routes import Certificate, RouteHost, Source
 from common.model.service import Service
 from common.routes.labels import known_routes, plain_routes
-from common.services.scaling import (
-    is_asleep,
-)
+from common.services.scaling import is_asleep
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
 from manager.orchestrator.convergence import is_serving

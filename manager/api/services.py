@@ -42,10 +42,7 @@ from common.model.service import (
 )
 from common.model.task import TaskState
 from common.services.jobs import is_of_run, last_run
-from common.services.scaling import (
-    wanted_replicas,
-    without_shown_count,
-)
+from common.services.scaling import wanted_replicas, without_shown_count
 from common.system.clock import Clock
 from common.text.random_names import unused_name
 from common.text.wording import and_more

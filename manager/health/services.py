@@ -9,10 +9,7 @@ from typing import Final
 from common.model.node import Availability, node_name
 from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState
-from common.services.scaling import (
-    autoscale_of,
-    wanted_replicas,
-)
+from common.services.scaling import autoscale_of, wanted_replicas
 from manager.health.jobs import job_problems
 from manager.health.problem import NAMED_MAX, ObjectType, Problem, Severity, listed, swarmctl
 from manager.health.restarts import RestartLoops, SlotKey

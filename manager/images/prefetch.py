@@ -13,9 +13,7 @@ from common.model.service import Service
 from common.protocol.image_messages import IMAGES_PER_MESSAGE_MAX, KEEP_ERROR_CHARS_MAX, HeldImages
 from common.services.jobs import Kind, kind_of
 from common.services.rollout_labels import update_deadline_seconds
-from common.services.scaling import (
-    wants_no_tasks,
-)
+from common.services.scaling import wants_no_tasks
 from common.system.clock import Clock
 from common.text.plain_text import plain
 from manager.images.catalog import Catalog

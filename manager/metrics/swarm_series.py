@@ -14,11 +14,7 @@ from common.model.task import TaskState
 from common.pki.certificate import expiry_in
 from common.services.jobs import last_success_at, pending_run
 from common.services.revisions import awaits_promotion, current_revision
-from common.services.scaling import (
-    autoscale_of,
-    is_asleep,
-    sleep_after_seconds,
-)
+from common.services.scaling import autoscale_of, is_asleep, sleep_after_seconds
 from manager.data.backups.last_good import last_good
 from manager.data.volumes.claims import name_of_node
 from manager.health.jobs import failed_run

@@ -31,10 +31,7 @@ from common.services.revisions import (
     revision_of_task,
     spec_of,
 )
-from common.services.scaling import (
-    awake_replicas,
-    wants_no_tasks,
-)
+from common.services.scaling import awake_replicas, wants_no_tasks
 from common.services.task_image import own_build
 from common.services.template import Facts, expand_spec
 from manager.one_off.loop import is_one_off

@@ -15,10 +15,7 @@ from common.services.revisions import (
     is_rollback,
     is_under_way,
 )
-from common.services.scaling import (
-    autoscale_of,
-    is_asleep,
-)
+from common.services.scaling import autoscale_of, is_asleep
 from manager.data.volumes.warnings import data_warnings
 from manager.operations import services
 from manager.operations.kind import Deployed, OperationKind, Query

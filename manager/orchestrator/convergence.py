@@ -22,9 +22,7 @@ from common.services.revisions import (
     revision_numbered,
 )
 from common.services.rollout_labels import update_deadline_seconds
-from common.services.scaling import (
-    wanted_replicas,
-)
+from common.services.scaling import wanted_replicas
 from common.text.wording import and_more
 from manager.data.volumes.placed_tasks import placed_tasks
 from manager.orchestrator.dependencies import waits_for, waits_for_update

@@ -13,9 +13,7 @@ from common.model.task import Task, TaskState, was_refused
 from common.services.depends_on import Condition, Dependency, known_dependencies
 from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run
 from common.services.revisions import current_revision, is_paused, is_under_way, revisions_of
-from common.services.scaling import (
-    wants_no_tasks,
-)
+from common.services.scaling import wants_no_tasks
 from manager.orchestrator.deploys import Stacks, hold_of, migrations_before
 from manager.orchestrator.runs import have_all_completed
 from manager.orchestrator.slots import ended_by_itself, is_running, is_wanted

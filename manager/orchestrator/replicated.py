@@ -9,9 +9,7 @@ from common.model.service import Replicated
 from common.model.task import Task, TaskState
 from common.services.disconnect import must_end_first
 from common.services.revisions import is_under_way
-from common.services.scaling import (
-    wanted_replicas,
-)
+from common.services.scaling import wanted_replicas
 from manager.orchestrator.restart import is_settled
 from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (

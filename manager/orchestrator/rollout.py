@@ -79,11 +79,8 @@ def advance(
     if not is_under_way(view.service):
         return steps
     judged = _Rollout(view, trials, {*busy, *changed}, now).judge(evidence)
-    return (
-        judged
-        if judged.changes
-        else merged([steps, judged, Verdict(look_again_at=evidence.look_again_at)])
-    )
+    poll = Verdict(look_again_at=evidence.look_again_at)
+    return judged if judged.changes else merged([steps, judged, poll])
 
 
 def _is_at_rest(slot: Slot, view: ServiceView) -> bool:

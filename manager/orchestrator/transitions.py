@@ -38,9 +38,7 @@ from common.services.revisions import (
     spec_of,
 )
 from common.services.rollout_labels import canary_count, promote_after_seconds
-from common.services.scaling import (
-    is_asleep,
-)
+from common.services.scaling import is_asleep
 from common.services.service_volumes import volumes_of_service
 from manager.load.transitions import scaling_after_update
 from manager.orchestrator import runs

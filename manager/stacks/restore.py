@@ -9,10 +9,7 @@ from common.model.service import Outcome, Replicated, Service, ServiceSpec
 from common.model.stack import Member, Release
 from common.model.task import with_registry_auth
 from common.services.revisions import current_revision, is_paused, revision_numbered, spec_of
-from common.services.scaling import (
-    autoscale_of,
-    shown_spec,
-)
+from common.services.scaling import autoscale_of, shown_spec
 from common.services.written_data import may_share, written_data
 from manager.orchestrator import runs, transitions
 from manager.orchestrator.schedules import suspension_warnings, with_suspension_of

@@ -12,11 +12,7 @@ from common.model.webhook import ReleaseSummary
 from common.routes.labels import plain_routes
 from common.services import revisions
 from common.services.jobs import is_per_node, is_suspended, pending_run
-from common.services.scaling import (
-    autoscale_of,
-    is_asleep,
-    wants_no_tasks,
-)
+from common.services.scaling import autoscale_of, is_asleep, wants_no_tasks
 from manager.api.render.jobs import render_job
 from manager.api.render.scaling import render_scaling
 from manager.api.services import service_status

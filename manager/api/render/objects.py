@@ -18,9 +18,7 @@ from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, show
 from common.network.driver_options import VNI_OPTION
 from common.network.host_ports import ports_at_of
 from common.services.revisions import awaits_promotion, current_revision
-from common.services.scaling import (
-    shown_spec,
-)
+from common.services.scaling import shown_spec
 from manager.allocator.service_networks import uses_ingress
 from manager.api.filters import desired_state_of
 from manager.api.parse.service_spec import CONTAINER_RUNTIME

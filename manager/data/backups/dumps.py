@@ -10,9 +10,7 @@ from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState, restarts_after_success, slot_name
 from common.restic.layout import series_name
 from common.services.backup_labels import dump_command
-from common.services.scaling import (
-    wanted_replicas,
-)
+from common.services.scaling import wanted_replicas
 from manager.data.backups.records import newest_first
 from manager.data.volumes.claims import is_node_lost
 from manager.store.state import State

@@ -7,9 +7,7 @@ from common.model.node import Node, NodeState
 from common.model.service import Service
 from common.model.task import TaskState, may_run
 from common.network.host_ports import ports_at_of
-from common.services.scaling import (
-    awake_replicas,
-)
+from common.services.scaling import awake_replicas
 from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.data.volumes.obstacles import unsuitable_target
 from manager.scheduler.filters import all_filters

@@ -12,9 +12,7 @@ from common.services.constraints import node_satisfies, parse_constraints, runs_
 from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.services.jobs import is_per_node
 from common.services.revisions import is_paused, last_good_revision, spec_of
-from common.services.scaling import (
-    most_replicas,
-)
+from common.services.scaling import most_replicas
 from common.services.service_volumes import (
     NamedVolume,
     slot_of_volume,

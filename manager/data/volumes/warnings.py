@@ -9,9 +9,7 @@ from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
-from common.services.scaling import (
-    most_replicas,
-)
+from common.services.scaling import most_replicas
 from common.services.service_volumes import NamedVolume, volumes_of_service
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
 from common.text.wording import and_more

@@ -19,10 +19,7 @@ from common.protocol.network_records import (
 from common.routes.labels import Route, plain_routes, routed_ports
 from common.routes.passwords import digest_of, salt_of
 from common.services.revisions import revision_of_task, spec_of
-from common.services.scaling import (
-    is_asleep,
-    sleep_after_seconds,
-)
+from common.services.scaling import is_asleep, sleep_after_seconds
 from manager.routes.basic_auth import users_of
 from manager.routes.canaries import canaries_of
 from manager.routes.claims import served_routes

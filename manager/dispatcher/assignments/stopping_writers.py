@@ -10,9 +10,7 @@ from typing import Final
 
 from common.model.copy import changed
 from common.model.task import Task, TaskState, may_run
-from common.services.scaling import (
-    wants_no_tasks,
-)
+from common.services.scaling import wants_no_tasks
 from common.services.written_data import may_share, written_data
 from manager.store.state import State
 
