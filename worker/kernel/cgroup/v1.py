@@ -282,6 +282,8 @@ class CgroupsV1:
 
     def remove(self, name: str) -> bool:
         """Removes the group from every hierarchy."""
+        if cpu := self.place("cpu", name):
+            _release_realtime(cpu)
         outcomes = [remove_directory(self._at(parent, name)) for parent in self._parents()]
         if self._has_cpuset(name):
             outcomes.append(remove_directory(self._at(self._cpuset, name)))
@@ -293,6 +295,15 @@ class CgroupsV1:
         """Removes the parent from every hierarchy where it is empty."""
         for parent in (*self._parents(), *([self._cpuset] if self._cpuset else [])):
             remove_directory(parent)
+
+
+def _release_realtime(directory: str) -> None:
+    """The kernel counts the budget of a removed group for a while, and would refuse it to the next one."""
+    try:
+        if _realtime_of(directory):
+            write_text(f"{directory}/{RT_RUNTIME}", "0")
+    except OSError:  # it is gone, or still in use, which its removal reports
+        return
 
 
 def _realtime_of(directory: str) -> int:

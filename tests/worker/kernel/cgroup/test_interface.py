@@ -422,6 +422,16 @@ def test_v1_a_container_of_0_1_0_has_no_group_for_block_devices_and_is_entered_a
         CgroupsV1(Hierarchies(places, ""), "p").entrance("c")
 
 
+def test_v1_releases_the_real_time_budget_before_it_removes_a_group(tmp_path, monkeypatch):
+    group, budgets = tmp_path / "p/c", []
+    group.mkdir(parents=True)
+    (group / "cpu.rt_period_us").write_text("1000000")
+    (runtime := group / "cpu.rt_runtime_us").write_text("5")
+    monkeypatch.setattr("os.rmdir", lambda _: budgets.append(runtime.read_text()))
+    assert CgroupsV1(Hierarchies({"cpu": str(tmp_path)}, ""), "p").remove("c")
+    assert budgets == ["0"]
+
+
 def test_v1_a_limit_without_its_controller_is_refused(tmp_path: Path) -> None:
     (tmp_path / "memory").mkdir()
     groups = CgroupsV1(Hierarchies({"memory": str(tmp_path / "memory")}, ""), "swarmd")
