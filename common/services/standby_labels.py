@@ -41,9 +41,5 @@ def failover_seconds(cluster: Cluster, spec: ServiceSpec) -> float:
 
 
 def _seconds(labels: Mapping[str, str], label: Label) -> float | None:
-    if (text := labels.get(label.name)) is None:
-        return None
-    try:
-        return float(label.type.parse(text))
-    except ValueError:  # release 0.1.0 did not validate labels
-        return None
+    seconds: float | None = label.value_in(labels)
+    return seconds
