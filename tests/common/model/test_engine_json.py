@@ -120,6 +120,7 @@ def without_kept_back(value: Any) -> Any:
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)
             return replace(
                 value,
+                scaling=None,
                 spec=spec,
                 previous_spec=previous,
                 revisions=(),
