@@ -42,7 +42,8 @@ asyncio.run(ask(*sys.argv[1:]))
 def cluster() -> Iterator[Cluster]:
     with lab(f"swarmd-v{os.getpid()}", ("m1", "w1", "w2"), disk_bytes=DISK_BYTES) as made:
         made.start()
-        made.form(("m1",), ("w1", "w2"))
+        # One test pauses a node to keep its move open, and that node must not be marked down meanwhile.
+        made.form(("m1",), ("w1", "w2"), {"Dispatcher": {"HeartbeatPeriod": 30 * 10**9}})
         made["w1"].import_hello("1")
         made["w1"].docker("volume", "create", "--label", "team=shop", "db")
         fill(data(made, "w1"))
@@ -147,7 +148,7 @@ def test_a_third_node_cannot_read_a_volume_that_is_being_moved(cluster):
         manager.engine.delete(f"/swarmd/volume-moves/{move_id}")
     finally:
         cluster.resume(target)
-    assert "no active move of this volume to this node" in answers[0]
+    assert "no active move or standby of this volume to this node" in answers[0]
     assert "is not the target of an active move" in answers[1]
 
 
