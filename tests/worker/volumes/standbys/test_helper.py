@@ -16,6 +16,7 @@ from itertools import count, groupby
 from types import SimpleNamespace
 
 import pytest
+import zstandard
 
 from common.errors import InvalidInputError, SwarmdError, UnavailableError
 from common.system.descriptors import closing_fd
@@ -205,7 +206,7 @@ def awkward_pass(pair):
     (pair.db / "kind").mkdir()
     pair.run_pass()
     old = pair.original()
-    overwrite(pair.db / "large", b"changed")
+    overwrite(pair.db / "large", b"changed" * 100)
     (pair.db / "kind/link").hardlink_to(pair.db / "large")
     (pair.db / "zlink").hardlink_to(pair.db / "large")
 
@@ -342,6 +343,18 @@ def test_a_first_pass_resumes_and_a_failed_one_keeps_the_index(pair):
     assert b"IndexEnd" not in pair.answered
 
 
+def test_writes_are_compressed_on_the_network_and_in_the_journal(pair, monkeypatch):
+    (pair.db / "table").write_bytes(b"first" * 400_000)
+    pair.run_pass()
+    assert (len(pair.sent) < 20_000, pair.copy()) == (True, pair.original())
+    monkeypatch.setattr(receiving, "replay", lambda _: None)
+    overwrite(pair.db / "table", b"later" * 400_000)
+    pair.run_pass()
+    assert sum(one.stat().st_size for one in pair.directory.journal.glob("round-*")) < 20_000
+    assert (pair.directory.journal / "reserve").stat().st_size > 2_000_000
+    assert (pair.recover(), pair.copy()) == ("old", pair.original())
+
+
 def test_only_a_quiet_volume_needs_no_freeze(pair, settle):
     (pair.db / "file").write_text("one")
     with pair.connected() as source:
@@ -399,7 +412,23 @@ def test_a_damaged_journal_invalidates_the_standby(pair, monkeypatch, damage):
 OPENING = (TreeDigest(b""), TreeDigest(b""))
 BEGIN, END = (Round("db"), wire.Totals(0, 0)), (wire.End(b""), wire.Confirm())
 UNSTORABLE = wire.Leave(replace(hostile.LEAVE.metadata, xattrs={b"unknown.name": b""}))
+
+
+def compressed_write(data):
+    file = wire.Open(b"file", 2**30, is_new=True)
+    return [*BEGIN, wire.Enter(wire.ROOT), file, messages.CompressedWrite(0, data, b"")]
+
+
+UNSIZED = zstandard.ZstdCompressor(write_content_size=False).compress(bytes(2**20))
 SOURCES = {
+    "a compression bomb": (compressed_write(zstandard.compress(bytes(2**20))), "valid size"),
+    "a compression bomb without a size": (compressed_write(UNSIZED), "valid size"),
+    "data that is not compressed": (compressed_write(b"plain text"), "a compressed write: "),
+    "truncated data": (
+        compressed_write(zstandard.compress(bytes(99))[:-1]),
+        "a compressed write: ",
+    ),
+    "data with another checksum": (compressed_write(zstandard.compress(b"x")), "checksum mismatch"),
     "another volume": ([Round("../db")], "unexpected Round"),
     "a commit without all volumes": ([*BEGIN, *END, CommitRounds()], "unexpected Commit"),
     "endless rounds": ([*BEGIN, *[*END, Round("db")] * 20], "unexpected Round"),

@@ -18,7 +18,8 @@ from common.system.files import replace_durably, sync_directory
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.kernel.fs.file_ranges import start_writeback
 from worker.volumes.standby_directory import RECORD, Generation, StandbyDirectory
-from worker.volumes.standbys.helper.messages import Message, Round
+from worker.volumes.standbys.helper.compression import Decompressor
+from worker.volumes.standbys.helper.messages import CompressedWrite, Message, Round
 from worker.volumes.standbys.helper.trees import Trees, open_tree
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker
@@ -46,8 +47,8 @@ class JournalWriter:
         self._probed_xattrs: Mapping[bytes, bytes] = {}
         directory.incoming.mkdir(mode=0o700)
 
-    def add_round(self, volume: str, changes: Iterator[wire.Change]) -> None:
-        """Stores checked changes durably."""
+    def add_round(self, volume: str, changes: Iterator[tuple[wire.Change, Message]]) -> None:
+        """Stores checked changes durably, as the messages that they came in."""
         if (first := next(changes, None)) is None:
             return
         self._rounds += 1
@@ -61,8 +62,11 @@ class JournalWriter:
 
             output = wire.Output(write)
             output.send(Round(volume))
-            for change in chain((first,), changes):
-                output.send(change, self._account(change))
+            for change, message in chain((first,), changes):
+                size = self._account(change)
+                output.send(
+                    message, len(message.data) if isinstance(message, CompressedWrite) else size
+                )
             output.send(wire.Confirm())
             output.flush()
             file.flush()
@@ -183,9 +187,9 @@ def _apply_round(
             open_tree(directory, header.volume) as root,
             closing(TreeWriter(root, reserve.release, batch.add, is_replay=True)) as writer,
         ):
-            checker = ChangeChecker()
+            checker, decompressor = ChangeChecker(), Decompressor()
             while not isinstance(message := next(messages), wire.Confirm):
-                writer.apply(checker.check(message))
+                writer.apply(checker.check(decompressor.expand(message)))
         batch.sync()
 
 

@@ -59,6 +59,15 @@ class Round:
 
 
 @dataclass(slots=True)
+class CompressedWrite:
+    """A ``Write`` whose data is a Zstandard frame. The checksum is that of the original."""
+
+    offset: int
+    data: bytes
+    checksum: bytes
+
+
+@dataclass(slots=True)
 class CaughtUp:
     """In a move: the source waits until the users of the volumes have stopped."""
 
@@ -75,10 +84,12 @@ Message = (
     | IndexedSegment
     | IndexEnd
     | Round
+    | CompressedWrite
     | CaughtUp
     | CommitRounds
 )
-tagged(TreeDigest, IndexedEntry, IndexedSegment, IndexEnd, Round, CaughtUp, CommitRounds)
+tagged(TreeDigest, IndexedEntry, IndexedSegment, IndexEnd)
+tagged(Round, CompressedWrite, CaughtUp, CommitRounds)
 
 
 class Peer:

@@ -9,9 +9,10 @@ from typing import Final
 from common.errors import SystemFailureError
 from worker.kernel.fs.paths import sync_filesystem
 from worker.volumes.standby_directory import Generation
+from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.index_exchange import offer_index
 from worker.volumes.standbys.helper.journal import JournalWriter, invalidated, replay
-from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer, Round
+from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Message, Peer, Round
 from worker.volumes.standbys.helper.trees import Trees, open_tree
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker, check_counts
@@ -70,7 +71,7 @@ class PassReceiver:
                 open_tree(self._directory, name) as root,
                 closing(TreeWriter(root, self._space.spend)) as writer,
             ):
-                for change in self._changes(name):
+                for change, _ in self._changes(name):
                     writer.apply(change)
         generation = self._completed(draft)
         self._source.send(wire.Confirm())
@@ -101,13 +102,13 @@ class PassReceiver:
                 case _:
                     raise wire.protocol_error(f"unexpected {type(message).__name__}")
 
-    def _changes(self, name: str) -> Iterator[wire.Change]:
-        """Yields the checked changes of one round."""
+    def _changes(self, name: str) -> Iterator[tuple[wire.Change, Message]]:
+        """Yields the checked changes of one round, each with the message that it came in."""
         if name not in self._digests:
             self._check_room(self._source.expect(wire.Totals), self._trees.sizes[name])
-        checker = ChangeChecker()
+        checker, decompressor = ChangeChecker(), Decompressor()
         while not isinstance(message := self._source.receive(), wire.End):
-            yield checker.check(message)
+            yield checker.check(decompressor.expand(message)), message
         checker.check_end()
         self._digests[name] = message.digest[:DIGEST_BYTES]
         self._source.expect(wire.Confirm)

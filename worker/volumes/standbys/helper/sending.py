@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from common.system.descriptors import closing_fd
+from worker.volumes.standbys.helper.compression import CompressingOutput
 from worker.volumes.standbys.helper.index_exchange import match_index
 from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer, Round
 from worker.volumes.standbys.helper.trees import open_indexes
@@ -29,7 +30,7 @@ class PassSender:
         self._target, self._scratch, self._cleanup = target, scratch, cleanup
         self._indexes = cleanup.enter_context(open_indexes(scratch, paths))
         self._space = SpaceGuard(self._open(scratch))
-        self._output = wire.Output(target.write)
+        self._output = CompressingOutput(target.write)
         self._senders = {
             name: Sender(self._open(paths[name]), self._output, index, Settling.WRITE_BACK)
             for name, index in self._indexes.items()
