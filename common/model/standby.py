@@ -6,10 +6,13 @@ bound for the time of the data, and no node's clock is trusted.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Final
 
 from common.model.fields import Seconds, Timestamp
 from common.model.history import History
 from common.model.meta import Stored
+
+FREEZES_KEPT: Final = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +92,8 @@ class Standby(Stored):
     """Since when the source is down and no task can write there; 0.0: one can."""
     promotion: Promotion | None = None
     """Once it is set there is no further pass: the target may have installed some volumes."""
+    freezes: tuple[Seconds, ...] = ()
+    """Those of the source's last ``FREEZES_KEPT`` passes, the latest last. Written by the dispatcher."""
 
     @property
     def is_complete(self) -> bool:

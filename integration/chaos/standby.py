@@ -69,7 +69,6 @@ def _print_totals(swarms: list[StandbySwarm]) -> None:
         print(
             f"    {name}: {len(losses)} failovers gave up {sum(losses)} of {rows} acknowledged rows"
         )
-    print(f"    standbys renewed after a slow freeze: {sum(one.renewals for one in swarms)}")
 
 
 def _random_faults(swarm: StandbySwarm, name: str, seed: int) -> Iterator[Moment]:
@@ -83,7 +82,6 @@ def _random_faults(swarm: StandbySwarm, name: str, seed: int) -> Iterator[Moment
         loss = rng.choice(("power", "network")) if rng.random() < FAULTS[title][1] else ""
         if rng.random() < 0.5:  # otherwise the next failover may have to set one aside
             swarm.give_up_old_copies()
-        swarm.end_postponement(database)
         moment = moments.wait(database, rng.choice(AIMS))
         outcome = inject(
             Scene.at(moment, swarm, rng), database, title, loss if moment.has_standby else ""

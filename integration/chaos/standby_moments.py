@@ -15,7 +15,6 @@ from integration.support.standby_swarm import (
     DATABASES,
     WAIT_SECONDS_MAX,
     StandbySwarm,
-    is_postponed,
 )
 from worker.volumes.disk import STANDBYS
 from worker.volumes.standby_directory import StandbyDirectory
@@ -23,7 +22,7 @@ from worker.volumes.standby_directory import StandbyDirectory
 API_POLL_SECONDS, STEP_POLL_SECONDS = 0.1, 0.003
 FREEZE, TRANSFER, REPLAY = "in the freeze", "in the transfer", "in the replay"
 ANYWHERE, FIRST_PASS = "in another step", "in a first pass"
-AFTER_PASS, BETWEEN_PASSES = "as a pass ended", "between passes"
+AFTER_PASS = "as a pass ended"
 DELAYS = {ANYWHERE: 1.0, TRANSFER: 0.2, FREEZE: 0.0, REPLAY: 0.04}
 """The longest delay after the start of each step, as a share of a usual pass."""
 
@@ -41,7 +40,7 @@ class Moment:
 
     @property
     def is_in_pass(self) -> bool:
-        return self.step not in (AFTER_PASS, BETWEEN_PASSES)
+        return self.step != AFTER_PASS
 
 
 class Moments:
@@ -52,11 +51,9 @@ class Moments:
         self._pass_seconds = {one.name: 1.5 for one in DATABASES}
 
     def wait(self, database: Database, aim: str) -> Moment:
-        """Returns in that step of the next pass, or at its end; at once if the pass is postponed."""
+        """Returns in that step of the next pass, or at its end."""
         delay = self._rng.uniform(0, DELAYS[aim]) * self._pass_seconds[database.name]
         moment = self._next_pass(database)
-        if not moment.is_in_pass:
-            return moment
         began = asked_at = time.monotonic()
         current_step = self._step_probe(database, moment)
         is_aimed = aim != ANYWHERE and moment.step != FIRST_PASS
@@ -81,8 +78,7 @@ class Moments:
         def look() -> Moment | None:
             nonlocal earlier
             before, earlier = earlier, self._look(database) or earlier
-            has_begun = earlier.is_in_pass and earlier != before
-            return earlier if has_begun or earlier.step == BETWEEN_PASSES else None
+            return earlier if earlier.is_in_pass and earlier != before else None
 
         return self._swarm.wait_for(f"a pass of {database.name}", look, API_POLL_SECONDS)
 
@@ -97,14 +93,11 @@ class Moments:
         if len(sources) != 1 or not standbys:
             return None
         standby = max(standbys, key=lambda one: one["IsCopying"])
-        if standby["IsCopying"]:
-            step = ANYWHERE if standby["DataAt"] else FIRST_PASS
-        else:
-            step = BETWEEN_PASSES if any(map(is_postponed, standbys)) else AFTER_PASS
+        step = ANYWHERE if standby["DataAt"] else FIRST_PASS
         return Moment(
             source=sources[0],
             target=standby["Node"],
-            step=step,
+            step=step if standby["IsCopying"] else AFTER_PASS,
             standby_id=standby["ID"],
             previous=(standby["DataAt"], standby["Note"]),
             has_standby=any(one["DataAt"] for one in standbys),

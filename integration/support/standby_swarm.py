@@ -26,7 +26,6 @@ from integration.support.checked_databases import PACKAGES, POSTGRES, SQLITE, Da
 from integration.support.cluster import Cluster, lab
 from integration.support.host import NOT_PULLED, Host
 from integration.support.stateful import SWARM_SPEC
-from manager.data.standbys.passes import FROZEN_SHARE_MAX
 
 T = TypeVar("T")
 Json = dict[str, Any]
@@ -36,13 +35,7 @@ FAILOVER = {"swarmd.volume.standby": "2s", "swarmd.volume.failover-max-loss": "1
 DISK_BYTES = 1024**3
 WAIT_SECONDS_MAX = 240.0
 POLL_SECONDS, REPORT_POLL_SECONDS = 0.25, 2.0
-INTERVAL_SECONDS_MAX = 20.0
-"""No test waits for a pass that a slow freeze has postponed for longer."""
 LOSS_REPORT = re.compile(r"it gave up at most (\S+) of writes: those on \S+ after (\S+)")
-
-
-def is_postponed(standby: Json) -> bool:
-    return standby["FrozenSeconds"] / FROZEN_SHARE_MAX > INTERVAL_SECONDS_MAX
 
 
 class StandbySwarm:
@@ -58,7 +51,6 @@ class StandbySwarm:
         """A host that is cut off, and is therefore not asked."""
         self.losses: dict[str, list[int]] = {}
         """For each database, the rows that each of its failovers has lost."""
-        self.renewals = 0
         self._failovers: dict[str, dict[str, Failover]] = {one.volume: {} for one in DATABASES}
         self._reports_read_at = 0.0
         self._log: list[str] = []
@@ -116,24 +108,11 @@ class StandbySwarm:
             self._set_labels(one, LEASE | FAILOVER)
         self.settle()
 
-    def end_postponement(self, database: Database) -> None:
-        """Makes sure that a pass comes soon."""
-        if any(map(is_postponed, self.wait_for("a standby", lambda: self.standbys(database)))):
-            self._renew_standby(database)
-
-    def _renew_standby(self, database: Database) -> None:
-        """Turns the standby off and on, which ends the pause after a slow freeze."""
-        self.renewals += 1
-        self._set_labels(database, LEASE)
-        self.wait_for("the standby to be deleted", lambda: not self.standbys(database))
-        self._set_labels(database, LEASE | FAILOVER)
-
     def _set_labels(self, database: Database, labels: Mapping[str, str]) -> None:
         def update() -> bool:
             service = self.api.get(f"/services/{database.name}")
             spec, version = service["Spec"], str(service["Version"]["Index"])
-            kept = {key: value for key, value in spec["Labels"].items() if key not in FAILOVER}
-            spec["Labels"] = {**kept, **labels}
+            spec["Labels"] |= labels
             self.api.post(f"/services/{service['ID']}/update", spec, version=version)
             return True
 
@@ -212,15 +191,10 @@ class StandbySwarm:
                 return False
             return not standby["IsCopying"] or from_rfc3339(standby["DataAt"]) > now
 
-        def is_healthy() -> bool:
-            standbys = self.standbys(database)
-            if any(map(has_succeeded, standbys)):
-                return True
-            if any(is_postponed(one) and not one["IsCopying"] for one in standbys):
-                self._renew_standby(database)
-            return False
-
-        self.wait_for(f"a successful pass of {database.name}", is_healthy)
+        self.wait_for(
+            f"a successful pass of {database.name}",
+            lambda: any(map(has_succeeded, self.standbys(database))),
+        )
 
     def check(self) -> None:
         """Each database must accept writes, which its client sends only after the consistency checks."""

@@ -20,13 +20,14 @@ from integration.support.freezer import freeze_probe
 from integration.support.host import REPOSITORY, wait_for
 from worker.volumes.disk import STANDBYS
 from worker.volumes.standby_directory import StandbyDirectory
+from worker.volumes.transfer.sender import SETTLE_SECONDS
 
 PAGE = REPOSITORY / "docs/standby.md"
 TABLE_BYTES, PAGE_BYTES = 16_000_000, 8192
 SHARE_PORT = 7946
 FREEZE_POLL_SECONDS = 0.005
 PASS_SECONDS_MAX = 300.0
-"""A change that meets a pass causes a freeze, and the next pass waits a hundred times as long."""
+"""A change that meets a pass causes a freeze, and each freeze lengthens the interval."""
 SERVE = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; sleep 9999 & wait'
 COUNT = f"""busybox head -c {TABLE_BYTES} /dev/urandom >/first/count
 while :; do n=$((n + 1)); echo $n 1<>/first/count; echo $n 1<>/second/count; done"""
@@ -155,6 +156,8 @@ def test_the_image_and_the_standby_survive_a_prune_on_the_target(cluster):
 
 
 def test_an_idle_volume_is_not_frozen(cluster):
+    changed_at = (data(cluster, "w1") / "table").stat().st_ctime
+    wait_for("the last change to settle", lambda: time.time() > changed_at + SETTLE_SECONDS)
     is_frozen = freeze_probe(cluster["w1"], "db")
     with ThreadPoolExecutor(1) as pool:
         passing = pool.submit(run_a_pass, cluster, "w2")

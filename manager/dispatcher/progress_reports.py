@@ -14,7 +14,7 @@ from common.model.backup import BackupPart
 from common.model.copy import changed
 from common.model.node import node_name
 from common.model.restore import RestoreProgress, VolumeRestore
-from common.model.standby import StandbyProgress
+from common.model.standby import FREEZES_KEPT, StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeMove
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
@@ -96,6 +96,9 @@ def standby_updates(
             after = changed(standby, target=report)
         elif node_id == standby.source_id and report.ended_id:  # a restart forgets the last freeze
             after = changed(standby, source=report)
+            if report.ended_id != standby.source.ended_id:
+                freezes = (*standby.freezes, report.frozen_seconds)
+                after = changed(after, freezes=freezes[-FREEZES_KEPT:])
         else:
             return None
         return None if after == standby else Update(object=after)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from common.model.service import Service
-from common.model.standby import Standby
+from common.model.standby import FREEZES_KEPT, Standby
 from common.text.spans import exact_span
 from manager.data.standbys import failover, passes, targets
 from manager.data.volumes.claims import (
@@ -81,14 +81,19 @@ class StandbyCheck:
 
     def _slow(self, group: VolumeGroup, interval: float, shortest: float) -> Iterator[Problem]:
         if shortest > SLOW_FACTOR * interval:
-            actual = exact_span(shortest)
+            usual = passes.usual_freeze_seconds(self._state, group)
+            suitable = usual / passes.FROZEN_SHARE_MAX
+            advice = (
+                f"set --standby {exact_span(suitable)} or more, or use the database's own replication"
+                if suitable > interval
+                else f"it shrinks again within {FREEZES_KEPT} passes"
+            )
             yield _problem(
                 group,
                 "standby-slow",
                 "standby interval extended",
-                f"a pass freezes its writers for {passes.frozen_seconds(self._state, group):.2f}s, so "
-                f"the interval has grown from {exact_span(interval)} to {actual}: set --standby {actual} "
-                "or more, or use the database's own replication",
+                f"freezes of its writers (usually {usual:.2f}s a pass) have lengthened the interval "
+                f"from {exact_span(interval)} to {exact_span(shortest)}: {advice}",
             )
 
     def _impossible_failover(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:

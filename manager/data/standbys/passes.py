@@ -5,7 +5,7 @@ from typing import Final
 
 from common.aio.backoff import backoff_seconds
 from common.model.node import NodeState
-from common.model.standby import Standby
+from common.model.standby import FREEZES_KEPT, Standby
 from manager.data.volumes.claims import is_missing, is_node_lost, name_of_node
 from manager.data.volumes.groups import VolumeGroup
 from manager.data.volumes.holds import hold_of_move
@@ -47,15 +47,24 @@ def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Verdic
     return _write(replace(standby, pass_id=new_id(), started_at=now))
 
 
-def frozen_seconds(state: State, group: VolumeGroup) -> float:
-    """How long the last passes have frozen the group's services. While a standby is replaced, there are two."""
-    standbys = standbys_of(state, group.copies[0])
-    return sum(one.source.frozen_seconds for one in standbys if _are_connected(state, one))
+def usual_freeze_seconds(state: State, group: VolumeGroup) -> float:
+    """How long the group's services are frozen in one interval, as a median."""
+    return sum(sorted(one)[(len(one) - 1) // 2] for one in _freezes(state, group))
 
 
 def shortest_interval(state: State, group: VolumeGroup) -> float:
-    """The interval that keeps freezes within ``FROZEN_SHARE_MAX``."""
-    return frozen_seconds(state, group) / FROZEN_SHARE_MAX
+    """The interval that keeps freezes within ``FROZEN_SHARE_MAX``.
+
+    Each freeze lengthens the next ``FREEZES_KEPT`` intervals equally. If it lengthened only one, a single slow freeze
+    would leave the standby without a pass for a hundred times as long.
+    """
+    return sum(map(sum, _freezes(state, group))) / FREEZES_KEPT / FROZEN_SHARE_MAX
+
+
+def _freezes(state: State, group: VolumeGroup) -> list[tuple[float, ...]]:
+    """The recent ones of each standby. While a standby is replaced, there are two."""
+    standbys = standbys_of(state, group.copies[0])
+    return [one.freezes for one in standbys if one.freezes and _are_connected(state, one)]
 
 
 def _write(standby: Standby) -> Verdict:

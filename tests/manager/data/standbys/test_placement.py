@@ -46,10 +46,23 @@ async def test_asking_for_a_standby_restarts_no_task():
 async def test_long_freezes_extend_the_interval_also_if_passes_fail(error):
     async with site(FAILOVER, ("w2", "w3")) as one:
         one.agents.frozen_seconds, one.agents.source_error = 3.0, error
-        await one.advance(1300)
-        assert [round(b - a) for a, b in pairwise(one.agents.freezes[1:])] == [300] * 4
+        await one.advance(2700)
+        intervals = [round(b - a) for a, b in pairwise(one.agents.freezes)]
+        assert intervals[3:] == [*range(90, 300, 30), *[300] * 4]
         assert "from 1m to 5m: set --standby 5m or more" in one.reasons()["standby-slow"]
         assert "--failover-max-loss" in one.reasons()["failover-impossible"]
+
+
+async def test_one_slow_freeze_is_spread_over_ten_intervals():
+    async with site() as one:
+        one.agents.frozen_seconds = 10.0
+        await one.advance(70)
+        one.agents.frozen_seconds = 0.0
+        await one.advance(200)
+        assert "from 1m to 1m41s: it shrinks again" in one.reasons()["standby-slow"]
+        await one.advance(900)
+        intervals = [round(b - a) for a, b in pairwise(one.agents.freezes)]
+        assert (intervals, one.reasons()) == ([60, *[100] * 10, 60], {})
 
 
 async def test_a_late_standby_is_a_problem_and_its_age_a_metric():
