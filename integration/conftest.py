@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.support.cluster import OPEN_LABS
 from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.host import Host
 from integration.support.runtime_world import make_root, make_runtime, make_world
@@ -17,6 +18,7 @@ __all__ = ["make_root", "make_runtime", "make_world"]
 """Fixtures of the runtime's tests."""
 
 _numbers = itertools.count(1)
+LOG_LINES = 80
 LONGEST = (
     "test_daemon", "test_dashboard", "test_stateful", "test_migrations", "test_releases", "test_swarm_routes",
     "test_cluster_over_ssh", "test_standby_faults", "test_standby",
@@ -51,6 +53,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         pytest.exit(
             "integration tests need root: they make namespaces, mounts and cgroups", returncode=2
         )
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    """Adds the daemons' logs to the report of a failure."""
+    report = yield
+    if report.failed:
+        report.sections += [(f"logs of {lab.name}", lab.tails(LOG_LINES)) for lab in OPEN_LABS]
+    return report
 
 
 def make_host(*options: str, program: Sequence[str] = ("-m", "cli.swarmd.main")) -> Host:

@@ -104,6 +104,10 @@ class Cluster(cluster.Cluster[Host]):
         return "".join(f"---- {name}:\n{host.tail(lines)}\n" for name, host in self.hosts.items())
 
 
+OPEN_LABS: list[Cluster] = []
+"""For the report of a failed test: its exception does not reach a fixture's ``lab``."""
+
+
 @contextlib.contextmanager
 def lab(
     name: str,
@@ -118,6 +122,7 @@ def lab(
     cluster = Cluster(
         name, directory, hosts, disk_bytes=disk_bytes, file_systems=file_systems, network=network
     )
+    OPEN_LABS.append(cluster)
     try:
         cluster.make()
         yield cluster
@@ -125,4 +130,5 @@ def lab(
         print(cluster.tails(), file=sys.stderr)
         raise
     finally:
+        OPEN_LABS.remove(cluster)
         cluster.erase()
