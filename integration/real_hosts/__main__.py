@@ -16,6 +16,7 @@ from integration.real_hosts import (
     firewalls,
     lifecycle,
     routes,
+    standby,
 )
 from integration.real_hosts.machines import Machines
 
@@ -25,7 +26,8 @@ CASES: dict[str, Case] = {
     for case in (
         lifecycle.install, lifecycle.reboot, lifecycle.power_cut, firewalls.ufw, firewalls.dockerd,
         firewalls.firewalld, firewalls.ufw_swarm, firewalls.firewalld_swarm, containers.own_cgroups,
-        containers.traefik, containers.apparmor, routes.routes, lifecycle.uninstall, lifecycle.quickstart,
+        containers.traefik, containers.apparmor, routes.routes, routes.scaling, standby.standby,
+        lifecycle.uninstall, lifecycle.quickstart,
         cluster.cluster_create, cluster.cluster_upgrade, debian13.debian13_install,
         debian13.debian13_upgrade, arm64.arm64,
     )
