@@ -1,7 +1,7 @@
 """Validates the names and values of ``swarmd.*`` labels against the table. Pure."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from common.error_codes import ErrorCode
@@ -13,6 +13,10 @@ _BY_TARGET: Final = {
 }
 _COMPARED_MAX: Final = 100
 """Characters of an unknown label that are compared with the known ones."""
+_WHERE: Final = {
+    Target.SERVICE: " (--label, or deploy.labels in a compose file)",
+    Target.CONTAINER: " (--container-label, or labels in a compose file)",
+}
 _PORT_NUMBER: Final = r"(?<=\.)\d{1,5}(?=\.)"
 
 
@@ -42,18 +46,41 @@ def check_names(labels: Mapping[str, str], target: Target, prefix: str = PREFIX)
             )
 
 
-def _hint(name: str, target: Target, prefix: str) -> str:
-    import difflib  # noqa: PLC0415 - slow to load, and only needed for errors
+def misplaced_labels(labels: Mapping[str, str], target: Target) -> Iterator[str]:
+    """Warnings for the labels that a service's container or mount ignores. Releases have accepted any there."""
+    for name in labels:
+        if not name.startswith(PREFIX) or find_label(name, target) is not None:
+            continue
+        home = next((one for one in Target if find_label(name, one) is not None), None)
+        if home is not None:
+            advice = f"set it on the {home}{_WHERE.get(home, '')}"
+        elif close := _closest(name, [row.name for row in LABELS], PREFIX):
+            row = next(one for one in LABELS if one.name == close)
+            home = target if target in row.targets else row.targets[0]
+            advice = f"did you mean {close} on the {home}{_WHERE.get(home, '')}?"
+        else:
+            advice = "swarmd has no such label"
+        yield f"label {name[:_COMPARED_MAX]!r} has no effect on a {target}: {advice}"
 
+
+def _closest(name: str, known: Iterable[str], prefix: str) -> str:
+    import difflib  # noqa: PLC0415 - slow to load, and only needed for mistakes
+
+    words = [key.removeprefix(prefix) for key in known]
+    close = difflib.get_close_matches(name.removeprefix(prefix)[:_COMPARED_MAX], words, n=1)
+    return prefix + close[0] if close else ""
+
+
+def _hint(name: str, target: Target, prefix: str) -> str:
     if PORT in name:
         return f"replace {PORT} with a port number"
     for other in Target:
         if find_label(name, other) is not None:
             return f"set it on a {other}, not on a {target}"
-    known = sorted(key.removeprefix(prefix) for key in _BY_TARGET[target] if key.startswith(prefix))
-    if close := difflib.get_close_matches(name.removeprefix(prefix)[:_COMPARED_MAX], known, n=1):
-        return f"did you mean {prefix}{close[0]}?"
-    return f"known labels: {', '.join(prefix + key for key in known)}"
+    known = sorted(key for key in _BY_TARGET[target] if key.startswith(prefix))
+    if close := _closest(name, known, prefix):
+        return f"did you mean {close}?"
+    return f"known labels: {', '.join(known)}"
 
 
 def parse_values(labels: Mapping[str, str], target: Target, prefix: str = PREFIX) -> dict[str, Any]:

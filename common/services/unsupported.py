@@ -1,8 +1,11 @@
-"""Warnings about task templates that the API accepts, as Docker's does, and that every node rejects. Pure."""
+"""Warnings about task templates that the API accepts, as Docker's does, and that every node rejects or ignores. Pure."""
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
+from common.labels.table import Target
+from common.labels.validation import misplaced_labels
 from common.model.container_spec import LOG_DRIVERS, VOLUME_DRIVERS, ContainerSpec, MountType
 from common.model.task import TaskSpec
 
@@ -11,12 +14,22 @@ _QUOTED_MAX: Final = 100
 
 
 def unsupported_warnings(spec: TaskSpec) -> list[str]:
-    """A warning for each setting that no node supports, with what to use instead."""
+    """A warning for each setting that no node supports and each misplaced label, with what to use instead."""
     found = list(dict.fromkeys(_findings(spec)))[:WARNINGS_MAX]
-    return [
+    misplaced = dict.fromkeys(islice(_misplaced_labels(spec), WARNINGS_MAX))
+    rejected = [
         f"no node can run a task with {setting} {value[:_QUOTED_MAX]!r}: {advice}"
         for setting, value, advice in found
     ]
+    return [*rejected, *misplaced]
+
+
+def _misplaced_labels(spec: TaskSpec) -> Iterator[str]:
+    container = spec.container_spec or ContainerSpec()
+    yield from misplaced_labels(container.labels, Target.CONTAINER)
+    for mount in container.mounts:
+        if mount.volume_options is not None:
+            yield from misplaced_labels(mount.volume_options.labels, Target.MOUNT)
 
 
 def _findings(spec: TaskSpec) -> Iterator[tuple[str, str, str]]:

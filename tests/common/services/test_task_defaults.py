@@ -133,3 +133,21 @@ def test_warnings_are_bounded() -> None:
     warnings = no_effect.of_service(spec(container(Mounts=mounts)), {})
     assert len(warnings) == WARNINGS_MAX
     assert all(len(text) < 300 and text.isprintable() for text in warnings)
+
+
+ON_SERVICE = "on the service (--label, or deploy.labels in a compose file)"
+MISPLACED = {
+    "swarmd.sleep.after": f"set it {ON_SERVICE}",
+    "swarmd.route.allow.shop.test": f"set it {ON_SERVICE}",
+    "swarmd.publish.80.client-address": f"set it {ON_SERVICE}",
+    "swarmd.sleep-after": f"did you mean swarmd.sleep.after {ON_SERVICE}?",
+    "swarmd.zzzz": "swarmd has no such label",
+}
+
+
+@pytest.mark.parametrize("name", MISPLACED)
+def test_a_label_that_a_container_ignores_gets_a_warning(name: str) -> None:
+    labels = {name: "1", "swarmd.run.cpu-shares": "2", "other": ""}
+    assert no_effect.of_service(spec(container(Labels=labels)), {}) == [
+        f"label '{name}' has no effect on a container: {MISPLACED[name]}"
+    ]

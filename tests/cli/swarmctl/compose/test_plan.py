@@ -149,6 +149,16 @@ def test_a_plan_as_text(folder: Folder) -> None:
     )
 
 
+def test_a_misplaced_label_gets_a_warning(folder: Folder) -> None:
+    text = """
+services: {db: {image: a, volumes: ['data:/d'], labels: {swarmd.autoscale: "1:2"}}}
+volumes: {data: {labels: {swarmd.volume.standby: 1m, swarmd.backup: "false"}}}
+"""
+    first, second = map(str, plan(stack(folder, text), Present(), same_data).warnings)
+    assert "'swarmd.autoscale' has no effect on a container: set it on the service" in first
+    assert "'swarmd.volume.standby' has no effect on a volume mount: set it on the" in second
+
+
 def test_a_volume_plugin_gets_a_warning(folder: Folder) -> None:
     text = "services: {db: {image: a, volumes: ['data:/d']}}\nvolumes: {data: {driver: rexray}}"
     (warning,) = plan(stack(folder, text), Present(), same_data).warnings
