@@ -9,7 +9,7 @@ from typing import Any
 
 from cli.swarmctl.client import current_client
 from cli.swarmctl.commands import service_run
-from cli.swarmctl.commands.stack import in_one_stack
+from cli.swarmctl.commands.stack import in_one_stack, sleeping_in
 from cli.swarmctl.commands.stack_deploy import (
     CONFIG_FORMAT,
     LOG_FLAGS,
@@ -40,6 +40,7 @@ from cli.swarmctl.flags.list_flags import TASKS
 from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.flags.shared_flags import PROCESS
 from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.sleeping import note_sleeping
 from cli.swarmctl.output.tasks import show_tasks
 from cli.swarmctl.source_commit import send_commit
 from common.images.reference import parse_reference
@@ -215,7 +216,9 @@ def exec_(service: str, words: tuple[str, ...], index: int | None, **given: Any)
 @command(*TASKS)
 def ps(filters: tuple[str, ...], format_: str | None, **more: Any) -> None:  # noqa: ANN401 - options of lists
     """List the tasks of the project."""
-    show_tasks(in_one_stack(_project().name, filters), format_=format_, **more)
+    name = _project().name
+    show_tasks(in_one_stack(name, filters), format_=format_, **more)
+    note_sleeping(sleeping_in(name), "tasks")
 
 
 @command(SERVICE_NAMES, *LOG_FLAGS)

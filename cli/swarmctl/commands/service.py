@@ -19,6 +19,7 @@ from cli.swarmctl.flags.log_flags import LOGS, log_query
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import completions, job_kind, last_run, list_note
+from cli.swarmctl.output.sleeping import SLEEP_LABEL, is_sleeping, note_sleeping
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list
 from cli.swarmctl.output.tasks import show_tasks
 from common.system.stopwatch import now
@@ -69,9 +70,9 @@ def _update_note(service: dict[str, Any]) -> str:
 
 
 def _scaling_note(service: dict[str, Any]) -> str:
-    scaling = service.get("SwarmdScaling") or {}
-    if scaling.get("Sleeping"):
+    if is_sleeping(service):
         return " (sleeping)"
+    scaling = service.get("SwarmdScaling") or {}
     return f" (autoscale {scaling['Min']}:{scaling['Max']})" if "Max" in scaling else ""
 
 
@@ -105,9 +106,11 @@ def ps(
     **more: Any,  # noqa: ANN401 - the other options of lists of tasks
 ) -> None:
     """List the tasks of one or more services (default: all)."""
-    found, failed = each(services, lambda name: current_client().get(f"/services/{name}")["ID"])
+    found, failed = each(services, lambda name: current_client().get(f"/services/{name}"))
     if found or not services:
-        show_tasks(query(filters, service=found), format_=format_, **more)
+        show_tasks(query(filters, service=[one["ID"] for one in found]), format_=format_, **more)
+        shown = found or current_client().get("/services", **query((), label=[SLEEP_LABEL]))
+        note_sleeping(shown, "tasks")
     exit_on_failure(failed)
 
 
@@ -142,6 +145,7 @@ def logs(name: str, **given: Any) -> None:  # noqa: ANN401 - the options above
     replicas = found["Spec"].get("Mode", {}).get("Replicated", {}).get("Replicas", 1)
     flags = ("timestamps", "details", "no_resolve", "no_task_ids", "no_trunc")
     style = NameStyle(**{key: given[key] for key in flags}, slot_width=len(str(replicas)))
+    note_sleeping((found,), "logs")
     line = None if is_plain else NamedLines(current_client(), style).line
     write_log(current_client().stream(f"/{kind}/{reference}/logs", **asked), tty=tty, line=line)
 

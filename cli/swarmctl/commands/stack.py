@@ -10,6 +10,7 @@ from cli.swarmctl.flags.declaration import argument, command
 from cli.swarmctl.flags.list_flags import FILTER, FORMAT, QUIET, TASKS, query
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.sleeping import SLEEP_LABEL, is_sleeping, note_sleeping
 from cli.swarmctl.output.table import show_list
 from cli.swarmctl.output.tasks import show_tasks
 from common.system.stopwatch import now
@@ -48,6 +49,12 @@ def in_one_stack(stack: str, filters: tuple[str, ...]) -> dict[str, str]:
     return query((*filters, f"label={NAMESPACE}={stack}"))
 
 
+def sleeping_in(stack: str) -> list[dict[str, Any]]:
+    """The services of a stack that sleep."""
+    found = current_client().get("/services", **in_one_stack(stack, (f"label={SLEEP_LABEL}",)))
+    return [one for one in found if is_sleeping(one)]
+
+
 @command(argument("stack"), FILTER, FORMAT, QUIET)
 def services(stack: str, filters: tuple[str, ...], format_: str | None, *, quiet: bool) -> None:
     """List the services in the stack."""
@@ -62,10 +69,11 @@ def services(stack: str, filters: tuple[str, ...], format_: str | None, *, quiet
 @command(argument("stack"), *TASKS)
 def ps(stack: str, filters: tuple[str, ...], format_: str | None, **more: Any) -> None:  # noqa: ANN401 - options of lists
     """List the tasks in the stack."""
-    asked = in_one_stack(stack, filters)
-    if not current_client().get("/tasks", **asked):
+    asked, sleeping = in_one_stack(stack, filters), sleeping_in(stack)
+    if not sleeping and not current_client().get("/tasks", **asked):
         raise failure(f"nothing found in stack: {stack}")
     show_tasks(asked, format_=format_, **more)
+    note_sleeping(sleeping, "tasks")
 
 
 @command(argument("stack"), FORMAT, QUIET._replace(help="Only display release numbers"))

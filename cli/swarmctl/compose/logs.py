@@ -9,8 +9,10 @@ from typing import Final
 from cli.swarmctl.client import ApiError, CannotConnectError, Client, LostConnectionError
 from cli.swarmctl.compose.watch import have_exited
 from cli.swarmctl.failover import Failover
+from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.display import echo_bytes
 from cli.swarmctl.output.log_stream import StreamError, frames, split_details
+from cli.swarmctl.output.sleeping import SLEEP_LABEL, note_sleeping
 from cli.swarmctl.output.tasks import SlotNames
 from common.system.stopwatch import Stopwatch
 
@@ -48,6 +50,8 @@ def show_logs(client: Client, services: Mapping[str, str], asked: Asked) -> None
         services: The ids of services, by the names to show.
         asked: Which lines, and how.
     """
+    wanted = query((), id=list(services.values()), label=[SLEEP_LABEL])
+    note_sleeping(client.get("/services", **wanted), "logs")
     width = max(map(len, services), default=0) + len(".99")
     for stamp, source, text in (_followed if asked.follow else _written)(client, services, asked):
         if source.partition(".")[0] not in asked.muted:
@@ -124,13 +128,13 @@ def _shown(stamp: bytes, source: str, text: bytes, asked: Asked, width: int) -> 
 
 def _lines(client: Client, name: str, service_id: str, asked: Asked) -> Iterator[_Line]:
     """The lines of one service."""
-    query = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1", "history": "1"}
-    query |= {"tail": asked.tail}
-    query |= {"since": asked.since} if asked.since else {}
-    query |= {"follow": "1"} if asked.follow else {}
+    wanted = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1", "history": "1"}
+    wanted |= {"tail": asked.tail}
+    wanted |= {"since": asked.since} if asked.since else {}
+    wanted |= {"follow": "1"} if asked.follow else {}
     slots: dict[str, str] = {}
     try:
-        for _channel, data in frames(client.stream(f"/services/{service_id}/logs", **query)):
+        for _channel, data in frames(client.stream(f"/services/{service_id}/logs", **wanted)):
             stamp, details, text = split_details(data, timestamps=True)
             task = details.get(_TASK, "")
             if task not in slots:

@@ -19,6 +19,7 @@ from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.output.job_text import job_kind
+from cli.swarmctl.output.sleeping import how_to_wake, is_sleeping
 from common.services.service_labels import PULL
 
 
@@ -118,6 +119,8 @@ def running_task(client: Client, service_id: str, name: str, index: int | None) 
         and index in (None, task.get("Slot", 0))
     ]
     if not tasks:
+        if is_sleeping(service := client.get(f"/services/{service_id}")):
+            raise failure(f'service "{name}" is sleeping; {how_to_wake(service)}')
         which = "" if index is None else f" container #{index}"
         raise failure(f'service "{name}" is not running{which}')
     first = min(tasks, key=lambda task: (task["Status"]["State"] != "running", task.get("Slot", 0)))

@@ -143,6 +143,9 @@ def have_exited(client: Client, service_ids: Collection[str]) -> bool:
     if any(map(_expects_tasks, services)):
         return False
     tasks = client.get("/tasks", **query((), service=[one["ID"] for one in services]))
+    with_tasks = {task["ServiceID"] for task in tasks if task["DesiredState"] != "remove"}
+    if any("SwarmdScaling" in one and one["ID"] not in with_tasks for one in services):
+        return False  # it sleeps, or is just waking
     return not services or not any(
         task["DesiredState"] in _WANTED or task["Status"]["State"] == "running" for task in tasks
     )
