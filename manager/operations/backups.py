@@ -18,6 +18,7 @@ from common.operation import OperationState, Row, Status
 from common.text.sizes import size
 from common.text.wording import and_more
 from manager.data.backups.dump_parts import dump_results
+from manager.data.backups.dumps import SLEEPING
 from manager.data.backups.records import failures_of, find_backup, size_of
 from manager.data.backups.transitions import volume_results
 from manager.data.volumes.anonymous import backup_warnings
@@ -56,7 +57,8 @@ def backup_status(state: State, query: Query, _now: float) -> Status:
         return status
     if backup.is_restorable:
         notes = tuple(map(_not_included, backup.excluded))
-        warnings = *unrecovered_warnings(state, state.copies.values()), *backup_warnings(state)
+        unrecovered = unrecovered_warnings(state, state.copies.values())
+        warnings = *unrecovered, *backup_warnings(state), *_sleep_warnings(backup)
         status = status._replace(notes=notes, warnings=warnings)
     if backup.removed:
         removed = ", ".join(key[:12] for key in backup.removed)
@@ -70,6 +72,13 @@ def backup_status(state: State, query: Query, _now: float) -> Status:
     verdict = "is partial" if backup.outcome is BackupOutcome.PARTIAL else "failed"
     reason = "\n  ".join((f"backup {backup.id[:12]} {verdict}:", *failures_of(backup)))
     return status._replace(state=OperationState.FAILED, reason=reason)
+
+
+def _sleep_warnings(backup: Backup) -> list[str]:
+    """Unlike the other exclusions, the user has not chosen this one."""
+    names = [one.service for one in backup.excluded if one.reason == SLEEPING]
+    text = "this backup has no dump of {}: a sleeping service runs no dump command"
+    return [text.format(and_more(names))] if names else []
 
 
 def _not_included(one: Excluded) -> str:

@@ -1,6 +1,6 @@
 """Which dump commands a backup runs, and which dumps outlast the retention policy. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import count, islice
 from typing import Final
@@ -10,13 +10,18 @@ from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState, restarts_after_success, slot_name
 from common.restic.layout import series_name
 from common.services.backup_labels import dump_command
-from common.services.scaling import wanted_replicas
+from common.services.scaling import is_asleep, wanted_replicas
+from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.records import newest_first
 from manager.data.volumes.claims import is_node_lost
 from manager.store.state import State
 
 DUMPS_MAX: Final = 2_000
 """In one backup, so that its record fits into a Raft entry."""
+SLEEPING: Final = "the service is sleeping"
+_UNSAVED: Final = (
+    f"{SLEEPING}, and none of its volumes is backed up: back one up, or use --sleep-after off"
+)
 
 
 def dump_series(service: str, slot: str) -> str:
@@ -26,14 +31,23 @@ def dump_series(service: str, slot: str) -> str:
 
 def planned_dumps(state: State) -> list[DumpBackup]:
     """One for each replica that should be running. Beyond the limit, the largest services lose theirs first."""
-    wanted = sorted(
-        (rank, service.spec.name, slot)
+    services = [
+        service
         for service in state.services.values()
         if dump_command(service.spec.labels) and service.job_status is None
-        for rank, slot in enumerate(_slots(state, service))
+    ]
+    errors = dict.fromkeys(_unsaved_sleepers(state, services), _UNSAVED)
+    wanted = sorted(
+        (rank, service.spec.name, slot)
+        for service in services
+        for rank, slot in enumerate(
+            ["1"] if service.spec.name in errors else _slots(state, service)
+        )
     )
     found = [
-        DumpBackup(service=name, slot=slot, series=dump_series(name, slot))
+        DumpBackup(
+            service=name, slot=slot, series=dump_series(name, slot), error=errors.get(name, "")
+        )
         for _, name, slot in wanted[: DUMPS_MAX + 1]
     ]
     if (more := len(wanted) - DUMPS_MAX) > 0:
@@ -42,12 +56,21 @@ def planned_dumps(state: State) -> list[DumpBackup]:
     return sorted(found, key=lambda one: one.service)
 
 
+def _unsaved_sleepers(state: State, services: Iterable[Service]) -> set[str]:
+    """The names of those that sleep, and whose dump would be all that a backup has of their data."""
+    names = {service.spec.name for service in services if is_asleep(service)}
+    volumes = covered_volumes(state) if names else ()
+    return names.difference(*(volume.services for volume in volumes))
+
+
 def why_not_dumped(state: State, service: Service) -> str:
     """Why no backup is expected to run the service's dump command now; "" if one is, or it has none."""
     if not dump_command(service.spec.labels):
         return ""
     if service.job_status is not None:
         return "it does not run in a job"
+    if is_asleep(service):
+        return SLEEPING
     return "" if _slots(state, service) else "the service has no task to run it"
 
 
