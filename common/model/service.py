@@ -228,6 +228,15 @@ class ScalingDecision:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SleepingSlot:
+    """What a slot ran, and where, when its service fell asleep."""
+
+    number: int
+    node_id: str
+    image: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Scaling:
     """What the load of a service has decided. Read it through ``common.services.scaling``."""
 
@@ -236,6 +245,8 @@ class Scaling:
     is_asleep: bool = False
     decisions: tuple[ScalingDecision, ...] = ()
     """The latest ones, oldest first."""
+    sleeping_slots: tuple[SleepingSlot, ...] = ()
+    """They outlast the wake, until the new tasks have their containers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -73,6 +73,17 @@ class AssignedVolume:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Sleeper:
+    """A sleeping service. What it uses on the node is in use, and so are the anonymous volumes of its slots."""
+
+    service_id: str
+    name: str
+    image: str = ""
+    """As its tasks named it; "" if they ran on other nodes."""
+    volumes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class MoveImage:
     """The image of a task that runs on the source. The target pulls it before the task stops."""
 
@@ -154,6 +165,7 @@ class VolumeAssignments:
     parts: tuple[AssignedPart, ...] = ()
     restores: tuple[AssignedRestore, ...] = ()
     standbys: tuple[AssignedStandby, ...] = ()
+    sleepers: tuple[Sleeper, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,6 +17,7 @@ from common.errors import InvalidInputError
 from common.labels import table
 from common.model.container_spec import ContainerSpec, MountType
 from common.model.task import Task, TaskState
+from common.services.volume_labels import keeps_anonymous_volumes
 from common.text.numbers import seconds
 
 STOP_AFTER_LABEL: Final = table.DISCONNECT_STOP_AFTER.name
@@ -73,7 +74,17 @@ def writes_to_volume(task: Task) -> bool:
 
 def must_end_first(task: Task) -> bool:
     """Whether the next task of the slot must wait for this one to end, as long as its node is up."""
-    return is_leased(task) or writes_to_volume(task)
+    return is_leased(task) or writes_to_volume(task) or _writes_to_slot_volume(task)
+
+
+def _writes_to_slot_volume(task: Task) -> bool:
+    """Whether the task has a writable anonymous volume that the next task of its slot gets."""
+    container, status = task.spec.container_spec, task.status.container_status
+    if container is None or not keeps_anonymous_volumes(task.service_labels):
+        return False
+    return bool(status and status.image_volumes) or any(
+        mount.type is MountType.VOLUME and not mount.read_only for mount in container.mounts
+    )
 
 
 def stays_while_down(task: Task) -> bool:

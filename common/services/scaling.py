@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from common.labels import table
-from common.model.service import Replicated, Service, ServiceSpec
+from common.model.service import Replicated, Service, ServiceSpec, SleepingSlot
 from common.services.jobs import slot_count
 
 DEFAULT_CPU_TARGET: Final = 0.7
@@ -51,6 +51,16 @@ def _has_replicas(spec: ServiceSpec) -> bool:
 def is_asleep(service: Service) -> bool:
     """Whether it has no tasks until its next request."""
     return service.scaling is not None and service.scaling.is_asleep
+
+
+def sleeping_slots(service: Service) -> tuple[SleepingSlot, ...]:
+    """The slots that use their volumes and their image without a container: it sleeps, or is just waking."""
+    return service.scaling.sleeping_slots if service.scaling else ()
+
+
+def sleeping_nodes(service: Service) -> set[str]:
+    """The ids of the nodes of those slots."""
+    return {slot.node_id for slot in sleeping_slots(service)}
 
 
 def wanted_replicas(service: Service) -> int:

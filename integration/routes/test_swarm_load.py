@@ -49,6 +49,11 @@ def test_an_idle_service_sleeps_and_a_request_wakes_it(swarm):
         )
         host.ctl("system", "prune", "--all", "--force")
         host.ctl("volume", "prune", "--all", "--force")
+    removals = [
+        swarm.ctl("volume", "rm", "nap", node=one, check=False).stderr
+        for one in swarm.cluster.hosts
+    ]
+    assert any("in use by the sleeping service nap" in error for error in removals)
     assert "nap" in swarm.ctl("volume", "ls", "--all-nodes").stdout
     assert "0/0 (sleeping)" in swarm.ctl("service", "ls").stdout
     assert "from 1 to 0: no requests" in swarm.ctl("service", "inspect", "--pretty", "nap").stdout

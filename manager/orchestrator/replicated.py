@@ -2,14 +2,14 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from itertools import count, islice
+from itertools import chain, count, islice
 
 from common.encoding.codec import encode
 from common.model.service import Replicated
 from common.model.task import Task, TaskState
 from common.services.disconnect import must_end_first
 from common.services.revisions import is_under_way
-from common.services.scaling import wanted_replicas
+from common.services.scaling import sleeping_slots, wanted_replicas
 from manager.orchestrator.restart import is_settled
 from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (
@@ -145,8 +145,10 @@ def _is_broken(slot: Slot, view: ServiceView) -> bool:
 def _free(
     slots: _Slots, leaving: Mapping[int, tuple[Task, ...]], view: ServiceView
 ) -> Iterator[Slot]:
-    """Free slots, the lowest number first; old tasks of a slot are kept."""
-    for number in count(1 if view.volumes is None else view.volumes.first_slot()):
+    """Free slots, those that have slept and then the lowest numbers first; old tasks of a slot are kept."""
+    first = 1 if view.volumes is None else view.volumes.first_slot()
+    slept = dict.fromkeys(slot.number for slot in sleeping_slots(view.service))
+    for number in chain(slept, (one for one in count(first) if one not in slept)):
         if number not in slots:
             slot = slots.dead.get(number) or Slot(number=number, leaving=leaving.get(number, ()))
             yield slot

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from common.model.service import Service
 from common.model.task import Task
@@ -15,10 +15,12 @@ from common.services.scaling import (
     autoscale_of,
     is_asleep,
     sleep_after_seconds,
+    sleeping_slots,
     wanted_replicas,
 )
+from manager.data.volumes.anonymous import lost_by_sleep
 from manager.load import autoscaler, transitions
-from manager.load.sleep import falls_asleep
+from manager.load.sleep import falls_asleep, has_containers
 from manager.load.view import Load, Loads
 from manager.orchestrator.convergence import is_serving
 from manager.store.changes import Update
@@ -49,8 +51,11 @@ class ScalingLoop:
         self._histories: dict[str, _History] = {}
 
     def keys(self, state: State) -> Iterable[str]:
-        """All services that are measured."""
-        return [one.id for measure in Measure for one in state.services_by_measure.of(measure)]
+        """All services that are measured, or may be waking."""
+        measured = (one.id for measure in Measure for one in state.services_by_measure.of(measure))
+        index = state.services_by_sleeping_node
+        sleeping = (one.id for node_id in index.keys() for one in index.of(node_id))  # noqa: SIM118 - not a dict
+        return dict.fromkeys((*measured, *sleeping))
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:  # noqa: ARG002 - a Loop's
         """A service whose settings have changed. Other changes must not add samples to its history."""
@@ -59,6 +64,16 @@ class ScalingLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
         """Takes one sample, and decides."""
+        service = state.services.get(key)
+        if service is None or is_asleep(service) or not sleeping_slots(service):
+            return self._sample(state, key, now)
+        again = now + REPORT_SECONDS
+        if has_containers(service, state.tasks_of_service(key)):
+            awake = Update(object=transitions.fully_awake(service))
+            return Verdict(changes=(awake,), look_again_at=again)
+        return replace(self._sample(state, key, now), look_again_at=again)
+
+    def _sample(self, state: State, key: str, now: float) -> Verdict:
         service = state.services.get(key)
         if service is None or is_asleep(service) or not measures_of(service):
             self._measurements.forget(key)
@@ -70,8 +85,8 @@ class ScalingLoop:
                 return Verdict()
         load = self._measurements.load_of(state, service)
         serving = [task for task in state.tasks_of_service(key) if is_serving(task, state.nodes)]
-        if falls_asleep(service, serving, load, now) and not _is_being_dumped(state, service):
-            after = transitions.put_to_sleep(service, now)
+        if falls_asleep(service, serving, load, now) and not _must_stay_awake(state, service):
+            after = transitions.put_to_sleep(service, serving, now)
         else:
             after = self._autoscaled(service, serving, load, now)
         changes = () if after is service else (Update(object=after),)
@@ -92,11 +107,14 @@ class ScalingLoop:
 
 
 def _settings(item: object) -> object:
-    if not isinstance(item, Service) or not (measures := measures_of(item)):
+    if not isinstance(item, Service):
         return None
+    if not (measures := measures_of(item)):
+        return is_asleep(item) or None  # the update that wakes it may also remove its labels
     return measures, autoscale_of(item.spec), sleep_after_seconds(item.spec)
 
 
-def _is_being_dumped(state: State, service: Service) -> bool:
-    """A backup fails without the task that it has planned a dump for."""
-    return bool(dump_command(service.spec.labels)) and state.backup.active() is not None
+def _must_stay_awake(state: State, service: Service) -> bool:
+    """Sleep must not delete data. And a backup fails without the task that it has planned a dump for."""
+    is_dumped = bool(dump_command(service.spec.labels)) and state.backup.active() is not None
+    return is_dumped or bool(lost_by_sleep(state, service))

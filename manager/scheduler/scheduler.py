@@ -179,6 +179,8 @@ class Scheduler:
             group = replace(group, outgoing=self._successors.outgoing(group.service_id))
             if staying := self._successors.staying(group, now):
                 return self._expect_all(*staying)
+        if waking := self._successors.waking(group, now):
+            return self._expect_all(*waking)
         preferred = group.key[2].site.volumes.preferred
         if preferred and (changes := decide_preferred(group, self.cluster, now)):
             return self._expect_all(group, changes)

@@ -1,11 +1,12 @@
-"""Tasks that replace running ones: what the outgoing tasks mean for their placement."""
+"""Tasks that replace running or sleeping ones: what the outgoing tasks mean for their placement."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from common.model.container_spec import MountType
 from common.model.task import Task, TaskState
+from common.services.scaling import sleeping_slots
 from manager.scheduler.cluster import Cluster
 from manager.scheduler.decide import decide_on
 from manager.scheduler.filters import all_filters
@@ -52,10 +53,26 @@ class Successors:
         location = group.requirement.site.volumes
         if location.nodes is not None or not _writes_to_node(group.tasks[0]):
             return None
+        olds = ((task, self._predecessor(task)) for task in group.tasks)
+        return self._assign(group, ((task, old.node_id) for task, old in olds if old), now)
+
+    def waking(self, group: Group, now: float) -> tuple[Group, list[AssignTask]] | None:
+        """Assigns the tasks of a woken service to the nodes that have kept their image and anonymous volumes."""
+        service = self._state.services.get(group.service_id)
+        slots = sleeping_slots(service) if service else ()
+        if not slots or group.requirement.site.volumes.nodes is not None:
+            return None
+        nodes = {slot.number: slot.node_id for slot in slots}
+        known = ((task, nodes[task.slot]) for task in group.tasks if task.slot in nodes)
+        return self._assign(group, known, now)
+
+    def _assign(
+        self, group: Group, wishes: Iterable[tuple[Task, str]], now: float
+    ) -> tuple[Group, list[AssignTask]] | None:
+        """Assigns each task to the node with that id, if it has room."""
         by_node: dict[str, list[Task]] = {}
-        for task in group.tasks:
-            if (old := self._predecessor(task)) is not None:
-                by_node.setdefault(old.node_id, []).append(task)
+        for task, node_id in wishes:
+            by_node.setdefault(node_id, []).append(task)
         assigned: list[Task] = []
         changes: list[AssignTask] = []
         for node_id, tasks in by_node.items():

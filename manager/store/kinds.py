@@ -35,6 +35,7 @@ from common.model.volume import VolumeCopy, VolumeMove
 from common.model.webhook import Webhook
 from common.services.kept_volumes import kept_volume_keys, release_volume_keys
 from common.services.measures import measures_of
+from common.services.scaling import sleeping_nodes
 from common.services.service_volumes import volume_keys
 from manager.store import indexes
 from manager.store.tables import ByModel, InRestore, InRollback, Kind, Tables
@@ -103,6 +104,7 @@ class SwarmTables(Tables):
         self.services_by_host = by_keys(Service, indexes.hosts_of)
         self.services_by_route = by_keys(Service, indexes.route_names_of)
         self.services_by_measure = by_keys(Service, measures_of)
+        self.services_by_sleeping_node = by_keys(Service, sleeping_nodes)
 
         self.tasks = declare(Task, "task", None, REBUILD, REVERT)
         self.tasks_by_service = by_key(Task, lambda task: task.service_id)

@@ -115,7 +115,8 @@ async def test_a_sleeping_service_is_converged_and_holds_nothing_up():
         assert len(web.serving) == 2
         await web.run(10)
         state, now = web.world.state, web.world.clock.now()
-        assert ([*state.tasks], problems(web), planned_dumps(state)) == ([], [], [])
+        assert ([*state.tasks], problems(web)) == ([], [])
+        assert all(dump.error for dump in planned_dumps(state))
         assert (
             judge(state, web.service, Goal(since=now, revision=1), now).outcome is Outcome.SUCCEEDED
         )

@@ -4,16 +4,17 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from common.errors import ConflictError
+from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.events import EventLog
 from common.images.reference import id_prefix, parse_reference, reference_or_none
+from common.protocol.volume_messages import Sleeper
 from common.system.clock import Clock
 from worker.images.catalog import Image, ImageCatalog
 from worker.images.content_store import Index, StoredImage
 from worker.images.events import image_event, labels_of
 from worker.images.index_writer import IndexWriter
 from worker.images.pending_tags import with_removals
-from worker.images.removal import Removed, Usage, removal_of, spare_names
+from worker.images.removal import Removed, Usage, removal_of, spare_names, takes_image
 from worker.images.staging import Staging
 from worker.images.tagging import ImageTagger
 
@@ -44,6 +45,18 @@ class ImagePruner:
         self._tagger, self._clock, self._events = tagger, clock, events
         self.find_needed: Callable[[Sequence[Image]], Awaitable[Collection[str]]] | None = None
         """The ids of those images that services need: a prune leaves them."""
+        self.sleepers: Callable[[], Sequence[Sleeper]] = tuple
+        """Nothing removes the image of one, or the name that it wakes with."""
+
+    def sleeping_ids(self) -> set[str]:
+        """The ids of the images that sleeping services use."""
+        return {self._id_of(one.image) for one in self.sleepers()} - {""}
+
+    def _id_of(self, image: str) -> str:
+        try:
+            return self._catalog.lookup.find(image).id
+        except (NotFoundError, InvalidInputError):  # not on this node, or an ambiguous id
+            return ""
 
     async def remove(
         self,
@@ -59,7 +72,7 @@ class ImagePruner:
 
         Raises:
             NotFoundError: "No such image: x:1".
-            ConflictError: a container is made from it, or it has several names and no force was asked.
+            ConflictError: a container or a sleeping service uses it, or it has several names and no force was asked.
         """
         async with self._catalog.lock:
             parent = self._catalog.lookup.find(reference).parent
@@ -118,6 +131,13 @@ class ImagePruner:
         )
         if isinstance(verdict, str):
             raise ConflictError(verdict)
+        for one in self.sleepers():
+            if self._id_of(one.image) == stored.id and takes_image(verdict, one.image):
+                raise ConflictError(
+                    f"conflict: unable to remove {reference} (cannot be forced) - image is being "
+                    f"used by the sleeping service {one.name}",
+                    hint="remove the service, or scale it to 0",
+                )
         await self._forget(stored, verdict)
         return verdict
 

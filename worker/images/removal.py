@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from common.images.reference import Reference, parse_reference
+from common.images.reference import Reference, parse_reference, reference_or_none
 
 _SHORT = 12
 
@@ -88,6 +88,13 @@ def _by_id(request: _Request) -> Sequence[Removed] | str:
         )
     untagged = [Removed(untagged=parse_reference(name).familiar) for name in request.names]
     return [*untagged, Removed(deleted=request.image_id)]
+
+
+def takes_image(removed: Sequence[Removed], image: str) -> bool:
+    """Whether a task could not start with ``image`` afterwards. One with a digest does not need the tag."""
+    name = reference_or_none(image)
+    familiar = name.tagged().familiar if name else image
+    return any(one.deleted or one.untagged == familiar for one in removed)
 
 
 def spare_names(names: Sequence[Reference], used: Collection[str]) -> Sequence[Reference]:

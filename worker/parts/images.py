@@ -175,15 +175,17 @@ class ImageParts:
         if not self._users.is_in_swarm():
             return ()
         needed = await needed_ids(images, self.requests.find_needed, self.kept.is_kept)
-        return self._standby_ids().union(needed)
+        return self._assigned_ids().union(needed)
 
     async def _needed_by_collector(self, images: Sequence[HeldImage]) -> Collection[str] | None:
         needed = await self.requests.find_needed(images, is_automatic=True)
-        return None if needed is None else self._standby_ids().union(needed)
+        return None if needed is None else self._assigned_ids().union(needed)
 
-    def _standby_ids(self) -> set[str]:
+    def _assigned_ids(self) -> set[str]:
+        """The images of standbys and of sleeping services, which are known without a leader."""
         present = filter(self.supply.has, self.of_standbys())
-        return {self.store.catalog.inspect(image).id for image in present}
+        standby_ids = {self.store.catalog.inspect(image).id for image in present}
+        return standby_ids | self.store.pruner.sleeping_ids()
 
     async def _bring(self, image: str) -> None:
         auth = self.kept.registry_auth.get(image, "")

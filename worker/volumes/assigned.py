@@ -5,7 +5,7 @@ They are stored outside the volumes' directory, which may be a disk of its own t
 
 import asyncio
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from common.aio.isolated_task import run_whole
 from common.encoding.codec import CodecError, decode, encode
 from common.model.history import Lineage, merge_lineage
 from common.model.volume import MovePhase
-from common.protocol.volume_messages import AssignedMove, AssignedVolume, VolumeAssignments
+from common.protocol.volume_messages import AssignedMove, AssignedVolume, Sleeper, VolumeAssignments
 from common.system.files import replace_durably, sync_directory
 from common.system.quarantine import Quarantine
 from worker.volumes.volume import Volume
@@ -50,6 +50,7 @@ class _State:
     """``restated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
     lineages: Mapping[str, Lineage] = field(default_factory=dict)
     """They outlast assignments and memberships."""
+    sleepers: tuple[Sleeper, ...] = ()
 
 
 class AssignedVolumes:
@@ -59,6 +60,8 @@ class AssignedVolumes:
         self._path: Path | None = None
         self._state = self._saved = _State()
         self._moving: dict[str, AssignedMove] = {}
+        self._sleeper_of: dict[str, str] = {}  # by the name of a volume
+        self._sleeper_names: dict[str, str] = {}  # by service id
         self._saving = asyncio.Lock()
         self._is_all_frozen = False
         self._needs_write = False
@@ -132,6 +135,15 @@ class AssignedVolumes:
     def held(self) -> Mapping[str, float]:
         """The creation time of each claimed or stale volume that this node has had."""
         return self._state.held
+
+    @property
+    def sleepers(self) -> Sequence[Sleeper]:
+        """The sleeping services that use an image or volumes of this node."""
+        return self._state.sleepers
+
+    def sleeper_of(self, volume: Volume) -> str:
+        """The name of a sleeping service that uses the volume; "" if none does."""
+        return self._sleeper_of.get(volume.name) or self._sleeper_names.get(volume.service_id, "")
 
     def get(self, name: str) -> AssignedVolume | None:
         """The assignment of a volume."""
@@ -227,6 +239,7 @@ class AssignedVolumes:
                 },
                 replaced=replaced,
                 lineages=_lineages(before.lineages, assignments.volumes, existing, recreated),
+                sleepers=assignments.sleepers,
             )
         )
 
@@ -276,6 +289,8 @@ class AssignedVolumes:
             if move.phase.is_active
             for name in move.volumes
         }
+        self._sleeper_of = {name: one.name for one in state.sleepers for name in one.volumes}
+        self._sleeper_names = {one.service_id: one.name for one in state.sleepers}
 
 
 def _is_outdated(assigned: AssignedVolume, replaced: Mapping[str, float]) -> bool:

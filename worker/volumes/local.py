@@ -135,6 +135,7 @@ class LocalVolumes:
             self._held.get(name)
             or self.assigned.get(name)
             or self.assigned.move_of(name)
+            or self.assigned.sleeper_of(volume)
             or volume.move_id
             or (volume.service_id and self.has_service(volume.service_id))
         )
@@ -221,7 +222,7 @@ class LocalVolumes:
 
         Raises:
             NotFoundError: "get x: no such volume".
-            ConflictError: containers or a move use it, or ``only_if`` is false for it.
+            ConflictError: containers, a sleeping service or a move use it, or ``only_if`` is false for it.
             SystemFailureError: the disk failed.
         """
         holders = self.users(name)
@@ -233,6 +234,11 @@ class LocalVolumes:
         async with self._records.lock(name):
             volume = Volume(name=name, created_at=0.0) if self.is_missing(name) else self.get(name)
             self._records.refuse_moving(name, "remove")
+            if not is_obsolete and (sleeper := self.assigned.sleeper_of(volume)):
+                raise ConflictError(
+                    f"remove {name}: volume is in use by the sleeping service {sleeper}",
+                    hint="remove the service, or scale it to 0",
+                )
             users = sorted(self.users(name))
             if users or (only_if is not None and not only_if(volume)):
                 raise ConflictError(f"remove {name}: volume is in use - [{', '.join(users)}]")

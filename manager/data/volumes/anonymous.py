@@ -14,7 +14,8 @@ from common.model.service import Service
 from common.model.task import IMAGE_VOLUME_CHARS_MAX, IMAGE_VOLUMES_MAX, Task, TaskSpec, may_run
 from common.services.backup_labels import is_backed_up
 from common.services.revisions import current_revision
-from common.services.volume_labels import keeps_anonymous_volumes
+from common.services.scaling import sleep_after_seconds
+from common.services.volume_labels import KEEP_ANONYMOUS, keeps_anonymous_volumes
 from common.text.plain_text import one_line
 from common.text.wording import and_more
 from manager.store.state import State
@@ -64,8 +65,21 @@ def current_anonymous_volumes(state: State, service: Service) -> list[AnonymousV
     return [one for one in found if not (one.is_from_image and one.path in covered)]
 
 
+def lost_by_sleep(state: State, service: Service) -> list[AnonymousVolume]:
+    """Those with data that would be removed with the containers. A task has the labels that it was created with."""
+    tasks = filter(may_run, state.tasks_of_service(service.id))
+    labels = (service.spec.labels, *(task.service_labels for task in tasks))
+    if all(map(keeps_anonymous_volumes, labels)):
+        return []
+    return [one for one in current_anonymous_volumes(state, service) if not one.is_scratch]
+
+
 def deploy_warnings(state: State, service: Service) -> list[str]:
     """If the service keeps its anonymous volumes, as under ``compose up``, only of those that hide part of a mount."""
+    if sleep_after_seconds(service.spec) and (lost := lost_by_sleep(state, service)):
+        loss = "is lost whenever a task is replaced, so the service does not sleep"
+        remedy = f". Or keep it with --label-add {KEEP_ANONYMOUS}=true --force"
+        return [text + remedy for text in _warning(service, lost, loss)]
     found = current_anonymous_volumes(state, service)
     if not keeps_anonymous_volumes(service.spec.labels):
         return _warning(service, found, "is lost whenever a task is replaced")

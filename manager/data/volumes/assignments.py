@@ -29,6 +29,7 @@ from manager.data.volumes.claims import (
 )
 from manager.data.volumes.lineage import assigned_lineage
 from manager.data.volumes.needs import copies_with_changed_needs, needs_of
+from manager.data.volumes.sleepers import nodes_of_changed_sleeper, sleepers_on
 from manager.data.volumes.standbys import source_copies
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -38,7 +39,7 @@ SERVICES_MAX = 8
 
 
 def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
-    """The volumes of a node that services or rollbacks need or that are stale, and its moves."""
+    """The volumes of a node that services or rollbacks need or that are stale, its moves and its sleepers."""
     volumes = (_volume(state, copy) for copy in state.volumes.on_node(node_id))
     moves = state.volumes.moves_of_node(node_id)
     return VolumeAssignments(
@@ -48,6 +49,7 @@ def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
             for move in moves
             if move.is_active or move.target_id == node_id
         ),
+        sleepers=sleepers_on(state, node_id),
     )
 
 
@@ -98,7 +100,8 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
             )
             return () if is_progress else (move.source_id, move.target_id)
         case Service() | Release():
-            return {copy.node_id for copy in copies_with_changed_needs(state, changed)}
+            copies = copies_with_changed_needs(state, changed)
+            return {copy.node_id for copy in copies} | nodes_of_changed_sleeper(changed)
         case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
             return list(state.nodes)
         case _:

@@ -15,6 +15,7 @@ from common.services.kept_volumes import (
     release_volume_keys,
     released_services,
 )
+from common.services.scaling import sleeping_slots
 from common.services.service_volumes import (
     NamedVolume,
     is_volume_name,
@@ -92,7 +93,7 @@ def copies_with_changed_needs(state: State, changed: Changed) -> Iterator[Volume
 
 def _changed_keys(state: State, changed: Changed) -> Iterator[str]:
     old, new = changed.old, changed.new
-    if isinstance(old, Service) and isinstance(new, Service) and old.spec is new.spec:
+    if isinstance(old, Service) and isinstance(new, Service) and _has_same_needs(old, new):
         return
     for item in (old, new):
         if isinstance(item, Release):
@@ -103,6 +104,10 @@ def _changed_keys(state: State, changed: Changed) -> Iterator[str]:
             if stack and (old is None or new is None) and _service_count(state, stack.id) <= 1:
                 for key in stack.release_ids:
                     yield from release_volume_keys(state.releases[key])
+
+
+def _has_same_needs(old: Service, new: Service) -> bool:
+    return old.spec is new.spec and sleeping_slots(old) == sleeping_slots(new)
 
 
 def _candidates(

@@ -102,7 +102,7 @@ async def test_clients_see_the_count_and_can_update_while_it_changes(swarm):
 
 async def test_sleep_is_shown_and_turning_it_off_wakes(swarm):
     await swarm.create(Labels=ROUTE | SLEEP | AUTOSCALE)
-    await store(swarm, put_to_sleep(swarm.service(), 1.0))
+    await store(swarm, put_to_sleep(swarm.service(), (), 1.0))
     record = service_record(swarm.store.state, swarm.service(), (), ())
     assert (record["Condition"], record["Desired"]) == ("sleeping", 0)
     assert record["Scaling"]["Decisions"] == [

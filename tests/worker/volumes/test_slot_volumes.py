@@ -4,12 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from common.errors import ForbiddenError
+from common.errors import ConflictError, ForbiddenError
 from common.model.container_spec import ContainerSpec
 from common.model.node import NodeDescription
 from common.model.policies import UpdateOrder
 from common.model.task import Task, TaskSpec
 from common.model.volume import VolumeGuard
+from common.protocol.volume_messages import AssignedVolume, Sleeper, VolumeAssignments
 from common.services.volume_labels import KEEP_ANONYMOUS
 from tests.worker.volumes.test_local import TMPFS, mount, names_in, volumes_in
 from worker.agent.container_config import container_of, with_slot_volumes
@@ -62,6 +63,29 @@ async def test_it_is_pruned_only_after_the_service_has_left_the_node(tmp_path):
     assert (await volumes.prune(lambda _: True)).names == ()
     services.clear()
     assert (await volumes.prune(lambda _: True)).names == (place.name,)
+
+
+async def test_the_volumes_of_a_sleeping_service_are_in_use_also_after_a_restart(tmp_path):
+    volumes, file = await volumes_in(tmp_path / "volumes"), tmp_path / "assigned"
+    await volumes.open(file)
+    anonymous = (await volumes.acquire(mount(), "c1", layers=(), slot=SLOT)).name
+    await volumes.acquire(mount("data"), "c1", layers=())
+    sleeper = Sleeper(service_id="s1", name="db", volumes=("data",))
+    volumes.membership.assign("n1", VolumeAssignments(sleepers=(sleeper,)))
+    await volumes.membership.save()
+    await volumes.release("c1")
+    volumes = await volumes_in(tmp_path / "volumes")
+    await volumes.open(file)
+
+    assert (await volumes.prune(lambda _: True)).names == ()
+    for name in (anonymous, "data"):
+        with pytest.raises(ConflictError, match="in use by the sleeping service db"):
+            await volumes.remove(name)
+    stale = AssignedVolume(name="data", stale="it was moved")
+    volumes.membership.assign("n1", VolumeAssignments(volumes=(stale,), sleepers=(sleeper,)))
+    await volumes.remove("data")
+    volumes.membership.assign("n1", VolumeAssignments())
+    assert (await volumes.prune(lambda _: True)).names == (anonymous,)
 
 
 async def test_the_ordinary_anonymous_volume_of_the_previous_task_is_taken_over(tmp_path):
