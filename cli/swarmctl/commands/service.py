@@ -19,7 +19,7 @@ from cli.swarmctl.flags.log_flags import LOGS, log_query
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import completions, job_kind, last_run, list_note
-from cli.swarmctl.output.sleeping import SLEEP_LABEL, is_sleeping, note_sleeping
+from cli.swarmctl.output.sleeping import SLEEP_LABEL, how_to_wake, is_sleeping, note_sleeping
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list
 from cli.swarmctl.output.tasks import show_tasks
 from common.system.stopwatch import now
@@ -169,6 +169,11 @@ def _log_source(name: str) -> tuple[str, dict[str, Any]]:
         except ApiError as error:
             if error.status != _NOT_FOUND:
                 raise
+    service, _, slot = name.rpartition(".")
+    wanted = query((), name=[service], label=[SLEEP_LABEL])
+    for one in current_client().get("/services", **wanted) if service and slot.isdecimal() else ():
+        if one["Spec"]["Name"] == service and is_sleeping(one):
+            raise failure(f"service {service} is sleeping and has no logs; {how_to_wake(one)}")
     raise failure(f"no such task or service: {name}")
 
 

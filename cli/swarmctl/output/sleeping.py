@@ -31,5 +31,5 @@ def note_sleeping(services: Iterable[Mapping[str, Any]], lacks: str) -> None:
         how = how_to_wake(sleeping[0])
         echo(f"Service {names} is sleeping and has no {lacks}; {how}.", err=True)
     elif sleeping:
-        how = "a request to its route wakes each (see `swarmctl route ls`)"
+        how = "requests to their routes wake them (see `swarmctl route ls`)"
         echo(f"Services {names} are sleeping and have no {lacks}; {how}.", err=True)

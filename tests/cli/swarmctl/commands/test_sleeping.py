@@ -62,3 +62,8 @@ def test_exec_fails_with_the_reason(run):
 
 def test_following_logs_outlasts_sleep(api):
     assert not have_exited(Client(api.host), ["s1"])
+
+
+def test_the_logs_of_a_slot_fail_with_the_reason(run):
+    error = f"Error: service shop_web is sleeping and has no logs; {WAKE}\n"
+    assert run("service", "logs", "shop_web.1") == (1, "", error)
