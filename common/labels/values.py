@@ -12,8 +12,11 @@ OFF: Final = "off"
 _WHOLE_PERCENT: Final = 100
 _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 _INTEGER: Final = r"\d{1,9}"
+_PERCENTAGE: Final = r"([0-9]{1,5}|[0-9]{0,5}\.[0-9]{1,4})\s?(%?)"
 _CPU_SET: Final = r"\d+(-\d+)?(,\d+(-\d+)?)*"
 _HOUR_SECONDS: Final = 3600
+_YAML_BASE: Final = 60
+"""YAML 1.1 reads 2:20 as a number in this base."""
 
 
 class ValueType(NamedTuple):
@@ -83,11 +86,11 @@ def percentage_between(least: int, most: int) -> ValueType:
     limits = f"from {least}% to {most}%"
 
     def parse(text: str) -> float:
-        if not (
-            re.fullmatch(r"[0-9]{1,5}(\.[0-9]{1,4})?%", text) and least <= float(text[:-1]) <= most
-        ):
-            raise ValueError(f'invalid value "{text[:100]}": use a percentage {limits}')
-        return float(text[:-1]) / _WHOLE_PERCENT
+        match = re.fullmatch(_PERCENTAGE, text.strip())
+        if match is None or not match[2] or not least <= float(match[1]) <= most:
+            cause = "the percent sign is missing; " if match and not match[2] else ""
+            raise ValueError(f'invalid value "{text[:100]}": {cause}use a percentage {limits}')
+        return float(match[1]) / _WHOLE_PERCENT
 
     return ValueType(f"percentage {limits}", parse)
 
@@ -97,7 +100,7 @@ def integer_between(least: int, most: int, unit: str = "") -> ValueType:
     name = f"integer from {least} to {most}"
 
     def parse(text: str) -> int:
-        number = digits(text.removesuffix(unit))
+        number = digits(text.removesuffix(unit).strip())
         if number is None or not least <= number <= most:
             raise ValueError(f'invalid value "{text[:100]}": use an {name}')
         return number
@@ -110,7 +113,7 @@ def or_off(inner: ValueType) -> ValueType:
 
     def parse(text: str) -> object:
         try:
-            return None if text == OFF else inner.parse(text)
+            return None if text.lower() == OFF else inner.parse(text)
         except ValueError as error:
             raise ValueError(f"{error}, or {OFF}") from None
 
@@ -146,12 +149,18 @@ def _integer(text: str) -> int:
 
 
 def _bounds(text: str) -> tuple[int, int]:
-    least, most = map(digits, text.partition(":")[::2])
+    least, most = (digits(part.strip()) for part in text.partition(":")[::2])
     if least == 0:
         raise ValueError("only --sleep-after scales to 0: use a minimum of 1 or more")
     if least is None or most is None or not least <= most <= REPLICAS_MAX:
+        cause = ""
+        if least is not None and most is not None and least > most:
+            cause = "the minimum exceeds the maximum; "
+        elif least is not None and least >= _YAML_BASE and ":" not in text:
+            written = "{}:{:02}".format(*divmod(least, _YAML_BASE))
+            cause = f"some YAML tools turn {written} into this number unless it is quoted; "
         raise ValueError(
-            f'invalid value "{text[:100]}": use MIN:MAX from 1 to {REPLICAS_MAX}, such as 2:20'
+            f'invalid value "{text[:100]}": {cause}use MIN:MAX from 1 to {REPLICAS_MAX}, such as 2:20'
         )
     return least, most
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from common.features import REQUESTS, SUPPORTED
+from common.labels import table
 from common.services.scaling import wanted_replicas
 from manager.api.overview.records import service_record
 from manager.load.transitions import put_to_sleep, scaled
@@ -40,6 +41,9 @@ REFUSED = {
     "such as 2:20, or off": ({"swarmd.autoscale": "3:2"}, {}),
     "from 1 to 100000": ({"swarmd.autoscale": "1:100001"}, {}),
     "use a percentage": (ROUTE | {"swarmd.update.max-error-rate": "0.02"}, {}),
+    "the percent sign is missing": (AUTOSCALE | {"swarmd.autoscale.cpu": "70"}, {}),
+    "the minimum exceeds the maximum": ({"swarmd.autoscale": "20:2"}, {}),
+    "turn 2:20 into this number unless it is quoted": ({"swarmd.autoscale": "140"}, {}),
     "from 0 to 100,": (ROUTE | {"swarmd.update.canary-weight": "101"}, {}),
     "use a path": (ROUTE | SLEEP | {"swarmd.sleep.uptime-path": "/a|b"}, {}),
     "add --autoscale": ({"swarmd.autoscale.cpu": "50%"}, {}),
@@ -48,6 +52,17 @@ REFUSED = {
     "only a route wakes a service": (ROUTE | SLEEP, {"port": 8080}),
     "volume db, which has a single writer": (AUTOSCALE, mounting("db")),
 }
+
+
+def test_common_spellings_are_accepted():
+    for label, text, value in (
+        (table.MAX_ERROR_RATE, "2 %", 0.02),
+        (table.MAX_ERROR_RATE, ".5%", 0.005),
+        (table.CANARY_WEIGHT, "5 %", 5),
+        (table.AUTOSCALE, "2 : 20", (2, 20)),
+        (table.SLEEP_AFTER, "Off", None),
+    ):
+        assert label.type.parse(text) == value
 
 
 async def test_refused(swarm):
