@@ -24,7 +24,7 @@ from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Replicated, ScalingDecision, Service
 from common.services.revisions import current_revision
-from common.services.scaling import wanted_replicas
+from common.services.scaling import sleeping_slots, wanted_replicas
 from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.service_uses import is_image
@@ -199,7 +199,7 @@ def events_of(changed: Changed) -> Iterator[Told]:
         action = "create"
     elif changed.new is None:
         action = "remove"
-    elif _is_only_an_outcome(changed.old, changed.new):
+    elif _is_only_an_outcome(changed.old, changed.new) or _is_end_of_wake(changed):
         return
     else:
         action = "update"
@@ -213,6 +213,14 @@ def events_of(changed: Changed) -> Iterator[Told]:
 def _last_scaling(item: StoredObject | None) -> ScalingDecision | None:
     scaling = item.scaling if isinstance(item, Service) else None
     return scaling.decisions[-1] if scaling and scaling.decisions else None
+
+
+def _is_end_of_wake(changed: Changed) -> bool:
+    """The wake has had its event."""
+    old, new = changed.old, changed.new
+    if not (isinstance(old, Service) and isinstance(new, Service)) or sleeping_slots(new):
+        return False
+    return bool(sleeping_slots(old)) and old.spec == new.spec
 
 
 def _is_only_an_outcome(old: StoredObject, new: StoredObject) -> bool:

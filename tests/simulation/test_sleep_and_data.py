@@ -14,6 +14,7 @@ from common.model.task import TaskSpec, TaskState
 from common.protocol.load_messages import RequestsHeld
 from common.protocol.volume_messages import Sleeper
 from common.services.scaling import is_asleep
+from manager.api.events import events_of
 from manager.control.loop import run_together
 from manager.data.recovery.plan import Wanted, plan
 from manager.data.recovery.start import start
@@ -73,6 +74,7 @@ async def test_only_its_node_keeps_its_volume_and_image_until_it_has_a_container
         assert sleepers(web) == {"n1": sleeper("data")}
         assert await wake(web) == ["n1"]
         assert sleepers(web) == {}
+        assert not [*events_of(Changed(old=woken, new=web.service))]
         for old, new, nodes in ((asleep, woken, set()), (woken, web.service, {"n1"})):
             assert set(affected_nodes(web.world.state, Changed(old=old, new=new))) == nodes
 

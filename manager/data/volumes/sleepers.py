@@ -1,4 +1,4 @@
-"""What sleeping services use on each node. They have no container that would hold their volumes and their image. Pure."""
+"""What sleeping services use on each node. They have no container to hold their volumes and image. Pure."""
 
 from common.model.service import Service, SleepingSlot
 from common.model.volume import VolumeCopy
