@@ -1,4 +1,4 @@
-"""Warnings about task templates that the API accepts, as Docker's does, and that every node rejects or ignores. Pure."""
+"""Warnings about task templates that the API accepts, as Docker's does, and that nodes reject or ignore. Pure."""
 
 from collections.abc import Iterator
 from itertools import islice

@@ -19,7 +19,6 @@ from cli.swarmctl.flags.log_flags import LOGS, log_query
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import completions, job_kind, last_run, list_note
-from cli.swarmctl.output.sleeping import SLEEP_LABEL, how_to_wake, is_sleeping, note_sleeping
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list
 from cli.swarmctl.output.tasks import show_tasks
 from common.system.stopwatch import now
@@ -70,9 +69,9 @@ def _update_note(service: dict[str, Any]) -> str:
 
 
 def _scaling_note(service: dict[str, Any]) -> str:
-    if is_sleeping(service):
-        return " (sleeping)"
     scaling = service.get("SwarmdScaling") or {}
+    if scaling.get("Sleeping"):
+        return " (sleeping)"
     return f" (autoscale {scaling['Min']}:{scaling['Max']})" if "Max" in scaling else ""
 
 
@@ -106,11 +105,15 @@ def ps(
     **more: Any,  # noqa: ANN401 - the other options of lists of tasks
 ) -> None:
     """List the tasks of one or more services (default: all)."""
+    from cli.swarmctl.output import sleeping  # noqa: PLC0415 - not for service ls
+
     found, failed = each(services, lambda name: current_client().get(f"/services/{name}"))
     if found or not services:
         show_tasks(query(filters, service=[one["ID"] for one in found]), format_=format_, **more)
-        shown = found or current_client().get("/services", **query((), label=[SLEEP_LABEL]))
-        note_sleeping(shown, "tasks")
+        shown = found or current_client().get(
+            "/services", **query((), label=[sleeping.SLEEP_LABEL])
+        )
+        sleeping.note_sleeping(shown, "tasks")
     exit_on_failure(failed)
 
 
@@ -129,6 +132,7 @@ def logs(name: str, **given: Any) -> None:  # noqa: ANN401 - the options above
 
     The logs of a slot, such as web.1, include those of its earlier tasks.
     """
+    from cli.swarmctl.output import sleeping  # noqa: PLC0415 - not for service ls
     from cli.swarmctl.output.log_output import NamedLines, NameStyle, write_log  # noqa: PLC0415 - slow to load
 
     kind, found = _log_source(name)
@@ -145,7 +149,7 @@ def logs(name: str, **given: Any) -> None:  # noqa: ANN401 - the options above
     replicas = found["Spec"].get("Mode", {}).get("Replicated", {}).get("Replicas", 1)
     flags = ("timestamps", "details", "no_resolve", "no_task_ids", "no_trunc")
     style = NameStyle(**{key: given[key] for key in flags}, slot_width=len(str(replicas)))
-    note_sleeping((found,), "logs")
+    sleeping.note_sleeping((found,), "logs")
     line = None if is_plain else NamedLines(current_client(), style).line
     write_log(current_client().stream(f"/{kind}/{reference}/logs", **asked), tty=tty, line=line)
 
@@ -163,6 +167,8 @@ def _run_number(text: str, name: str, service: dict[str, Any]) -> str:
 
 def _log_source(name: str) -> tuple[str, dict[str, Any]]:
     """The service of this name, or else the task of this id."""
+    from cli.swarmctl.output import sleeping  # noqa: PLC0415 - not for service ls
+
     for kind in ("services", "tasks"):
         try:
             return kind, current_client().get(f"/{kind}/{name}", history="1")
@@ -170,10 +176,11 @@ def _log_source(name: str) -> tuple[str, dict[str, Any]]:
             if error.status != _NOT_FOUND:
                 raise
     service, _, slot = name.rpartition(".")
-    wanted = query((), name=[service], label=[SLEEP_LABEL])
+    wanted = query((), name=[service], label=[sleeping.SLEEP_LABEL])
     for one in current_client().get("/services", **wanted) if service and slot.isdecimal() else ():
-        if one["Spec"]["Name"] == service and is_sleeping(one):
-            raise failure(f"service {service} is sleeping and has no logs; {how_to_wake(one)}")
+        if one["Spec"]["Name"] == service and sleeping.is_sleeping(one):
+            how = sleeping.how_to_wake(one)
+            raise failure(f"service {service} is sleeping and has no logs; {how}")
     raise failure(f"no such task or service: {name}")
 
 

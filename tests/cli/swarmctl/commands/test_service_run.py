@@ -173,4 +173,5 @@ def test_compose_exec_chooses_the_replica(api: UnixApi, run: Run, compose: tuple
     words = (*compose, "exec", "-T", "--interactive=false", "--index")
     assert run(*words, "2", "web", "ls") == (3, "hello", "")
     assert run(*words, "2", "web", "ls")[0] == 125
+    api.answer("GET /services/s1", {"ID": "s1"})
     assert 'service "web" is not running container #3' in run(*words, "3", "web", "ls")[2]
