@@ -17,7 +17,10 @@ class StandbyProgress:
     """What the source or the target reports about a standby."""
 
     ended_id: str = ""
-    """The last pass or promotion in which this node has finished its part, with or without success."""
+    """The last pass or promotion in which this node has finished its part, with or without success.
+
+    The standby's own id confirms that the target has deleted it.
+    """
     error: str = ""
     """Why that failed on this node."""
     is_full: bool = False
@@ -89,6 +92,11 @@ class Standby(Stored):
     """Since when the source is down and no task can write there; 0.0: one can."""
     promotion: Promotion | None = None
     """Once it is set there is no further pass: the target may have installed some volumes."""
+
+    @property
+    def is_discarded(self) -> bool:
+        """Whether this is only the order to delete the data. Without one, its target keeps that as volumes."""
+        return not self.volumes
 
     @property
     def is_complete(self) -> bool:

@@ -32,6 +32,8 @@ class StaleReason(StrEnum):
     """It was stale already when its host joined."""
     RECOVERED = "recovered"
     """A recovery has replaced it with older data, and the user has not given it up."""
+    STANDBY = "standby"
+    """It was a standby that may have been the last copy, and the user has not given it up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +55,11 @@ class Staleness:
     is_expired: bool = False
     """The source of a move has been kept long enough: its agent removes it."""
     failover: Failover | None = None
+
+    @property
+    def awaits_decision(self) -> bool:
+        """Whether the managers have kept it for the writes that it may have, until ``volume forget``."""
+        return self.reason in (StaleReason.RECOVERED, StaleReason.STANDBY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -113,11 +113,11 @@ class AssignedPromotion:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AssignedStandby:
-    """A standby in which the node takes part. Both nodes delete what they have of one that is no longer listed."""
+    """A standby in which the node takes part. The target turns one that is no longer listed into volumes."""
 
     id: str
     volumes: Mapping[str, Timestamp]
-    """The creation time of each volume on the source."""
+    """The creation time of each volume on the source. Without any, the target deletes the standby."""
     source_id: str
     """It changes when the volumes move to a third node."""
     target_id: str

@@ -7,10 +7,10 @@ from typing import Final
 from common.model.volume import StaleReason, copy_id
 from common.text.spans import exact_span
 from manager.data.restores.problems import restore_problems
-from manager.data.volumes.claims import host_of
+from manager.data.volumes.claims import host_of, is_node_lost
 from manager.data.volumes.histories import history_id, records_histories
-from manager.data.volumes.inventory import HistoryData, Inventory, Source, VolumeData
-from manager.data.volumes.losses import source_text
+from manager.data.volumes.inventory import HistoryData, InStandby, Inventory, Source, VolumeData
+from manager.data.volumes.losses import loss_of, source_text
 from manager.data.volumes.problems import services_of, volume_problems
 from manager.health.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.filtered import FilteredState
@@ -78,10 +78,13 @@ def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
         names.update(volume.name for volume in inventory.backed_up())
     for volume in map(inventory.of, sorted(names)):
         for key, data in volume.histories.items():
-            if source := _last_copy(volume, data, in_policy):
+            source = _last_copy(volume, data, in_policy)
+            if source and not _is_recoverable(state, inventory, data):
+                forget = swarmctl("volume forget", volume.name, key)
+                fate = "becomes a volume when" if isinstance(source, InStandby) else "is kept until"
                 reason = (
-                    f"{source_text(state, source, now)} is the last of an earlier history, and is kept "
-                    f"until you run `{swarmctl('volume forget', volume.name, key)}`"
+                    f"{source_text(state, source, now)} is the last of an earlier history, and {fate} "
+                    f"you run `{forget}`"
                 )
                 yield Problem(
                     type=ObjectType.VOLUME,
@@ -95,18 +98,25 @@ def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
                 )
 
 
+def _is_recoverable(state: State, inventory: Inventory, data: HistoryData) -> bool:
+    """Then the lost copy has its own problem, which advises ``node recover``."""
+    lost = (one.copy for one in data.copies if is_node_lost(state, one.copy.node_id))
+    return any(loss_of(state, inventory, copy) for copy in lost)
+
+
 def _last_copy(volume: VolumeData, data: HistoryData, in_policy: Collection[str]) -> Source | None:
+    """The newest of those that are kept only for this reason."""
     if data.is_current:
         return None
+    kept: list[Source] = [*data.standbys]
     for one in data.undecided_copies:
         stale = one.copy.stale
         has_own_problem = stale and (stale.failover or stale.reason is StaleReason.ABANDONED)
         if one.is_available and not has_own_problem and volume.is_last_copy(one.copy):
-            return one
-    if data.standbys and not any(one.copy.users for one in data.copies):
-        return data.standbys[0]
-    last = data.last_backup
-    return last if last is not None and last.backup.id not in in_policy else None
+            kept.append(one)
+    if (last := data.last_backup) is not None and last.backup.id not in in_policy:
+        kept.append(last)
+    return max(kept, key=lambda one: one.data_at, default=None)
 
 
 def _within_policy(state: State) -> Collection[str]:

@@ -13,10 +13,14 @@ from common.model.task import Task
 from common.model.volume import VolumeMove
 from common.operation import OperationState, Row, Status
 from common.services.jobs import pending_run
+from common.text.wording import named
 from manager.data.recovery import switch
 from manager.data.recovery.transitions import awaited_services, goal_of
 from manager.data.volumes.claims import is_node_lost, name_of_node
+from manager.data.volumes.inventory import Inventory
+from manager.data.volumes.losses import unrecovered
 from manager.data.volumes.migrations import is_undone
+from manager.data.volumes.standbys import has_lost_source
 from manager.operations import services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.operations.restores import restore_rows
@@ -108,16 +112,33 @@ def _set_aside(state: State, recovery: Recovery) -> Iterator[str]:
 
 
 def _summary(state: State, recovery: Recovery) -> str:
-    text, node = (
-        f"Recovered the volumes of node {recovery.node_name}.",
-        state.nodes.get(recovery.node_id),
-    )
+    """A removed node must join again before its data can be read, so the removal is the last step."""
+    node, inventory = state.nodes.get(recovery.node_id), Inventory(state)
+    if losses := unrecovered(state, inventory, recovery.node_id):
+        left = named("volume", sorted(one.copy.name for one in losses))
+        return f"Recovered some volumes of node {recovery.node_name}. Keep the node: {left} must still be recovered."
+    text = f"Recovered the volumes of node {recovery.node_name}."
     if node is None or not is_node_lost(state, node.id):
         return text
     is_unique = sum(node_name(one) == node_name(node) for one in state.nodes.values()) == 1
     name = shlex.quote(node_name(node)) if is_unique else node.id
     demote = f"`swarmctl node demote {name}` and " if node.spec.role is Role.MANAGER else ""
-    return f"{text} Remove the node with {demote}`swarmctl node rm {name}`."
+    removal = f"with {demote}`swarmctl node rm {name}`."
+    if not (names := sorted(set(_only_on(state, inventory, node.id)))):
+        return f"{text} Remove the node {removal}"
+    return (
+        f"{text} It may still have the only copy of writes to {named('volume', names)}. Keep the "
+        f"node until you have exported those, or the host is lost for good. Then remove it {removal}"
+    )
+
+
+def _only_on(state: State, inventory: Inventory, node_id: str) -> Iterator[str]:
+    """The volumes of which the node may have data that exists nowhere else."""
+    for copy in state.volumes.on_node(node_id):
+        if inventory.of(copy.name).is_last_copy(copy):
+            yield copy.name
+    for standby in state.standbys_by_target.of(node_id):
+        yield from standby.names if has_lost_source(state, standby) else ()
 
 
 def _deployed(state: State, query: Query, found: Status) -> Deployed | None:

@@ -16,6 +16,7 @@ from manager.dispatcher.progress_reports import standby_updates
 from manager.store.verdict import Verdict
 from tests.support.fake_disks import FakeVolume
 from tests.support.world import World
+from worker.volumes.standbys.removal import kept_suffix
 
 STEP_SECONDS = 1.0
 IDLE_SECONDS_MAX = 15.0
@@ -38,6 +39,7 @@ class StandbyAgents:
     freezes: list = field(default_factory=list)
     _reports: dict = field(default_factory=lambda: defaultdict(dict))
     _spools: dict = field(default_factory=lambda: defaultdict(dict))
+    _unreported: set = field(default_factory=set)
     _since: dict = field(default_factory=dict)
     name = "simulated standbys"
     kinds = (Node, Recovery, Standby)
@@ -60,26 +62,52 @@ class StandbyAgents:
         if not self._is_ready(key):
             return Verdict()
         assigned = {one.id: one for one in standby_assignments(state, key)}
-        self.stored[key] = {one: rows for one, rows in self.stored[key].items() if one in assigned}
-        reports, changes = self._reports[key], []
+        reports = self._reports[key]
+        for standby_id in sorted(self.stored[key].keys() - assigned.keys()):
+            self._keep(key, standby_id, now)
         for one in assigned.values():
             report = reports.get(one.id, StandbyProgress())
-            if one.promotion and one.promotion.id != report.ended_id:
+            if not one.volumes:
+                self.stored[key].pop(one.id, None)
+                report = StandbyProgress(ended_id=one.id)
+            elif one.promotion and one.promotion.id != report.ended_id:
                 report = self._promote(one, now) or report
-                changes += self.world.disks.reconcile(state, key, now, new_id).changes
             elif one.pass_id not in ("", report.ended_id):
                 step = self._read if key == one.source_id else self._receive
                 report = step(one, now) or report
             reports[one.id] = replace(report, has_data=one.id in self.stored[key])
+        changes = self._inventory_changes(state, key, now, new_id)
         changes += (update.change(state) for update in standby_updates(state, key, reports))
         is_busy = any(one.pass_id or one.promotion for one in assigned.values())
         return Verdict(
             changes=tuple(changes), look_again_at=now + STEP_SECONDS if is_busy else None
         )
 
+    def _inventory_changes(self, state, node_id, now, new_id):
+        """Repeated until they are stored: the dispatcher also retries an inventory whose entry was refused."""
+        if node_id not in self._unreported:
+            return []
+        changes = self.world.disks.reconcile(state, node_id, now, new_id).changes
+        if not changes:
+            self._unreported.remove(node_id)
+        return list(changes)
+
+    def _install(self, node_id, name, volume, keeps_as=""):
+        self.world.disks.install(node_id, name, volume, keeps_as)
+        self._unreported.add(node_id)
+
     def _is_ready(self, node_id):
         node = self.world.state.nodes.get(node_id)
         return node is not None and node.status.state is NodeState.READY
+
+    def _keep(self, node_id, standby_id, now):
+        """Turns what no promotion has installed into volumes."""
+        disks = self.world.disks
+        for name, rows in self.stored[node_id].pop(standby_id).items():
+            present = disks.of(node_id).get(name)
+            if present is None or present.restore_id != standby_id:
+                volume = FakeVolume(created_at=now, rows=rows, restore_id=standby_id)
+                self._install(node_id, name + kept_suffix(now), volume)
 
     def _read(self, assigned, now):
         disk, key = self.world.disks.of(assigned.source_id), assigned.pass_id
@@ -125,7 +153,7 @@ class StandbyAgents:
             if present is None or present.restore_id != assigned.id:
                 rows = list(self.stored[assigned.target_id][assigned.id][name])
                 volume = FakeVolume(created_at=now, rows=rows, restore_id=assigned.id)
-                disks.install(assigned.target_id, name, volume, keeps_as)
+                self._install(assigned.target_id, name, volume, keeps_as)
         return StandbyProgress(ended_id=promotion.id)
 
 

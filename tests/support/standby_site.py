@@ -35,6 +35,11 @@ class StandbySite(Site):
     def on_disk(self, host):
         return {name: one.rows for name, one in self.world.disks.of(self.ids[host]).items()}
 
+    def kept(self, host):
+        """The rows of the volumes that the node has made of standbys."""
+        disk = sorted(self.on_disk(host).items())
+        return [row for name, rows in disk if "-standby-" in name for row in rows]
+
     async def change_node(self, name, **fields):
         await self.world.change_node(self.ids[name], **fields)
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, Never
@@ -44,15 +44,17 @@ class StandbySync:
         # Separate, so that two nodes with standbys of each other cannot deadlock.
         self._sending, self._receiving = PassSlots(volumes.changed), PassSlots(volumes.changed)
         self._kept: dict[str, AssignedStandby] = {}
+        self._discarded: frozenset[str] = frozenset()
+        self._deleted: frozenset[str] = frozenset()
         self._needs_sweep = True
 
     def assign(self, node_id: str, standbys: Sequence[AssignedStandby]) -> None:
         """Replaces the assignments; notify ``volumes.changed`` afterwards."""
-        before, self._kept = (
-            self._kept,
-            {one.id: one for one in standbys if one.target_id == node_id},
-        )
-        self._needs_sweep |= not before.keys() <= self._kept.keys()
+        own = [one for one in standbys if one.target_id == node_id]
+        kept = {one.id: one for one in own if one.volumes}
+        discarded = frozenset(one.id for one in own if not one.volumes)
+        self._needs_sweep |= not (self._kept.keys() <= kept.keys() and discarded <= self._discarded)
+        self._kept, self._discarded, self._deleted = kept, discarded, self._deleted & discarded
         self._targets.assign(self._kept)
         self.sources.assign(
             {one.id: one for one in standbys if one.source_id == node_id != one.target_id}
@@ -64,6 +66,7 @@ class StandbySync:
         found |= {
             key: one.progress for key, one in self.sources.active().items() if one.progress.ended_id
         }
+        found |= {key: StandbyProgress(ended_id=key) for key in sorted(self._deleted)}
         return dict(islice(found.items(), MOVE_REPORTS_MAX))
 
     def images(self) -> set[str]:
@@ -79,15 +82,26 @@ class StandbySync:
                 group.create_task(self._targets.run(changed))
                 while True:
                     self._needs_sweep = False
-                    is_done = await sweep_standbys(
-                        self._volumes, self._clock, lambda key: key in self._kept
-                    )
+                    is_done = await self._sweep()
                     await changed.until(
                         lambda: self._needs_sweep, None if is_done else RETRY_SECONDS
                     )
         finally:
-            self._kept = {}
+            self._kept, self._discarded, self._deleted = {}, frozenset(), frozenset()
         raise AssertionError("unreachable: runs until cancelled")
+
+    async def _sweep(self) -> bool:
+        discarded = self._discarded
+
+        def is_assigned(key: str) -> bool:
+            """One that is discarded during a sweep is left to the next."""
+            return key in self._kept or key in self._discarded - discarded
+
+        is_done = await sweep_standbys(self._volumes, self._clock, is_assigned, discarded)
+        if is_done and discarded:
+            self._deleted = discarded & self._discarded
+            self._volumes.changed.notify()
+        return is_done
 
     def _new_source(self, assigned: AssignedStandby) -> "StandbySource":
         from worker.volumes.standbys.source import StandbySource  # noqa: PLC0415 - rarely needed
@@ -101,7 +115,10 @@ class StandbySync:
 
 
 async def sweep_standbys(
-    volumes: LocalVolumes, clock: Clock, is_assigned: Callable[[str], bool] = lambda _: False
+    volumes: LocalVolumes,
+    clock: Clock,
+    is_assigned: Callable[[str], bool] = lambda _: False,
+    discarded: Collection[str] = (),
 ) -> bool:
     """Runs ``remove_standby`` for each one that is not assigned. Returns False, and logs why, if any is left."""
     try:
@@ -113,5 +130,10 @@ async def sweep_standbys(
         return True
     from worker.volumes.standbys.removal import remove_standby  # noqa: PLC0415 - rarely needed
 
-    removed = [await remove_standby(key, volumes, clock, partial(is_assigned, key)) for key in ids]
+    removed = [
+        await remove_standby(
+            key, volumes, clock, partial(is_assigned, key), is_discarded=key in discarded
+        )
+        for key in ids
+    ]
     return all(removed)

@@ -74,7 +74,7 @@ def _copy(copy: dict[str, str]) -> str:
 def forget(volume: str, history_id: str) -> None:
     """Give up an ended history of a volume, so that its last backup can expire.
 
-    HISTORY is an ID from `volume history`, or a unique prefix.
+    HISTORY is an ID from `volume history`, or a unique prefix. Its copies on nodes stay until `volume rm`.
     """
     path = f"/swarmd/volumes/{quote(volume, safe='')}/forget"
     with on_unknown_route(_OLDER_MANAGER):

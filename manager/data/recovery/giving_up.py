@@ -5,28 +5,31 @@ from dataclasses import replace
 from itertools import islice
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.model.standby import Standby
 from common.model.volume import StaleReason
-from manager.data.volumes.claims import host_of, name_of_node
+from common.text.wording import and_more
+from manager.data.volumes.claims import host_of, is_node_lost, name_of_node
 from manager.data.volumes.holds import refuse_during_recovery
 from manager.data.volumes.inventory import HistoryData, InBackup, Inventory
+from manager.data.volumes.losses import loss_of, recovery_command
+from manager.data.volumes.standbys import release, source_copies
 from manager.data.volumes.warnings import WARNINGS_MAX
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 
 
 def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list[str]]:
-    """Leaves its backups to the retention policy, and deletes only its standbys; returns the changes and warnings.
+    """Leaves its backups to the retention policy, and deletes no data; returns the changes and warnings.
 
     The changes may be proposed one by one. The newest backup comes last, since its mark is the one that counts.
 
     Raises:
         NotFoundError: the volume has no such history.
         InvalidInputError: several ids begin so.
-        ConflictError: it has not ended.
+        ConflictError: it has not ended, or services wait for its data.
     """
     data = _find(state, name, reference)
     refuse_during_recovery(state, name)
+    _check_is_not_awaited(state, data)
     changes: list[Change] = []
     warnings = []
     for copy in (one.copy for one in data.copies):
@@ -46,17 +49,30 @@ def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list
         if copy.node_id in state.nodes:
             warnings.append(f"its stale copy stays on {host} until you run {removal}")
     for standby in (one.standby for one in data.standbys):
-        changes.append(_without_volume(standby, name))
-        warnings.append(f"its standby on {name_of_node(state, standby.target_id)} is given up too")
+        changes.append(release(standby))
+        warnings.append(
+            f"its standby stays on {name_of_node(state, standby.target_id)} as volume "
+            f"{name}-standby-DATE-TIME until you remove that"
+        )
+    if data.last_backup is not None:
+        warnings.append(f"its last backup, {data.last_backup.backup.id[:12]}, can now expire")
     changes += (_marked(one) for one in reversed(data.backups) if not one.volume.is_given_up)
     return changes, [*warnings, *islice(_still_kept(state, name, data), WARNINGS_MAX)]
 
 
-def _without_volume(standby: Standby, name: str) -> Change:
-    """Its node deletes it once the last of its volumes is given up."""
-    if others := tuple(one for one in standby.volumes if one.name != name):
-        return Update(object=replace(standby, volumes=others, promotion=None))
-    return Delete(table="standby", id=standby.id, basis=standby.version)
+def _check_is_not_awaited(state: State, data: HistoryData) -> None:
+    """They would start with empty volumes. A standby ends as a whole, so its other volumes count too."""
+    inventory = Inventory(state)
+    together = (copy for one in data.standbys for copy in source_copies(state, one.standby))
+    for copy in (*(one.copy for one in data.copies), *together):
+        is_claimed = copy.users and is_node_lost(state, copy.node_id)
+        if is_claimed and (loss := loss_of(state, inventory, copy)):
+            raise ConflictError(
+                f"history {data.history.id} has not ended: {and_more(loss.services)} waits for "
+                f"volume {copy.name} of node {host_of(state, copy)}",
+                hint=f"run `{recovery_command(state, copy)}`, with --empty {copy.name} to continue "
+                "without the data",
+            )
 
 
 def _still_kept(state: State, name: str, data: HistoryData) -> Iterator[str]:

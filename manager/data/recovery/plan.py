@@ -36,7 +36,7 @@ from manager.data.volumes.histories import derived_id, stale_data_at
 from manager.data.volumes.holds import refuse_during_recovery
 from manager.data.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.data.volumes.location import missing_text
-from manager.data.volumes.losses import Loss, loss_of, unavailable_standby
+from manager.data.volumes.losses import Loss, loss_of, unavailable_standby, unrecovered
 from manager.data.volumes.migrations import lacks_migration, migrations_of
 from manager.data.volumes.needs import needs_of_copy
 from manager.data.volumes.standbys import complete_standby
@@ -166,10 +166,10 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
 
 def plan_in_progress(state: State, recovery: Recovery) -> Plan:
     """What a recovery does. A failover leaves the node's other volumes to a further one."""
-    inventory, node_id = Inventory(state), recovery.node_id
+    node_id = recovery.node_id
     covered = {volume.name for group in recovery.groups for volume in group.volumes}
-    copies = state.volumes.on_node(node_id) if is_node_lost(state, node_id) else ()
-    left = [one for one in copies if one.name not in covered and loss_of(state, inventory, one)]
+    losses = unrecovered(state, Inventory(state), node_id)
+    left = [one for one in losses if one.copy.name not in covered]
     return Plan(
         node_id=node_id, node_name=recovery.node_name, groups=recovery.groups, remaining=len(left)
     )

@@ -10,7 +10,8 @@ from manager.data.volumes.claims import is_left_by_move, name_of_node
 from manager.data.volumes.histories import history_id, history_of, promoted, stale_data_at
 from manager.data.volumes.lineage import rolled_back_at
 from manager.data.volumes.set_aside import set_aside_name
-from manager.store.changes import Change, Delete, Update
+from manager.data.volumes.standbys import discard, is_superseded_by, release
+from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
 
@@ -39,13 +40,15 @@ def promote(state: State, group: RecoveredGroup, now: float) -> Verdict | str:
 
 
 def superseded_standbys(state: State, node_id: str, group: RecoveredGroup) -> Iterator[Change]:
-    """Deletes the standby that the group has used, and those with older data."""
+    """Deletes those with older data. Of the one that the group has used, the volumes that it has left out are kept."""
     recovered = {(one.name, one.history_id): one.data_at for one in group.volumes}
     for standby in state.standbys_by_source.of(node_id):
         moments = (recovered.get((one.name, one.history.id)) for one in standby.volumes)
-        is_older = all(at is not None and standby.data_at <= at for at in moments)
-        if is_older or standby.id == group.standby_id:
-            yield Delete(table="standby", id=standby.id, basis=standby.version)
+        is_older = all(at is not None and is_superseded_by(state, standby, at) for at in moments)
+        if standby.id == group.standby_id:
+            yield release(standby)
+        elif is_older:
+            yield discard(standby)
 
 
 def is_installed(state: State, standby: Standby, name: str) -> bool:

@@ -49,7 +49,7 @@ class StandbyPlacementLoop:
 
 
 class StandbyPassLoop:
-    """Requests passes; its key is the id of a standby."""
+    """Requests passes, and awaits the deletion of a discarded standby; its key is the id of a standby."""
 
     name = "standby passes"
     kinds = (Node, Service, VolumeCopy, Recovery, Standby)
@@ -65,10 +65,14 @@ class StandbyPassLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
         """Decides about one standby."""
-        from manager.data.standbys.passes import advance  # noqa: PLC0415 - only with standbys
+        from manager.data.standbys import passes, placement  # noqa: PLC0415 - only with standbys
 
         standby = state.standbys.get(key)
-        return Verdict() if standby is None else advance(state, standby, now, new_id)
+        if standby is None:
+            return Verdict()
+        if standby.is_discarded:
+            return placement.await_deletion(state, standby)
+        return passes.advance(state, standby, now, new_id)
 
 
 class FailoverLoop:
@@ -94,7 +98,7 @@ class FailoverLoop:
 
 
 def _sources(state: State) -> set[str]:
-    return {one.source_id for one in state.standbys.values()}
+    return {one.source_id for one in state.standbys.values() if not one.is_discarded}
 
 
 def _outline(standby: Standby) -> object:
@@ -119,7 +123,8 @@ def _copies(state: State, changed: Changed) -> Iterable[VolumeCopy]:
 def _standbys(state: State, changed: Changed) -> Iterable[Standby]:
     match changed.new or changed.old:
         case Standby() as standby:
-            return standby, *state.standbys_by_volume.of(standby.names[0])
+            others = () if standby.is_discarded else state.standbys_by_volume.of(standby.names[0])
+            return standby, *others
         case Node(id=node_id) | Recovery(node_id=node_id):
             return *state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id)
         case Task() as task:

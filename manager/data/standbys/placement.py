@@ -6,19 +6,25 @@ from typing import Final
 
 from common.model.node import Node, NodeState
 from common.model.standby import Standby, StandbyProgress, StandbyVolume
+from common.model.volume import StaleReason
 from manager.data.standbys import targets
-from manager.data.volumes.claims import is_missing
+from manager.data.volumes.claims import is_missing, is_node_lost
 from manager.data.volumes.groups import VolumeGroup, groups_on, suits_all
 from manager.data.volumes.histories import history_id, history_of
+from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.standbys import (
     copied_group,
+    discard,
+    has_lost_source,
+    is_superseded_by,
     is_used_by_move,
     is_used_by_recovery,
+    release,
     source_copies,
     standbys_of,
     wanted_interval,
 )
-from manager.store.changes import Change, Create, Delete, Update
+from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 
@@ -34,11 +40,12 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
     standbys = list(state.standbys_by_source.of(node_id))
     if changes := tuple(filter(None, (_relocated(state, one) for one in standbys))):
         return Verdict(changes=changes)
-    node, cluster = state.nodes.get(node_id), state.cluster()
-    if node is None or node.status.state is not NodeState.READY:
-        return Verdict()  # its standbys may be all that is left
+    cluster = state.cluster()
     if cluster is None or not cluster.has_adopted_volumes:
         return Verdict(look_again_at=now + RECHECK_SECONDS)
+    if not _is_ready(state, node_id):  # its standbys may be all that is left
+        unusable = (one for one in standbys if _is_passed_over(state, one))
+        return Verdict(changes=tuple(_retire(state, one) for one in unusable))
     groups = [group for group in groups_on(state, node_id) if wanted_interval(group)]
     kept = {one.id for one in standbys if _is_indispensable(state, one)}
     for group in groups:
@@ -48,20 +55,49 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
                 return Verdict(changes=(Update(object=one) if known else Create(object=one),))
         kept.update(one.id for one in wanted)
     return Verdict(
-        changes=tuple(_delete(one) for one in standbys if one.id not in kept),
+        changes=tuple(_retire(state, one) for one in standbys if one.id not in kept),
         look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
     )
 
 
-def _delete(standby: Standby) -> Change:
-    return Delete(table="standby", id=standby.id, basis=standby.version)
+def await_deletion(state: State, standby: Standby) -> Verdict:
+    """Deletes the record of a discarded standby once its node has deleted the data, or was removed."""
+    is_done = standby.target.ended_id == standby.id or standby.target_id not in state.nodes
+    return Verdict(changes=(release(standby),) if is_done else ())
+
+
+def _retire(state: State, standby: Standby) -> Change:
+    """Its data is deleted only if a node that is up, or a backup, has each volume as of that time or later."""
+    inventory = Inventory(state)
+    for volume in standby.volumes:
+        data = inventory.of(volume.name).histories.get(volume.history.id)
+        others = [*(one for one in data.copies if one.is_available), *data.backups] if data else []
+        if not any(is_superseded_by(state, standby, one.data_at) for one in others):
+            return release(standby)
+    return discard(standby)
+
+
+def _is_passed_over(state: State, standby: Standby) -> bool:
+    """Whether no recovery can take it any more. While its own node is away, the record tells where the data is."""
+    marks = (copy.stale for copy in source_copies(state, standby))
+    return (
+        is_node_lost(state, standby.source_id)
+        and all(mark and mark.reason is not StaleReason.ABANDONED for mark in marks)
+        and _is_ready(state, standby.target_id)
+        and not is_used_by_recovery(state, standby)
+    )
+
+
+def _is_ready(state: State, node_id: str) -> bool:
+    node = state.nodes.get(node_id)
+    return node is not None and node.status.state is NodeState.READY
 
 
 def _relocated(state: State, standby: Standby) -> Change | None:
     """Follows volumes that have moved, or whose host has joined as a new node."""
     is_void = not standby.is_complete and standby.source_id not in state.nodes
     if is_void or standby.target_id not in state.nodes:
-        return _delete(standby)
+        return release(standby)
     holders = {
         copy.node_id
         for volume in standby.volumes
@@ -71,14 +107,14 @@ def _relocated(state: State, standby: Standby) -> Change | None:
     if len(holders) != 1 or standby.source_id in holders:
         return None
     if standby.target_id in holders:
-        return _delete(standby)
+        return _retire(state, standby)
     moved = replace(standby, source_id=holders.pop(), source=StandbyProgress())
     return Update(object=replace(moved, pass_id="", fenced_at=0.0))
 
 
 def _is_indispensable(state: State, standby: Standby) -> bool:
-    is_last_copy = standby.is_complete and any(map(is_missing, source_copies(state, standby)))
-    return is_last_copy or is_used_by_move(state, standby) or is_used_by_recovery(state, standby)
+    is_used = is_used_by_move(state, standby) or is_used_by_recovery(state, standby)
+    return is_used or has_lost_source(state, standby)
 
 
 def _wanted(state: State, group: VolumeGroup, now: float, new_id: NewId) -> list[Standby]:

@@ -64,6 +64,8 @@ def stale_text(stale: Staleness) -> str:
             return f"the copy on {stale.successor} was chosen instead"
         case StaleReason.INHERITED:
             return "it was replaced before its host joined the swarm"
+        case StaleReason.STANDBY:
+            return "it was a standby, and may be the last copy of its data"
         case StaleReason.RECOVERED:
             return f"a {'failover' if stale.failover else 'recovery'} replaced it with the copy on {stale.successor}"
 

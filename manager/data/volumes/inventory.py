@@ -106,8 +106,9 @@ class HistoryData:
     @property
     def undecided_copies(self) -> list[OnNode]:
         """The stale copies that the user has not decided against."""
-        reasons = (StaleReason.MOVED, StaleReason.ABANDONED, StaleReason.RECOVERED)
-        return [one for one in self.copies if one.copy.stale and one.copy.stale.reason in reasons]
+        decided = (StaleReason.REPLACED, StaleReason.INHERITED)
+        stale = ((one, one.copy.stale) for one in self.copies)
+        return [one for one, mark in stale if mark and mark.reason not in decided]
 
 
 @dataclass(frozen=True)

@@ -10,6 +10,7 @@ from manager.data.volumes.claims import (
     has_data,
     has_options,
     host_of,
+    is_node_lost,
     is_outdated,
     live_users,
     name_of_node,
@@ -57,6 +58,12 @@ def loss_of(state: State, inventory: Inventory, copy: VolumeCopy) -> Loss | None
     return Loss(copy, users, live, tuple(sources))
 
 
+def unrecovered(state: State, inventory: Inventory, node_id: str) -> list[Loss]:
+    """What a recovery of the node would bring back; nothing while the node is up."""
+    copies = state.volumes.on_node(node_id) if is_node_lost(state, node_id) else ()
+    return list(filter(None, (loss_of(state, inventory, copy) for copy in copies)))
+
+
 def slots_of(state: State, copy: VolumeCopy) -> tuple[VolumeUser, ...]:
     """The slots that have claimed the copy, have had to leave it, or would share it with those."""
     known = (*copy.users, *copy.former_users)
@@ -92,9 +99,14 @@ def unavailable_standby(state: State, loss: Loss) -> str:
     return ""
 
 
+def recovery_command(state: State, copy: VolumeCopy) -> str:
+    """The command that recovers the copy's node."""
+    return f"swarmctl node recover {shlex.quote(host_of(state, copy))}"
+
+
 def recovery_advice(state: State, loss: Loss, now: float) -> str:
     """The command that recovers the volume, and what it would bring back."""
-    command = f"swarmctl node recover {shlex.quote(host_of(state, loss.copy))}"
+    command = recovery_command(state, loss.copy)
     if isinstance(state, FilteredState):  # it hides the backups
         return f"an administrator can run `{command}`"
     if text := unavailable_standby(state, loss):

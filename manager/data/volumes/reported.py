@@ -9,7 +9,7 @@ from manager.data.volumes.claims import is_left_by_move
 from manager.data.volumes.histories import history_of, records_histories, reported_history
 from manager.data.volumes.lineage import believed_lineage, later_history, with_outdated_mark
 from manager.data.volumes.rejoined import ended_history
-from manager.data.volumes.set_aside import set_aside_at
+from manager.data.volumes.set_aside import is_standby_name, set_aside_at
 from manager.store.state import State
 
 INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
@@ -52,7 +52,11 @@ def reported_copy(
 def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     """Data that was replaced, or that a recovery has set aside, is stale: no task uses it, and no prune removes it."""
     copy = VolumeCopy(id=copy_id(facts.name, node.id), name=facts.name, node_id=node.id)
-    since = 0.0 if facts.is_imported or facts.restore_id else set_aside_at(facts.name)
+    is_standby = is_standby_name(facts.name)
+    # The name alone does not tell: a user may have chosen it. A standby has its own id as ``restore_id``.
+    is_restored = facts.is_imported or facts.restore_id in state.volume_restores
+    is_set_aside = not is_restored and bool(facts.restore_id) == is_standby
+    since = set_aside_at(facts.name) if is_set_aside else 0.0
     if not (since and records_histories(state)):
         ended = ended_history(state, node, facts) if records_histories(state) else None
         return changed(copy, stale=INHERITED, history=ended) if ended or facts.was_stale else copy
@@ -63,5 +67,5 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
         for data in standby.promotion.replaced.values() if standby.promotion else ():
             if data.keeps_as == facts.name:
                 copy = changed(copy, history=data.history, lost_at=data.data_at)
-    stale = Staleness(reason=StaleReason.RECOVERED, since=since, successor=node_name(node))
-    return changed(copy, stale=stale)
+    reason = StaleReason.STANDBY if is_standby else StaleReason.RECOVERED
+    return changed(copy, stale=Staleness(reason=reason, since=since, successor=node_name(node)))

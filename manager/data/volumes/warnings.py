@@ -32,7 +32,7 @@ from manager.data.volumes.groups import suits_all
 from manager.data.volumes.histories import records_histories
 from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.losses import loss_of, recovery_advice
-from manager.data.volumes.standbys import needs_recovery
+from manager.data.volumes.standbys import has_lost_source, needs_recovery
 from manager.store.state import State
 
 WARNINGS_MAX = 20
@@ -87,6 +87,11 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
             found.append(
                 f"the stale copy of volume {copy.name} on {node_name(node)} has writes that may exist nowhere else"
             )
+    found += (
+        f"the standby of {and_more(one.names)} on {node_name(node)} may be the last copy"
+        for one in state.standbys_by_target.of(node.id)
+        if has_lost_source(state, one)
+    )
     if len(found) > WARNINGS_MAX:
         found[WARNINGS_MAX:] = [
             f"{len(found) - WARNINGS_MAX} more volumes stay on {node_name(node)}"

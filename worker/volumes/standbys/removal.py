@@ -1,4 +1,4 @@
-"""Removes standbys that are no longer assigned. Those of a swarm that the node has left become ordinary volumes."""
+"""Deletes the standbys that the managers have discarded. Others that are no longer assigned become ordinary volumes."""
 
 import logging
 from collections.abc import Callable
@@ -19,11 +19,16 @@ _log = logging.getLogger(__name__)
 
 
 async def remove_standby(
-    standby_id: str, volumes: LocalVolumes, clock: Clock, is_assigned: Callable[[], bool]
+    standby_id: str,
+    volumes: LocalVolumes,
+    clock: Clock,
+    is_assigned: Callable[[], bool],
+    *,
+    is_discarded: bool,
 ) -> bool:
     """Returns False, and logs why, if it is still there.
 
-    Only the managers that created a standby can tell that it is not needed. Without them it may be the last copy.
+    Only the managers can tell that it is not the last copy, and their silence does not: they may have lost its record.
     """
     copy = StandbyCopy(standby_id, volumes, clock)
     try:
@@ -31,7 +36,7 @@ async def remove_standby(
             generation = await copy.generation()
             if is_assigned():
                 return True
-            if generation is not None and generation.node_id != volumes.assigned.node_id:
+            if generation is not None and not is_discarded:
                 await copy.recover()
                 await _keep(copy, generation, volumes)
             await run_whole(on_disk(volumes.standbys.remove, standby_id))
@@ -41,8 +46,13 @@ async def remove_standby(
     return True
 
 
+def kept_suffix(data_at: float) -> str:
+    """What is appended to the name of a volume that is kept. The managers recognize it."""
+    return f"-standby-{datetime.fromtimestamp(data_at, UTC):%Y%m%d-%H%M%S}"
+
+
 async def _keep(copy: StandbyCopy, generation: Generation, volumes: LocalVolumes) -> None:
-    suffix = f"-standby-{datetime.fromtimestamp(generation.started_at, UTC):%Y%m%d-%H%M%S}"
+    suffix = kept_suffix(generation.started_at)
     for name, tree in generation.trees.items():
         if await copy.has_tree(name):
             volume = Volume(
@@ -50,10 +60,11 @@ async def _keep(copy: StandbyCopy, generation: Generation, volumes: LocalVolumes
                 created_at=generation.started_at,
                 labels=without_owner(tree.labels),
                 is_kept=True,
+                restore_id=copy.id,
             )
             await copy.install(name, volume)
             _log.warning(
-                "the node has left its swarm: kept the standby of volume %s as volume %s",
+                "the standby of volume %s is no longer assigned: kept it as volume %s",
                 name,
                 volume.name,
             )

@@ -42,24 +42,6 @@ async def test_a_newer_backup_is_preferred():
         assert (one.rows(), one.standbys()) == ({"1@w2": NEW}, {})
 
 
-async def test_a_standby_that_was_passed_over_stays_until_it_is_given_up():
-    async with site(others=("w2", "w3")) as one:
-        await one.back_up()
-        await one.made.write("b")
-        await one.advance(70)
-        await one.lose()
-        await one.lose("w2")
-        assert "its node w2 is down too" in one.plan().warnings[0]
-        assert await one.recover() == ""
-        await one.world.change_spec("db", labels={})
-        await one.set_state("w2", NodeState.READY)
-        await one.advance(100)
-        assert (one.rows(), one.standbys()) == ({"1@w3": OLD}, {"w2": NEW})
-        assert one.reasons()["volume-last-copy"].startswith("the standby on w2")
-        await forget_lost_histories(one)
-        assert (one.standbys(), one.reasons()) == ({}, {})
-
-
 async def test_a_standby_on_a_node_that_is_down_is_named_before_an_empty_volume():
     async with site(others=("w2", "w3")) as one:
         await one.lose()

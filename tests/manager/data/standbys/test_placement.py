@@ -97,7 +97,9 @@ async def test_the_old_standby_stays_until_its_replacement_is_complete(change):
         await one.advance(20)
         assert one.standbys() == {"w2": OLD}
         await one.advance(20)
+        await one.set_state("w2", NodeState.READY)
         assert (one.standbys(), len(one.state.standbys), one.reasons()) == ({"w3": OLD}, 1, {})
+        assert (one.agents.stored[one.ids["w2"]], one.on_disk("w2")) == ({}, {})
 
 
 async def test_a_node_that_is_back_in_time_keeps_its_standby():
@@ -160,7 +162,7 @@ async def test_an_unwanted_standby_is_deleted_unless_it_is_the_last_copy(cause, 
         else:
             await change_template(one, placement=Placement(constraints=("node.hostname!=w2",)))
         await one.advance(30)
-        assert bool(one.agents.stored[one.ids["w2"]]) == is_lost
+        assert (bool(one.agents.stored[one.ids["w2"]]), one.kept("w2")) == (is_lost, [])
 
 
 async def test_a_drain_moves_the_volumes_to_their_standby():

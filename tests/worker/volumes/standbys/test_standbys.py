@@ -299,21 +299,28 @@ async def test_only_a_manager_has_a_standby_deleted(tmp_path):
         await b.volumes.prune(lambda _: True)
         assert leader.copied() == {"one"}
         a.assign()
-        b.assign()
-        await eventually(lambda: not b.volumes.standbys.ids() and a.on_disk() == [*NAMES])
-        assert b.volumes.all() == []
+        b.assign(replace(leader.standby, volumes={}, source_id=""))
+        await leader.ended("s1")
+        assert (b.volumes.standbys.ids(), b.volumes.all()) == (set(), [])
+        await eventually(lambda: a.on_disk() == [*NAMES])
 
 
-async def test_a_node_that_leaves_keeps_its_standby_as_volumes(tmp_path):
+@pytest.mark.parametrize("leaves", [True, False], ids=["leave", "rollback"])
+async def test_a_standby_that_no_manager_knows_is_kept_as_volumes(tmp_path, leaves):
     async with swarm(tmp_path) as leader:
         b = leader.b
-        await b.stop()
-        await b.volumes.membership.leave(is_removed=True)
-        assert await sweep_standbys(b.volumes, SystemClock())
+        if leaves:
+            await b.stop()
+            await b.volumes.membership.leave(is_removed=True)
+            assert await sweep_standbys(b.volumes, SystemClock())
+        else:
+            b.assign()
+            await eventually(lambda: not b.volumes.standbys.ids())
 
         for name, volume in zip(NAMES, b.volumes.all(), strict=True):
             assert re.fullmatch(rf"{name}-standby-\d{{8}}-\d{{6}}", volume.name)
             assert (b.read(volume.name), volume.labels) == ("one", {"tier": "1"})
+            assert volume.restore_id == "s1"
         assert b.volumes.standbys.ids() == set()
 
 
