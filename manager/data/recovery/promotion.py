@@ -5,11 +5,11 @@ from dataclasses import replace
 from typing import Final
 
 from common.model.recovery import RecoveredGroup, SourceKind
-from common.model.standby import Promotion, ReplacedData, Standby
-from manager.data.volumes.claims import is_left_by_move, name_of_node
-from manager.data.volumes.histories import history_id, history_of, promoted, stale_data_at
-from manager.data.volumes.lineage import rolled_back_at
-from manager.data.volumes.set_aside import set_aside_name
+from common.model.standby import Promotion, Standby
+from manager.data.recovery.replaced import replaced_data
+from manager.data.volumes.claims import name_of_node
+from manager.data.volumes.histories import history_id, promoted
+from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.standbys import discard, is_superseded_by, release
 from manager.store.changes import Change, Update
 from manager.store.state import State
@@ -25,7 +25,11 @@ def promote(state: State, group: RecoveredGroup, now: float) -> Verdict | str:
     promotion, report = standby.promotion, standby.target
     names = [one.name for one in group.volumes if one.source is SourceKind.STANDBY]
     if promotion is None or promotion.id != group.promotion_id:
-        replaced = {name: _replaced(state, standby, name, now) for name in names}
+        inventory, target_id = Inventory(state), standby.target_id
+        replaced = {
+            name: replaced_data(state, inventory, name, target_id, now, promoted=standby)
+            for name in names
+        }
         promotion = Promotion(id=group.promotion_id, started_at=now, replaced=replaced)
         return Verdict(changes=(Update(object=replace(standby, promotion=promotion, pass_id="")),))
     host = name_of_node(state, standby.target_id)
@@ -55,15 +59,3 @@ def is_installed(state: State, standby: Standby, name: str) -> bool:
     """Whether the target has reported the volume, after this promotion or an earlier one."""
     copy = state.volumes.copy(name, standby.target_id)
     return history_id(copy) == promoted(state, standby, name).id
-
-
-def _replaced(state: State, standby: Standby, name: str, now: float) -> ReplacedData:
-    """Whatever the node has under that name is set aside, unless the standby is a later state of it."""
-    copy = state.volumes.copy(name, standby.target_id)
-    data_at = stale_data_at(copy) if copy else 0.0
-    is_same_history = history_id(copy) == standby.volume(name).history.id
-    is_earlier = is_same_history and standby.data_at > data_at > rolled_back_at(state)
-    if copy is not None and is_left_by_move(copy) and is_earlier:
-        return ReplacedData()
-    keeps_as = set_aside_name(name, now)
-    return ReplacedData(keeps_as=keeps_as, history=history_of(copy), data_at=data_at)

@@ -7,12 +7,9 @@ from common.errors import ConflictError
 from common.model.recovery import RecoveredGroup, Recovery
 from common.model.restore import Restore, VolumeRestore
 from manager.data.recovery.plan import Plan, migrations_to_repeat, recovery_of, services_of
+from manager.data.recovery.replaced import replaced_data
 from manager.data.restores.requests import source_of
-from manager.data.volumes.claims import is_left_by_move
-from manager.data.volumes.histories import history_id, history_of, stale_data_at
 from manager.data.volumes.inventory import InBackup, Inventory
-from manager.data.volumes.lineage import rolled_back_at
-from manager.data.volumes.set_aside import set_aside_name
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import NewId
@@ -59,6 +56,7 @@ def start(
         )
         changes.append(Create(object=restore))
         for one in saved:
+            replaced = replaced_data(state, inventory, one.volume.name, group.target_id, now)
             volume = VolumeRestore(
                 id=new_id(),
                 restore_id=restore.id,
@@ -67,8 +65,11 @@ def start(
                 replaces=True,
                 node_id=group.target_id,
                 services=tuple(sorted(services_of(group))),
+                keeps_as=replaced.keeps_as,
+                kept_history=replaced.history,
+                kept_data_at=replaced.data_at,
             )
-            changes.append(Create(object=_keeping_data(state, inventory, volume, now)))
+            changes.append(Create(object=volume))
     if active is not None:
         return [Update(object=_extended(state, active, groups)), *changes]
     recovery = Recovery(
@@ -100,24 +101,3 @@ def _exclusive(state: State, plan: Plan) -> Iterator[Change]:
         yield Update(object=node)
     if (last := recovery_of(state, plan.node_id)) is not None and not last.is_active:
         yield Delete(table="recovery", id=last.id, basis=last.version)
-
-
-def _keeping_data(
-    state: State, inventory: Inventory, volume: VolumeRestore, now: float
-) -> VolumeRestore:
-    """Whatever the target has under that name is set aside, unless it is the source of a move with a later backup.
-
-    A later copy on a node does not count: that host may be lost during the download. Nor does a move from before a
-    rollback of the swarm: the copy may have become current again.
-    """
-    copy = state.volumes.copy(volume.name, volume.node_id)
-    if copy is not None and is_left_by_move(copy):
-        saved = inventory.of(copy.name).newest_backup(history_id(copy))
-        if saved is not None and saved.data_at > stale_data_at(copy) > rolled_back_at(state):
-            return volume
-    return replace(
-        volume,
-        keeps_as=set_aside_name(volume.name, now),
-        kept_history=history_of(copy),
-        kept_data_at=stale_data_at(copy) if copy else 0.0,
-    )

@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 
 from common.features import STANDBY, is_enabled
-from common.labels.table import VOLUME_STANDBY
 from common.model.node import Node
 from common.model.recovery import Recovery
 from common.model.service import Service
@@ -12,6 +11,7 @@ from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes
 from manager.data.volumes.assignments import copies_of_changed_service
+from manager.data.volumes.standbys import wants_standby
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
@@ -26,7 +26,7 @@ class StandbyPlacementLoop:
 
     def keys(self, state: State) -> Iterable[str]:
         """The sources, and the nodes whose volumes need a standby."""
-        copies = (copy for copy in state.copies.values() if _needs_standby(state, copy))
+        copies = (copy for copy in state.copies.values() if wants_standby(state, copy))
         return sorted(_sources(state).union(copy.node_id for copy in copies))
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
@@ -37,7 +37,7 @@ class StandbyPlacementLoop:
             case Standby() as old, Standby() as new:
                 return old.source_id, new.source_id
             case _:
-                copies = (one for one in _copies(state, changed) if _needs_standby(state, one))
+                copies = (one for one in _copies(state, changed) if wants_standby(state, one))
                 sources = (one.source_id for one in _standbys(state, changed))
                 return [*sources, *(copy.node_id for copy in copies)]
 
@@ -103,11 +103,6 @@ def _sources(state: State) -> set[str]:
 
 def _outline(standby: Standby) -> object:
     return standby.source_id, standby.is_complete, standby.failures, standby.avoided
-
-
-def _needs_standby(state: State, copy: VolumeCopy) -> bool:
-    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
-    return any(VOLUME_STANDBY.name in service.spec.labels for service in services)
 
 
 def _copies(state: State, changed: Changed) -> Iterable[VolumeCopy]:

@@ -40,12 +40,16 @@ def complete_standby(state: State, copy: VolumeCopy) -> Standby | None:
     return next((one for one in standbys_of(state, copy) if one.is_complete), None)
 
 
+def wants_standby(state: State, copy: VolumeCopy) -> bool:
+    """Whether a service that has claimed the copy asks for a standby."""
+    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
+    return any(standby_seconds(service.spec.labels) for service in services)
+
+
 def needs_recovery(state: State, copy: VolumeCopy) -> bool:
     """Whether only a recovery may take its slots to another node. That holds before the first pass too."""
-    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
-    is_wanted = any(standby_seconds(service.spec.labels) for service in services)
     is_local = copy.is_created and not has_options(copy)
-    return (is_wanted and is_local) or complete_standby(state, copy) is not None
+    return (is_local and wants_standby(state, copy)) or complete_standby(state, copy) is not None
 
 
 def is_available(state: State, standby: Standby) -> bool:
