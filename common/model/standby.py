@@ -92,6 +92,8 @@ class Standby(Stored):
     """Since when the source is down and no task can write there; 0.0: one can."""
     promotion: Promotion | None = None
     """Once it is set there is no further pass: the target may have installed some volumes."""
+    failed_ids: tuple[str, ...] = ()
+    """The last few passes that have failed. The source's report of one may arrive after its end."""
 
     @property
     def is_discarded(self) -> bool:

@@ -113,6 +113,8 @@ class StandbyAgents:
         disk, key = self.world.disks.of(assigned.source_id), assigned.pass_id
         if now < self._since.setdefault(key, now) + STEP_SECONDS:
             return None
+        if {assigned.source_id, assigned.target_id} & self.unreachable:
+            return None  # it works only for a target that has connected
         if any(
             name not in disk or disk[name].created_at != at for name, at in assigned.volumes.items()
         ):

@@ -6,6 +6,7 @@ from typing import Final
 from common.aio.backoff import backoff_seconds
 from common.model.node import NodeState
 from common.model.standby import Standby
+from manager.data.standbys.targets import FAILURES_MAX
 from manager.data.volumes.claims import is_missing, is_node_lost, name_of_node
 from manager.data.volumes.groups import VolumeGroup
 from manager.data.volumes.holds import hold_of_move
@@ -98,4 +99,5 @@ def _ended(state: State, standby: Standby, now: float) -> Standby | None:
         error = "it timed out"
     else:
         return None
-    return replace(after, failures=standby.failures + 1, error=error)
+    failed_ids = (*standby.failed_ids, standby.pass_id)[-FAILURES_MAX:]
+    return replace(after, failures=standby.failures + 1, error=error, failed_ids=failed_ids)

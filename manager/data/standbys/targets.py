@@ -51,7 +51,9 @@ def is_failing(standby: Standby) -> bool:
     """Whether its passes fail for a reason that another target may not have."""
     if standby.failures and standby.target.is_full:
         return True
-    return standby.failures >= FAILURES_MAX and not standby.source.error
+    # A source that the target cannot reach reports nothing, so its last error may be of a much earlier pass.
+    is_recent = standby.source.ended_id in (*standby.failed_ids, standby.pass_id)
+    return standby.failures >= FAILURES_MAX and not (standby.source.error and is_recent)
 
 
 def shared_zones(state: State, group: VolumeGroup, node: Node) -> int:

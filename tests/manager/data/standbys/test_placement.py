@@ -130,6 +130,17 @@ async def test_each_node_is_tried_until_one_can_take_it(fault):
         assert (one.standbys(), one.reasons()) == ({"w5": OLD}, {})
 
 
+async def test_only_a_recent_error_of_the_source_excuses_the_target():
+    async with site(others=("w2", "w3")) as one:
+        one.agents.source_error = "I/O error"
+        await one.advance(200)
+        assert [each.target_id for each in one.state.standbys.values()] == [one.ids["w2"]]
+        one.agents.source_error = ""
+        one.agents.unreachable.add(one.ids["w2"])
+        await one.advance(300)
+        assert one.standbys() == {"w3": OLD}
+
+
 async def test_it_goes_to_another_zone():
     async with site(others=("w2", "w3", "w4")) as one:
         for name, zone in (("w1", "a"), ("w2", "a"), ("w4", "b")):
