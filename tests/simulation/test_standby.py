@@ -235,7 +235,7 @@ async def test_a_failover_loses_only_what_it_reports(seed, caplog):
 
 async def test_the_model_notices_a_failover_without_a_fence(monkeypatch):
     for module in (failover, switch):
-        monkeypatch.setattr(module, "running_users", lambda *_: [])
+        monkeypatch.setattr(module, "running_writers", lambda *_: [])
     for seed in range(10):
         if "two writers" in (await run(seed)).faults:
             return

@@ -16,7 +16,7 @@ from manager.data.volumes.claims import (
     name_of_node,
 )
 from manager.data.volumes.histories import history_id, made_current, restored, stale_data_at
-from manager.data.volumes.holds import held_for_recovery, running_users
+from manager.data.volumes.holds import held_for_recovery, running_users, running_writers
 from manager.data.volumes.location import missing_text
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
@@ -67,14 +67,15 @@ def _has_planned_data(state: State, group: RecoveredGroup, volume: RecoveredVolu
 
 
 def writers(state: State, recovery: Recovery, group: RecoveredGroup) -> Iterator[Task]:
-    """The tasks that must stop first. On a node that is down only a lease tells; otherwise the user's word counts."""
+    """The tasks that must stop first. On a node that is down only a writer's lease tells; otherwise the user's word counts."""
     for volume in group.volumes:
         services = {user.service for user in volume.users}
         for node_id in held_for_recovery(state, recovery, volume):
-            for task in running_users(state, node_id, (volume.name,)):
-                is_known = is_leased(task) or not is_node_lost(state, node_id)
-                if is_known and task.service_name in services:
-                    yield task
+            if is_node_lost(state, node_id):
+                tasks = list(filter(is_leased, running_writers(state, node_id, (volume.name,))))
+            else:
+                tasks = running_users(state, node_id, (volume.name,))
+            yield from (task for task in tasks if task.service_name in services)
 
 
 def switched(

@@ -10,18 +10,18 @@ from typing import Final
 from common.errors import ConflictError
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
 from common.model.node import NodeState
+from common.model.service import Service
 from common.model.standby import Standby
-from common.model.task import Task
+from common.model.task import Task, may_run
 from common.model.volume import Failover
-from common.services.disconnect import is_leased
-from common.services.service_volumes import volumes_of_task
+from common.services.disconnect import fence_seconds, is_leased, stop_after_seconds
 from common.services.standby_labels import failover_seconds, max_loss_seconds
 from common.text.spans import exact_span
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
 from manager.data.volumes.claims import name_of_node
 from manager.data.volumes.groups import VolumeGroup, groups_on
-from manager.data.volumes.holds import running_users
+from manager.data.volumes.holds import running_writers
 from manager.data.volumes.lineage import rolled_back_at
 from manager.data.volumes.standbys import complete_standby, is_available
 from manager.store.changes import Change, Update
@@ -60,8 +60,13 @@ def _accepted_loss(group: VolumeGroup) -> float:
 def expected_obstacle(state: State, group: VolumeGroup, interval: float) -> str:
     """What would prevent a failover if the node were lost just before a pass; "" if nothing would."""
     cluster = state.cluster()
-    fence = max(failover_seconds(cluster, one.spec) for one in group.services) if cluster else 0.0
+    fences = (failover_seconds(cluster, one.spec) for one in _writing_services(group) if cluster)
+    fence = max(fences, default=0.0)
     return _unprepared_writer(state, group) or _excessive_loss(group, interval + fence)
+
+
+def _writing_services(group: VolumeGroup) -> list[Service]:
+    return list({one.service.id: one.service for one in group.users if one.volume.writes}.values())
 
 
 def _excessive_loss(group: VolumeGroup, loss: float) -> str:
@@ -81,7 +86,7 @@ def _unprepared_writer(state: State, group: VolumeGroup) -> str:
                 f"service {spec.name} also writes to volume {user.volume.name}, and has no "
                 f"--{VOLUME_FAILOVER_MAX_LOSS.flag}"
             )
-    writers = _writers(state, group.node_id, group.names)
+    writers = running_writers(state, group.node_id, group.names)
     return _without_lease(task for task in writers if task.job_iteration is None)
 
 
@@ -99,7 +104,7 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     if standby is None or not set(group.names) <= set(standby.names):
         return "it has no complete standby"
     why = _unprepared_writer(state, group) or _obstacle(state, group, standby)
-    if why := why or _other_recovery(state, group, now):
+    if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
         return why
     try:
         planned = plan(state, Wanted(node_id=group.node_id, standby=standby), {})
@@ -114,7 +119,7 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
 
 
 def _obstacle(state: State, group: VolumeGroup, standby: Standby) -> str:
-    writers = list(_writers(state, group.node_id, group.names))
+    writers = running_writers(state, group.node_id, group.names)
     if writers or not standby.fenced_at:
         return _without_lease(writers) or "the old task may run until its lease has expired"
     if standby.data_at <= rolled_back_at(state):
@@ -124,6 +129,20 @@ def _obstacle(state: State, group: VolumeGroup, standby: Standby) -> str:
     if not is_available(state, standby):
         return f"its standby is on node {name_of_node(state, standby.target_id)}, which is down too"
     return _excessive_loss(group, standby.fenced_at - standby.data_at)
+
+
+def _idle_writer(state: State, group: VolumeGroup, now: float) -> str:
+    """A service without a task waits as long as a lease would last: if the node only reboots, nothing is lost."""
+    down_at = max(copy.lost_at or now for copy in group.copies)
+    for service in _writing_services(group):
+        spec, tasks = service.spec, state.tasks_of_service(service.id)
+        lease = stop_after_seconds(spec.labels)
+        if lease is None or any(may_run(one) and one.node_id == group.node_id for one in tasks):
+            continue
+        seconds = fence_seconds(lease, spec.task_template.container_spec)
+        if now < down_at + seconds:
+            return f"service {spec.name} waits {exact_span(seconds)} for its node to return"
+    return ""
 
 
 def _other_recovery(state: State, group: VolumeGroup, now: float) -> str:
@@ -140,15 +159,9 @@ def _fence_marks(state: State, node_id: str, now: float) -> Iterator[Change]:
     """A task without a lease is orphaned after a day, which is more than any accepted loss."""
     is_down = _is_down(state, node_id)
     for standby in state.standbys_by_source.of(node_id):
-        is_fenced = is_down and not any(_writers(state, node_id, standby.names))
+        is_fenced = is_down and not running_writers(state, node_id, standby.names)
         if is_fenced != bool(standby.fenced_at):
             yield Update(object=replace(standby, fenced_at=now if is_fenced else 0.0))
-
-
-def _writers(state: State, node_id: str, names: tuple[str, ...]) -> Iterator[Task]:
-    for task in running_users(state, node_id, names):
-        if any(volume.writes and volume.name in names for volume in volumes_of_task(task)):
-            yield task
 
 
 def _is_down(state: State, node_id: str) -> bool:

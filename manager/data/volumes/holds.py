@@ -14,7 +14,12 @@ from common.model.restore import Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
 from common.model.task import Task, may_run
 from common.model.volume import VolumeCopy, VolumeUser
-from common.services.service_volumes import NamedVolume, node_volumes_of_task, volumes_on_node
+from common.services.service_volumes import (
+    NamedVolume,
+    node_volumes_of_task,
+    volumes_of_task,
+    volumes_on_node,
+)
 from manager.data.volumes.claims import (
     active_move,
     host_of,
@@ -60,6 +65,15 @@ def may_have_holds(state: State) -> bool:
 def running_users(state: State, node_id: str, names: Collection[str]) -> list[Task]:
     """The tasks that have not reported their exit, and so may still write to the volumes."""
     return list(filter(may_run, tasks_mounting(state, node_id, names)))
+
+
+def running_writers(state: State, node_id: str, names: Collection[str]) -> list[Task]:
+    """Those of ``running_users`` that have not mounted all of these volumes read-only."""
+    return [
+        task
+        for task in running_users(state, node_id, names)
+        if any(volume.writes and volume.name in names for volume in volumes_of_task(task))
+    ]
 
 
 def holds_of(state: State, service: Service) -> Holds | None:

@@ -1,10 +1,12 @@
 """Recoveries from a standby, by hand and automatic, with all control loops in virtual time."""
 
+from dataclasses import replace
+
 import pytest
 
 from common.errors import ConflictError
 from common.model.node import Availability, NodeState
-from common.model.service import Outcome
+from common.model.service import Outcome, Replicated
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import plan_in_progress, recovery_of
 from manager.data.volumes.histories import history_id
@@ -129,6 +131,41 @@ async def test_a_failover_waits_for_the_lease_reports_its_loss_and_does_not_move
         )
         await forget_lost_histories(one)
         assert one.reasons() == {}
+
+
+@pytest.mark.parametrize(("down_seconds", "rows"), [(45, {"1@w1": NEW}), (55, {"1@w2": OLD})])
+@pytest.mark.parametrize("wakes", [False, True])
+async def test_a_service_without_a_task_waits_as_long_as_its_lease(down_seconds, rows, wakes):
+    async with site(FAILOVER) as one:
+        await one.made.write("b")
+        await one.world.change_spec("db", mode=Replicated(replicas=0))
+        await one.advance(5)
+        await one.lose()
+        await one.world.change_spec("db", mode=Replicated(replicas=int(wakes)))
+        assert "db waits 51s for its node" in one.reasons()["failover-waiting"]
+        await one.advance(down_seconds)
+        await one.set_state("w1", NodeState.READY)
+        await one.world.change_spec("db", mode=Replicated(replicas=1))
+        await one.advance(10)
+        assert one.rows() == rows
+
+
+@pytest.mark.parametrize("replicas", [0, 1])
+async def test_a_reader_that_is_slow_to_stop_does_not_delay_a_failover(replicas):
+    async with site(FAILOVER) as one:
+        await one.made.create("reader", "data:ro", labels=LEASE)
+        template = one.state.services["reader"].spec.task_template
+        slow = replace(template.container_spec, stop_grace_period_seconds=1800)
+        await one.world.change_spec(
+            "reader",
+            task_template=replace(template, container_spec=slow),
+            mode=Replicated(replicas=replicas),
+        )
+        await one.advance(20)
+        assert one.reasons() == {}
+        await one.lose()
+        await one.advance(55)
+        assert one.rows() == {"1@w2": OLD}
 
 
 async def test_a_failover_back_sets_the_lost_writes_aside():
