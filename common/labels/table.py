@@ -52,7 +52,7 @@ class Label(NamedTuple):
     manual: str = ""
     """The section of docs/ that has the details."""
     conflicts_with: tuple[tuple[str, str], ...] = ()
-    """The names and values of labels beside which it must be blank."""
+    """The names and values of labels beside which it must be blank or off."""
 
     def value_in(self, labels: Mapping[str, str]) -> Any:  # noqa: ANN401 - as its type parses it
         """None without a valid value: release 0.1.0 stored labels unchecked."""
@@ -417,10 +417,10 @@ VOLUME_PIN: Final = Label(
 VOLUME_STANDBY: Final = Label(
     "swarmd.volume.standby",
     _SERVICE,
-    values.duration_between(min_seconds=1, max_hours=24),
+    or_off(values.duration_between(min_seconds=1, max_hours=24)),
     Allowed.ANY_VALUE,
     "keep a copy of the service's volumes on another node, and update it at this interval",
-    default="no standby",
+    default="off",
     flag="standby",
     manual="standby.md",
     conflicts_with=((DISCONNECT_REPLACE.name, "true"),),
@@ -429,10 +429,10 @@ VOLUME_FAILOVER_MAX_LOSS: Final = Label(
     "swarmd.volume.failover-max-loss",
     _SERVICE,
     # Below the day after which a task without a lease is marked as orphaned, although it may still run.
-    values.duration_between(min_seconds=1, max_hours=12),
+    or_off(values.duration_between(min_seconds=1, max_hours=12)),
     Allowed.ANY_VALUE,
     "switch to the standby when the node is lost, if that loses at most this period of writes",
-    default="wait for the node",
+    default="off",
     flag="failover-max-loss",
     manual="standby.md#automatic-failover",
 )

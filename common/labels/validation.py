@@ -75,7 +75,7 @@ def parse_values(labels: Mapping[str, str], target: Target, prefix: str = PREFIX
             raise InvalidInputError(f"{name}: {error}") from None
     for name, row in rows.items():
         for other, value in row.conflicts_with:
-            if labels[name].strip() and labels.get(other) == value:
+            if parsed[name] is not None and labels[name].strip() and labels.get(other) == value:
                 raise InvalidInputError(f"{name} cannot be combined with {other}={value}")
     return parsed
 

@@ -230,7 +230,7 @@ def test_a_move_to_the_standby_sends_only_the_difference_and_loses_nothing(
     wait_for("the task", lambda: log(cluster, target) == f"{log(cluster, source)}started\n")
 
 
-def test_removing_the_label_deletes_the_standby(cluster):
+def test_turning_it_off_deletes_the_standby(cluster):
     def copies():
         return sum("table" in files for _, _, files in os.walk(cluster["w1"].data_root / "volumes"))
 
@@ -239,7 +239,9 @@ def test_removing_the_label_deletes_the_standby(cluster):
     wait_for_pass(cluster, "w1", since=0)
     assert copies()
 
-    cluster["m1"].ctl(*re.search(r"`(service update --label-rm .*?)`", PAGE.read_text())[1].split())
+    cluster["m1"].ctl(
+        *re.search(r"`(service update --standby off .*?)`", PAGE.read_text())[1].split()
+    )
 
     wait_for("the standby to go", lambda: not listed(cluster, "Standbys") and not copies())
 

@@ -42,7 +42,7 @@ def check_standby(cluster: Cluster | None, spec: ServiceSpec) -> None:
 def _needs(label: Label, example: str, reason: str) -> InvalidInputError:
     return InvalidInputError(
         f"{VOLUME_FAILOVER_MAX_LOSS.name} needs {label.name}, because {reason}",
-        hint=f"add --{label.flag} {example}, or remove both labels",
+        hint=f"add --{label.flag} {example}, or --{VOLUME_FAILOVER_MAX_LOSS.flag} off",
     )
 
 

@@ -4,9 +4,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from common.labels.table import ROUTE, VOLUME_STANDBY
+from common.labels.table import ROUTE
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
+from common.services.standby_labels import standby_seconds
 from manager.health.access import api_port_problems, credential_problems
 from manager.health.addresses import AddressCheck
 from manager.health.damage import damage_problems
@@ -127,7 +128,7 @@ class Survey:
 
     def _check_standbys(self, only: Sequence[Service] | None) -> Iterator[None]:
         services = self._state.services.values() if only is None else only
-        if not (asking := [one for one in services if VOLUME_STANDBY.name in one.spec.labels]):
+        if not (asking := [one for one in services if standby_seconds(one.spec.labels)]):
             return
         from manager.health.standbys import StandbyCheck  # noqa: PLC0415 - only with standbys
 

@@ -23,7 +23,7 @@ from manager.data.volumes.claims import name_of_node
 from manager.data.volumes.groups import VolumeGroup, groups_on
 from manager.data.volumes.holds import running_writers
 from manager.data.volumes.lineage import rolled_back_at
-from manager.data.volumes.standbys import complete_standby, is_available
+from manager.data.volumes.standbys import complete_standby, is_available, unprepared_writer
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
@@ -62,7 +62,7 @@ def expected_obstacle(state: State, group: VolumeGroup, interval: float) -> str:
     cluster = state.cluster()
     fences = (failover_seconds(cluster, one.spec) for one in _writing_services(group) if cluster)
     fence = max(fences, default=0.0)
-    return _unprepared_writer(state, group) or _excessive_loss(group, interval + fence)
+    return _writer_obstacle(state, group) or _excessive_loss(group, interval + fence)
 
 
 def _writing_services(group: VolumeGroup) -> list[Service]:
@@ -76,16 +76,11 @@ def _excessive_loss(group: VolumeGroup, loss: float) -> str:
     return f"it could lose {exact_span(loss)} of writes, and --{flag} is {exact_span(accepted)}"
 
 
-def _unprepared_writer(state: State, group: VolumeGroup) -> str:
+def _writer_obstacle(state: State, group: VolumeGroup) -> str:
     """A service that would lose writes without having accepted that, or might never stop; "" if there is none."""
     for user in group.users:
-        spec = user.service.spec
-        is_writer = user.volume.writes and user.service.job_status is None
-        if is_writer and max_loss_seconds(spec.labels) is None:
-            return (
-                f"service {spec.name} also writes to volume {user.volume.name}, and has no "
-                f"--{VOLUME_FAILOVER_MAX_LOSS.flag}"
-            )
+        if why := unprepared_writer(user.service, user.volume):
+            return why
     writers = running_writers(state, group.node_id, group.names)
     return _without_lease(task for task in writers if task.job_iteration is None)
 
@@ -103,7 +98,7 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     standby = complete_standby(state, group.copies[0])
     if standby is None or not set(group.names) <= set(standby.names):
         return "it has no complete standby"
-    why = _unprepared_writer(state, group) or _obstacle(state, group, standby)
+    why = _writer_obstacle(state, group) or _obstacle(state, group, standby)
     if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
         return why
     try:

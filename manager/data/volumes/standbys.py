@@ -3,10 +3,14 @@
 import math
 from dataclasses import replace
 
+from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
+from common.model.service import Service
 from common.model.standby import Standby
 from common.model.volume import VolumeCopy
-from common.services.standby_labels import standby_seconds
-from manager.data.volumes.claims import has_options, is_missing, is_node_lost
+from common.services.disconnect import stop_after_seconds
+from common.services.service_volumes import NamedVolume
+from common.services.standby_labels import max_loss_seconds, standby_seconds
+from manager.data.volumes.claims import follows_volumes, has_options, is_missing, is_node_lost
 from manager.data.volumes.groups import VolumeGroup, group_of
 from manager.data.volumes.histories import history_id
 from manager.data.volumes.lineage import rolled_back_at
@@ -50,6 +54,21 @@ def needs_recovery(state: State, copy: VolumeCopy) -> bool:
     """Whether only a recovery may take its slots to another node. That holds before the first pass too."""
     is_local = copy.is_created and not has_options(copy)
     return (is_local and wants_standby(state, copy)) or complete_standby(state, copy) is not None
+
+
+def unprepared_writer(service: Service, volume: NamedVolume) -> str:
+    """Why the service prevents a failover of a volume that it mounts; "" if it does not.
+
+    It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only while it runs.
+    """
+    labels = service.spec.labels
+    if follows_volumes(service) and volume.is_pinned:
+        needed, value = VOLUME_FAILOVER_MAX_LOSS, max_loss_seconds(labels)
+    else:
+        needed, value = DISCONNECT_STOP_AFTER, stop_after_seconds(labels)
+    if value is not None or not volume.writes or service.job_status is not None:
+        return ""
+    return f"service {service.spec.name} also writes to volume {volume.name}, and has no --{needed.flag}"
 
 
 def is_available(state: State, standby: Standby) -> bool:

@@ -11,6 +11,7 @@ from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
 from common.services.scaling import most_replicas
 from common.services.service_volumes import NamedVolume, volumes_of_service
+from common.services.standby_labels import max_loss_seconds
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
 from common.text.wording import and_more
 from manager.data.volumes.anonymous import deploy_warnings
@@ -32,7 +33,7 @@ from manager.data.volumes.groups import suits_all
 from manager.data.volumes.histories import records_histories
 from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.losses import loss_of, recovery_advice
-from manager.data.volumes.standbys import has_lost_source, needs_recovery
+from manager.data.volumes.standbys import has_lost_source, needs_recovery, unprepared_writer
 from manager.store.state import State
 
 WARNINGS_MAX = 20
@@ -133,6 +134,7 @@ def _loss(state: State, copy: VolumeCopy) -> str:
 def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterator[str]:
     copies = [copy for copy in state.volumes.named(volume.name) if not copy.stale]
     yield from _about_options(state, volume, copies)
+    yield from _about_failover(state, service, volume)
     is_local = not volume.options_digest and not any(map(has_options, copies))
     if not (is_local and follows_volumes(service) and volume.is_pinned):
         return
@@ -203,6 +205,23 @@ def _about_sharing(state: State, service: Service, volume: NamedVolume) -> Itera
                 f"the constraints of {service.spec.name} exclude {host_of(state, theirs[0])}: its next run "
                 f"moves volume {volume.name} to another node, which restarts {other.spec.name}"
             )
+
+
+def _about_failover(state: State, service: Service, volume: NamedVolume) -> Iterator[str]:
+    """By the specs, since a new service has no claim yet."""
+    copies = state.volumes.named(volume.name)
+    own = _claimed_by(service, copies)
+    for other in state.volumes.services_mounting(volume.name):
+        shared = next(
+            (one for one in volumes_of_service(other, 1) if one.name == volume.name), None
+        )
+        theirs = _claimed_by(other, copies)
+        is_apart = own and theirs and not any(one in theirs for one in own)
+        if other.id == service.id or shared is None or is_apart:
+            continue
+        for asking, writer, mount in ((service, other, shared), (other, service, volume)):
+            if max_loss_seconds(asking.spec.labels) and (why := unprepared_writer(writer, mount)):
+                yield f"service {asking.spec.name} might not fail over: {why}"
 
 
 def _claimed_by(service: Service, copies: Iterable[VolumeCopy]) -> list[VolumeCopy]:

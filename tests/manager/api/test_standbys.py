@@ -19,6 +19,7 @@ REFUSED = [
     ("must be from 1s to 24h", {"swarmd.volume.standby": "0s"}, {}),
     ("must be from 1s to 12h", FAILOVER | {LOSS: "24h"}, {}),
     ("add --standby 1m", LEASE | {LOSS: "5m"}, {}),
+    ("or --failover-max-loss off", FAILOVER | {"swarmd.volume.standby": "off"}, {}),
     ("add --disconnect-stop-after 30s", STANDBY | {LOSS: "5m"}, {}),
     ("must be at least 2m11s", FAILOVER | {LOSS: "2m10s"}, {}),
     ("cannot be combined", STANDBY | {"swarmd.disconnect.replace": "true"}, {}),
@@ -38,6 +39,12 @@ async def test_labels_that_could_not_work_are_refused():
             assert (status, text in message) == (400, True), message
         status, answer = await swarm.create(spec(container=DATA, Labels=FAILOVER | {LOSS: "2m11s"}))
         assert status == 201, answer
+
+
+async def test_off_needs_nothing_and_conflicts_with_nothing(swarm):
+    labels = {"swarmd.volume.standby": "off", LOSS: "off", "swarmd.disconnect.replace": "true"}
+    status, answer = await swarm.call("POST", "/services/create", json=spec(Labels=labels))
+    assert status == 201, answer
 
 
 async def test_every_manager_must_support_it(swarm):

@@ -10,7 +10,7 @@ from common.model.service import Outcome, Replicated
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import plan_in_progress, recovery_of
 from manager.data.volumes.histories import history_id
-from manager.data.volumes.warnings import abandonment_warnings
+from manager.data.volumes.warnings import abandonment_warnings, service_warnings
 from manager.store.snapshot import unpack_snapshot
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.support.standby_site import FAILOVER, LEASE, STANDBY, site
@@ -234,6 +234,26 @@ async def test_every_writer_must_have_accepted_the_loss(mount, fails_over):
         await one.lose()
         await one.advance(100)
         assert (bool(one.rows()), bool(one.rows("other"))) == (fails_over, fails_over)
+
+
+@pytest.mark.parametrize(
+    ("mount", "labels", "flag"),
+    [
+        ("data", {}, "--failover-max-loss"),
+        ("data", FAILOVER | {"swarmd.volume.failover-max-loss": "off"}, "--failover-max-loss"),
+        ("data", {"swarmd.volume.pin": "false"}, "--disconnect-stop-after"),
+        ("data", LEASE | {"swarmd.volume.pin": "false"}, ""),
+        ("data", FAILOVER, ""),
+        ("data:ro", {}, ""),
+    ],
+)
+async def test_both_services_are_warned_of_a_writer_that_prevents_a_failover(mount, labels, flag):
+    async with site(FAILOVER) as one:
+        await one.made.create("other", mount, labels=labels, on="node.hostname==w1")
+        text = f"service db might not fail over: service other also writes to volume data, and has no {flag}"
+        for service in one.state.services.values():
+            assert service_warnings(one.state, service) == ([text] if flag else [])
+        assert ("failover-impossible" in one.reasons()) == bool(flag)
 
 
 async def test_a_state_that_was_rolled_back_is_no_fence():

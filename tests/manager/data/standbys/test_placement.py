@@ -160,7 +160,7 @@ async def test_a_new_volume_joins_the_others():
         assert [each.names for each in one.state.standbys.values()] == [("data", "files", "wal")]
 
 
-@pytest.mark.parametrize("cause", ["label", "service", "constraint"])
+@pytest.mark.parametrize("cause", ["label", "off", "service", "constraint"])
 @pytest.mark.parametrize("is_lost", [False, True])
 async def test_an_unwanted_standby_is_deleted_unless_it_is_the_last_copy(cause, is_lost):
     async with site() as one:
@@ -168,6 +168,8 @@ async def test_an_unwanted_standby_is_deleted_unless_it_is_the_last_copy(cause, 
             await one.lose()
         if cause == "label":
             await one.world.change_spec("db", labels={})
+        elif cause == "off":
+            await one.world.change_spec("db", labels=dict.fromkeys(STANDBY, "off"))
         elif cause == "service":
             await one.world.store.propose([Delete(table="service", id="db")])
         else:
