@@ -18,17 +18,21 @@ from common.engine_api.streaming import while_connected
 from common.errors import InvalidInputError
 from common.events import Event, EventLog
 from common.model.config import Config
-from common.model.engine_json import NANOSECONDS, in_nanoseconds
+from common.model.engine_json import NANOSECONDS, in_nanoseconds, rfc3339
 from common.model.network import Network
 from common.model.node import Node
+from common.model.recovery import Recovery
 from common.model.secret import Secret
 from common.model.service import Replicated, ScalingDecision, Service
 from common.services.revisions import current_revision
 from common.services.scaling import wanted_replicas
 from common.system.clock import Clock
+from common.text.spans import exact_span
 from manager.api.interfaces import SwarmNode
 from manager.api.service_uses import is_image
+from manager.data.volumes.claims import name_of_node
 from manager.store.kinds import StoredObject
+from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import Changed, WatchLaggedError
 
@@ -173,7 +177,7 @@ def render_event(event: Event) -> Json:
 
 async def tell_swarm_events(store: Store, events: EventLog) -> Never:
     """Publishes the events of swarm objects while this node is a manager."""
-    async with store.watch(Service, Node, Secret, Config, Network) as watch:
+    async with store.watch(Service, Node, Secret, Config, Network, Recovery) as watch:
         while True:
             try:
                 committed = await anext(watch)
@@ -181,11 +185,11 @@ async def tell_swarm_events(store: Store, events: EventLog) -> Never:
                 log.warning("swarm events were dropped: too many changes at once")
                 continue
             for changed in committed.changed:
-                for kind, action, actor_id, attributes in events_of(changed):
+                for kind, action, actor_id, attributes in events_of(changed, store.state):
                     events.tell(kind, action, actor_id, attributes, scope="swarm")
 
 
-def events_of(changed: Changed) -> Iterator[Told]:
+def events_of(changed: Changed, state: State) -> Iterator[Told]:
     """The events for a change: services, nodes, secrets and configs are created, updated and removed, as in Docker.
 
     Networks have no update events: only the allocator updates them.
@@ -193,6 +197,8 @@ def events_of(changed: Changed) -> Iterator[Told]:
     item = changed.new if changed.new is not None else changed.old
     if isinstance(item, Network):
         yield from _events_of_network(item, changed)
+    if isinstance(changed.old, Recovery) and isinstance(changed.new, Recovery):
+        yield from _events_of_recovery(state, changed.old, changed.new)
     if not isinstance(item, (Service, Node, Secret, Config)):
         return
     if changed.old is None:
@@ -231,6 +237,21 @@ def _events_of_network(network: Network, changed: Changed) -> Iterator[Told]:
         action = "create" if changed.old is None else "remove"
         attributes = {"name": network.spec.name, "type": network.spec.driver.name}
         yield "network", action, network.id, attributes
+
+
+def _events_of_recovery(state: State, old: Recovery, new: Recovery) -> Iterator[Told]:
+    """One for each volume that is switched. Further groups are only appended."""
+    for before, group in zip(old.groups, new.groups, strict=False):
+        for volume in group.volumes if group.switched_at and not before.switched_at else ():
+            attributes = {
+                "node.old": new.node_name,
+                "node.new": name_of_node(state, group.target_id),
+                "source": volume.source.value,
+                "lost": f"writes after {rfc3339(volume.data_at)}" if volume.data_at else "all data",
+            }
+            if (failover := group.failover) is not None:
+                attributes["maxloss"] = exact_span(failover.fenced_at - failover.data_at)
+            yield "volume", "failover" if failover else "recover", volume.name, attributes
 
 
 def _name(item: Service | Node | Secret | Config) -> str:

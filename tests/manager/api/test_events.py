@@ -20,6 +20,7 @@ from common.model.service import (
 )
 from common.model.task import TaskSpec
 from manager.api.events import events_of, tell_swarm_events
+from manager.store.state import State
 from manager.store.watch import Changed
 from tests.support.api_swarm import NOW, ApiSwarm, task_of
 from tests.support.builders import config, secret
@@ -250,7 +251,7 @@ WORDS: dict[str, tuple[Changed, list[Any]]] = {
 
 @pytest.mark.parametrize(("changed", "expected"), WORDS.values(), ids=WORDS)
 def test_tells(changed: Changed, expected: list[Any]) -> None:
-    assert list(events_of(changed)) == expected
+    assert list(events_of(changed, State())) == expected
 
 
 async def test_the_cluster_tells_what_is_committed(swarm: ApiSwarm) -> None:

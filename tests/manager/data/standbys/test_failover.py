@@ -1,12 +1,16 @@
 """Recoveries from a standby, by hand and automatic, with all control loops in virtual time."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
 
 from common.errors import ConflictError
+from common.events import EventLog
+from common.model.engine_json import rfc3339
 from common.model.node import Availability, NodeState
 from common.model.service import Outcome, Replicated
+from manager.api.events import tell_swarm_events
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import plan_in_progress, recovery_of
 from manager.data.volumes.histories import history_id
@@ -166,6 +170,27 @@ async def test_a_reader_that_is_slow_to_stop_does_not_delay_a_failover(replicas)
         await one.lose()
         await one.advance(55)
         assert one.rows() == {"1@w2": OLD}
+
+
+@pytest.mark.parametrize("action", ["failover", "recover"])
+async def test_each_volume_gets_one_event_with_what_was_given_up(action):
+    is_automatic = action == "failover"
+    async with site(FAILOVER if is_automatic else STANDBY) as one, asyncio.TaskGroup() as group:
+        events, (standby,) = EventLog(one.made.clock), one.state.standbys.values()
+        telling = group.create_task(tell_swarm_events(one.world.store, events))
+        await one.lose()
+        await (one.advance(70) if is_automatic else one.recover())
+        telling.cancel()
+        told = [each for each in events.past(0.0, one.made.clock.now()) if each.type == "volume"]
+    attributes = {
+        "node.old": "w1",
+        "node.new": "w2",
+        "source": "standby",
+        "lost": f"writes after {rfc3339(standby.data_at)}",
+    } | ({"maxloss": "58s"} if is_automatic else {})
+    assert [(each.action, each.actor_id, each.attributes) for each in told] == [
+        (action, name, attributes) for name in ("data", "wal")
+    ]
 
 
 async def test_a_failover_back_sets_the_lost_writes_aside():
