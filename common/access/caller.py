@@ -21,6 +21,8 @@ class NodeScope:
     """Repositories that are named after the caller's stacks, but are used by services outside of them."""
     other_volumes: tuple[str, ...] = ()
     """Volumes that are named after the caller's stacks, but have the label of another stack on some node."""
+    undecided_volumes: tuple[str, ...] = ()
+    """Those of the caller's volumes on the node that are kept until an administrator runs ``volume forget``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

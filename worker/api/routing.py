@@ -154,6 +154,7 @@ def routes(parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfer
     use_exec = _deploy_if(roles, container_guards.use_exec)
     read_volume = _deploy_if(roles, volume_guards.inspect, view=roles.view)
     use_volume = _deploy_if(roles, volume_guards.use)
+    remove_volume = _deploy_if(roles, volume_guards.remove)
     return [
         # builds
         Route("POST /build", of_client(lambda own: own.build), build, transfer("image build", "t"), LOCAL),
@@ -226,7 +227,7 @@ def routes(parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfer
         Route("GET /volumes/{name}", volume.inspect, read_volume, quiet("volume inspect"), LOCAL),
         Route("GET /volumes/{name}/export", volume_archives.export, use_volume, transfer("volume export"), LOCAL),
         Route("POST /volumes/{name}/import", volume_archives.import_, use_volume, transfer("volume import"), LOCAL),
-        Route("DELETE /volumes/{name}", volume.remove, use_volume, change("volume remove"), LOCAL),
+        Route("DELETE /volumes/{name}", volume.remove, remove_volume, change("volume remove"), LOCAL),
         # what ``network verify`` asks each node for
         Route(f"GET {REPORT_PATH}", network_report, view, quiet("network verify"), LOCAL, allow_head=True),
     ]  # fmt: skip

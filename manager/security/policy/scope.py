@@ -24,6 +24,11 @@ def on_node(state: State, caller: Caller, node_id: str) -> Caller:
         other_stacks=ownership.other_stacks,
         other_images=tuple(sorted(set(_other_images(ownership)))),
         other_volumes=ownership.other_volumes,
+        undecided_volumes=tuple(
+            copy.name
+            for copy in state.volumes.on_node(node_id)
+            if copy.stale and copy.stale.awaits_decision and ownership.sees_volume(copy.name)
+        ),
     )
     return replace(caller, scope=scope)
 

@@ -7,7 +7,7 @@ from aiohttp import web
 from common.access.caller import Caller, needs_admin, needs_grant
 from common.access.grants import Grant, is_bind_granted, is_granted
 from common.access.ownership import own_stack_of
-from common.errors import NotFoundError
+from common.errors import ForbiddenError, NotFoundError
 from common.model.stack import STACK_LABEL
 from common.privileges import Privilege
 from worker.volumes.local import LocalVolumes
@@ -27,12 +27,22 @@ class VolumeGuards:
             raise NotFoundError(f"get {name}: no such volume")
 
     async def use(self, request: web.Request, caller: Caller) -> None:
-        """Export, import and removal."""
+        """Export and import."""
         name = request.match_info["name"]
         volume = self._volumes.find(name) or Volume(name=name, created_at=0.0)
         if not is_own_volume(volume, caller):
             raise needs_grant(caller, f"volume {name}", Grant.VOLUME, name)
         check_options(name, volume.options, caller)
+
+    async def remove(self, request: web.Request, caller: Caller) -> None:
+        """Giving up the writes that a recovery has lost needs the same role as ``volume forget``."""
+        await self.use(request, caller)
+        if (name := request.match_info["name"]) in caller.scope.undecided_volumes:
+            raise ForbiddenError(
+                f"credential {caller.name} is not allowed to remove volume {name}: this copy may "
+                "have writes that exist nowhere else",
+                hint="an administrator can give them up with `swarmctl volume forget`",
+            )
 
 
 def is_own_volume(volume: Volume, caller: Caller) -> bool:

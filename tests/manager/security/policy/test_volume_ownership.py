@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import ForbiddenError
-from common.model.volume import VolumeCopy, VolumeFacts, copy_id
+from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
 from common.protocol.volume_messages import VolumeInventory
 from manager.dispatcher.volume_reports import inventory_updates
 from manager.security.policy.ownership import Ownership
@@ -18,11 +18,11 @@ OTHERS = pytest.mark.parametrize(
 )
 
 
-async def add_copy(swarm, name, stack, node_id="elsewhere"):
+async def add_copy(swarm, name, stack, node_id="elsewhere", **fields):
     facts = VolumeFacts(name=name, has_data=True, stack=stack)
     key = copy_id(name, node_id)
     await swarm.root.add(
-        VolumeCopy(id=key, name=name, node_id=node_id, facts=facts, is_created=True)
+        VolumeCopy(id=key, name=name, node_id=node_id, facts=facts, is_created=True, **fields)
     )
 
 
@@ -83,3 +83,14 @@ async def test_a_volume_whose_directory_has_disappeared_keeps_its_stack(swarm):
     await swarm.root.store.propose([one.change(state) for one in updates])
     assert state.volumes.copy("shop_orders", NODE_ID).facts.is_missing
     assert not Ownership(state, deployer()).owns_volume("shop_orders")
+
+
+@pytest.mark.parametrize("reason", StaleReason)
+async def test_only_an_administrator_gives_up_what_a_recovery_has_kept(swarm, reason):
+    stale = Staleness(reason=reason, since=1.0, successor="w2")
+    for name in ("shop_old", "billing_old"):
+        await add_copy(swarm, name, "", NODE_ID, stale=stale)
+    await add_copy(swarm, "shop_far", "", stale=stale)
+    scope = on_node(swarm.root.store.state, deployer(), NODE_ID).scope
+    is_kept = reason in (StaleReason.RECOVERED, StaleReason.STANDBY)
+    assert scope.undecided_volumes == (("shop_old",) if is_kept else ())

@@ -136,6 +136,15 @@ async def test_creating_a_volume(api, body, grants, expected):
     assert len(api.node.parts.volumes.all()) == 2 + (expected == 201)
 
 
+async def test_a_copy_with_lost_writes_can_be_exported_but_not_removed(api):
+    caller = deployer(scope=NodeScope(undecided_volumes=("shop_data",)))
+
+    status, body = await api.send(caller, "DELETE /volumes/shop_data?force=1")
+
+    assert (status, "volume forget" in str(body)) == (403, True)
+    assert (await api.send(caller, "GET /volumes/shop_data/export"))[0] == 200
+
+
 async def test_an_existing_volume_is_judged_by_its_label_and_options(api):
     volumes = api.node.parts.volumes
     await volumes.create("shop_host", driver=Driver(name="local", options=BIND))
