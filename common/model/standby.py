@@ -94,16 +94,18 @@ class Standby(Stored):
     """Once it is set there is no further pass: the target may have installed some volumes."""
     failed_ids: tuple[str, ...] = ()
     """The last few passes that have failed. The source's report of one may arrive after its end."""
+    discarded: tuple[StandbyVolume, ...] = ()
+    """The former ``volumes`` of one that is to be deleted. It then has neither volumes nor a source."""
 
     @property
     def is_discarded(self) -> bool:
         """Whether this is only the order to delete the data. Without one, its target keeps that as volumes."""
-        return not self.volumes
+        return bool(self.discarded)
 
     @property
     def is_complete(self) -> bool:
         """Whether the target has the data of a whole pass."""
-        return bool(self.data_at) and self.target.has_data
+        return bool(self.data_at) and self.target.has_data and not self.is_discarded
 
     @property
     def names(self) -> tuple[str, ...]:

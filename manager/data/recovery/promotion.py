@@ -7,10 +7,10 @@ from typing import Final
 from common.model.recovery import RecoveredGroup, SourceKind
 from common.model.standby import Promotion, Standby
 from manager.data.recovery.replaced import replaced_data
+from manager.data.recovery.retirement import discard, release, written_until
 from manager.data.volumes.claims import name_of_node
 from manager.data.volumes.histories import history_id, promoted
 from manager.data.volumes.inventory import Inventory
-from manager.data.volumes.standbys import discard, is_superseded_by, release
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
@@ -48,7 +48,7 @@ def superseded_standbys(state: State, node_id: str, group: RecoveredGroup) -> It
     recovered = {(one.name, one.history_id): one.data_at for one in group.volumes}
     for standby in state.standbys_by_source.of(node_id):
         moments = (recovered.get((one.name, one.history.id)) for one in standby.volumes)
-        is_older = all(at is not None and is_superseded_by(state, standby, at) for at in moments)
+        is_older = all(at is not None and written_until(state, standby) <= at for at in moments)
         if standby.id == group.standby_id:
             yield release(standby)
         elif is_older:

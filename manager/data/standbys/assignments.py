@@ -3,17 +3,22 @@
 from common.model.node import share_address
 from common.model.standby import Standby
 from common.protocol.volume_messages import AssignedPromotion, AssignedStandby
+from manager.data.recovery.retirement import is_superseded
 from manager.data.volumes.assignments import images_of, tasks_of_standby
 from manager.data.volumes.standbys import is_used_by_recovery
 from manager.store.state import State
 
 
 def standby_assignments(state: State, node_id: str) -> tuple[AssignedStandby, ...]:
-    """Only the target gets the images, with their registry credentials."""
+    """Only the target gets the images, with their registry credentials.
+
+    A target that was away must not find the order to delete what has become the last copy since.
+    """
     standbys = (*state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id))
     return tuple(
         _assigned(state, one, is_target=one.target_id == node_id)
         for one in sorted(standbys, key=lambda one: one.id)
+        if not one.is_discarded or is_superseded(state, one)
     )
 
 

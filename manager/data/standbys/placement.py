@@ -7,19 +7,16 @@ from typing import Final
 from common.model.node import Node, NodeState
 from common.model.standby import Standby, StandbyProgress, StandbyVolume
 from common.model.volume import StaleReason
+from manager.data.recovery.retirement import is_superseded, release, retire
 from manager.data.standbys import targets
 from manager.data.volumes.claims import is_missing, is_node_lost
 from manager.data.volumes.groups import VolumeGroup, groups_on, suits_all
 from manager.data.volumes.histories import history_id, history_of
-from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.standbys import (
     copied_group,
-    discard,
     has_lost_source,
-    is_superseded_by,
     is_used_by_move,
     is_used_by_recovery,
-    release,
     source_copies,
     standbys_of,
     wanted_interval,
@@ -45,7 +42,7 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
         return Verdict(look_again_at=now + RECHECK_SECONDS)
     if not _is_ready(state, node_id):  # its standbys may be all that is left
         unusable = (one for one in standbys if _is_passed_over(state, one))
-        return Verdict(changes=tuple(_retire(state, one) for one in unusable))
+        return Verdict(changes=tuple(retire(state, one) for one in unusable))
     groups = [group for group in groups_on(state, node_id) if wanted_interval(group)]
     kept = {one.id for one in standbys if _is_indispensable(state, one)}
     for group in groups:
@@ -55,26 +52,17 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
                 return Verdict(changes=(Update(object=one) if known else Create(object=one),))
         kept.update(one.id for one in wanted)
     return Verdict(
-        changes=tuple(_retire(state, one) for one in standbys if one.id not in kept),
+        changes=tuple(retire(state, one) for one in standbys if one.id not in kept),
         look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
     )
 
 
 def await_deletion(state: State, standby: Standby) -> Verdict:
-    """Deletes the record of a discarded standby once its node has deleted the data, or was removed."""
+    """Deletes the record of a discarded standby once its node has deleted the data, or is not to."""
     is_done = standby.target.ended_id == standby.id or standby.target_id not in state.nodes
-    return Verdict(changes=(release(standby),) if is_done else ())
-
-
-def _retire(state: State, standby: Standby) -> Change:
-    """Its data is deleted only if a node that is up, or a backup, has each volume as of that time or later."""
-    inventory = Inventory(state)
-    for volume in standby.volumes:
-        data = inventory.of(volume.name).histories.get(volume.history.id)
-        others = [*(one for one in data.copies if one.is_available), *data.backups] if data else []
-        if not any(is_superseded_by(state, standby, one.data_at) for one in others):
-            return release(standby)
-    return discard(standby)
+    if is_done or (_is_ready(state, standby.target_id) and not is_superseded(state, standby)):
+        return Verdict(changes=(release(standby),))
+    return Verdict()
 
 
 def _is_passed_over(state: State, standby: Standby) -> bool:
@@ -107,7 +95,7 @@ def _relocated(state: State, standby: Standby) -> Change | None:
     if len(holders) != 1 or standby.source_id in holders:
         return None
     if standby.target_id in holders:
-        return _retire(state, standby)
+        return retire(state, standby)
     moved = replace(standby, source_id=holders.pop(), source=StandbyProgress())
     return Update(object=replace(moved, pass_id="", fenced_at=0.0))
 

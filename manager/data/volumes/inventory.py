@@ -152,6 +152,18 @@ class VolumeData:
             key = data.history.parent_id
         return False
 
+    def has_writes(self, key: str, moment: float) -> bool:
+        """Whether an available copy or a backup has a history up to that time, even if it has branched since."""
+        for found in self.histories.values():
+            own: list[Source] = [*(one for one in found.copies if one.is_available), *found.backups]
+            until, at = max((one.data_at for one in own), default=-math.inf), found.history.id
+            left = dict(self.histories)
+            while at != key and (data := left.pop(at, None)):
+                at, until = data.history.parent_id, min(until, data.history.branched_at)
+            if at == key and until >= moment:
+                return True
+        return False
+
     def is_continued_by(self, copy: VolumeCopy, current: VolumeCopy) -> bool:
         """Whether a current copy has all writes of the source of a move, even if its history has branched since."""
         earlier = () if current.stale else self.sources(history_id(current))

@@ -1,8 +1,5 @@
 """Basic questions about standbys. ``manager.data.standbys`` makes the decisions."""
 
-import math
-from dataclasses import replace
-
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
 from common.model.service import Service
 from common.model.standby import Standby
@@ -13,8 +10,6 @@ from common.services.standby_labels import max_loss_seconds, standby_seconds
 from manager.data.volumes.claims import follows_volumes, has_options, is_missing, is_node_lost
 from manager.data.volumes.groups import VolumeGroup, group_of
 from manager.data.volumes.histories import history_id
-from manager.data.volumes.lineage import rolled_back_at
-from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 
 
@@ -116,21 +111,3 @@ def has_lost_source(state: State, standby: Standby) -> bool:
     """Whether it has data that its source cannot provide now, and so may be the last copy."""
     is_gone = any(map(is_missing, source_copies(state, standby)))
     return standby.is_complete and (is_gone or is_node_lost(state, standby.source_id))
-
-
-def is_superseded_by(state: State, standby: Standby, data_at: float) -> bool:
-    """Whether data of that time has its writes. A rollback of the swarm may have lost the record of later passes."""
-    is_dated = standby.data_at >= rolled_back_at(state)
-    return data_at >= (standby.data_at if is_dated else math.inf)
-
-
-def discard(standby: Standby) -> Change:
-    """Has its node delete the data. The record stays until the node confirms that."""
-    return Update(
-        object=replace(standby, volumes=(), source_id="", data_at=0.0, pass_id="", promotion=None)
-    )
-
-
-def release(standby: Standby) -> Change:
-    """Deletes only the record, as a rollback of the swarm may. Its node keeps the data as ordinary volumes."""
-    return Delete(table="standby", id=standby.id, basis=standby.version)

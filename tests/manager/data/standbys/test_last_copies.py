@@ -139,6 +139,28 @@ async def test_the_order_to_delete_a_standby_waits_for_its_node(is_removed):
         assert bool(one.agents.stored[one.ids["w2"]]) == is_removed
 
 
+async def test_a_node_that_was_away_keeps_what_has_become_the_last_copy():
+    async with site() as one:
+        await one.lose("w2")
+        await one.world.change_spec("db", labels={})
+        await one.advance(20)
+        await one.lose()
+        await one.set_state("w2", NodeState.READY)
+        assert (len(one.state.standbys), one.kept("w2")) == (0, OLD)
+
+
+async def test_a_node_that_was_away_deletes_what_a_failover_has_continued():
+    async with site(FAILOVER, ("w2", "w3")) as one:
+        await one.lose("w2")
+        await one.advance(20)
+        await one.lose()
+        await one.advance(60)
+        await one.set_state("w2", NodeState.READY)
+        await one.advance(20)
+        assert (one.rows(), one.standbys(), one.kept("w2")) == ({"1@w3": OLD}, {"w2": OLD}, [])
+        assert len(one.agents.stored[one.ids["w2"]]) == 1
+
+
 async def test_a_name_alone_does_not_make_a_volume_a_standby():
     async with site({}) as one:
         name = "pg-standby-20260301-120000"

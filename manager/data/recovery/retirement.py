@@ -1,0 +1,38 @@
+"""The end of a standby: its node deletes the data only if other data has all its writes, and otherwise keeps it."""
+
+import math
+from dataclasses import replace
+
+from common.model.standby import Standby
+from manager.data.volumes.inventory import Inventory
+from manager.data.volumes.lineage import rolled_back_at
+from manager.store.changes import Change, Delete, Update
+from manager.store.state import State
+
+
+def retire(state: State, standby: Standby) -> Change:
+    """Ends a standby that is no longer needed."""
+    return discard(standby) if is_superseded(state, standby) else release(standby)
+
+
+def discard(standby: Standby) -> Change:
+    """Has its node delete the data. The record stays until the node confirms that."""
+    order = replace(standby, discarded=standby.volumes, volumes=(), source_id="")
+    return Update(object=replace(order, pass_id="", promotion=None))
+
+
+def release(standby: Standby) -> Change:
+    """Deletes only the record, as a rollback of the swarm may. Its node keeps the data as ordinary volumes."""
+    return Delete(table="standby", id=standby.id, basis=standby.version)
+
+
+def is_superseded(state: State, standby: Standby) -> bool:
+    """Whether a node that is up, or a backup, has the writes of each of its volumes."""
+    inventory, until = Inventory(state), written_until(state, standby)
+    volumes = standby.volumes or standby.discarded
+    return all(inventory.of(one.name).has_writes(one.history.id, until) for one in volumes)
+
+
+def written_until(state: State, standby: Standby) -> float:
+    """The time of its data; infinite if a rollback of the swarm may have lost the record of later passes."""
+    return standby.data_at if standby.data_at >= rolled_back_at(state) else math.inf
