@@ -9,7 +9,7 @@ from manager.data.volumes.set_aside import set_aside_name
 from manager.store.state import State
 
 
-def replaced_data(  # noqa: PLR0913 - one value each
+def replaced_data(
     state: State,
     inventory: Inventory,
     name: str,

@@ -34,5 +34,5 @@ def is_superseded(state: State, standby: Standby) -> bool:
 
 
 def written_until(state: State, standby: Standby) -> float:
-    """The time of its data; infinite if a rollback of the swarm may have lost the record of later passes."""
-    return standby.data_at if standby.data_at >= rolled_back_at(state) else math.inf
+    """The time of its data; infinite if no pass is recorded, or a rollback of the swarm may have lost later ones."""
+    return standby.data_at if standby.data_at > rolled_back_at(state) else math.inf

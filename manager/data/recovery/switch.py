@@ -67,7 +67,7 @@ def _has_planned_data(state: State, group: RecoveredGroup, volume: RecoveredVolu
 
 
 def writers(state: State, recovery: Recovery, group: RecoveredGroup) -> Iterator[Task]:
-    """The tasks that must stop first. On a node that is down only a writer's lease tells; otherwise the user's word counts."""
+    """The tasks that must stop first. On a node that is down only writers with a lease are waited for."""
     for volume in group.volumes:
         services = {user.service for user in volume.users}
         for node_id in held_for_recovery(state, recovery, volume):

@@ -32,6 +32,7 @@ from manager.data.volumes.histories import (
     saved_at,
     stale_data_at,
 )
+from manager.data.volumes.lineage import rolled_back_at
 from manager.data.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
 from manager.data.volumes.node_volumes import node_volumes
 from manager.store.state import State
@@ -154,8 +155,12 @@ class VolumeData:
 
     def has_writes(self, key: str, moment: float) -> bool:
         """Whether an available copy or a backup has a history up to that time, even if it has branched since."""
+        is_trusted = not rolled_back_at(self._state)
         for found in self.histories.values():
-            own: list[Source] = [*(one for one in found.copies if one.is_available), *found.backups]
+            copies = (
+                one for one in found.copies if is_trusted or _is_vouched_for(one.copy, moment)
+            )
+            own: list[Source] = [*(one for one in copies if one.is_available), *found.backups]
             until, at = max((one.data_at for one in own), default=-math.inf), found.history.id
             left = dict(self.histories)
             while at != key and (data := left.pop(at, None)):

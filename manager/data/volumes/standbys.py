@@ -54,7 +54,8 @@ def needs_recovery(state: State, copy: VolumeCopy) -> bool:
 def unprepared_writer(service: Service, volume: NamedVolume) -> str:
     """Why the service prevents a failover of a volume that it mounts; "" if it does not.
 
-    It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only while it runs.
+    It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only
+    while it runs.
     """
     labels = service.spec.labels
     if follows_volumes(service) and volume.is_pinned:

@@ -161,6 +161,16 @@ async def test_a_node_that_was_away_deletes_what_a_failover_has_continued():
         assert len(one.agents.stored[one.ids["w2"]]) == 1
 
 
+async def test_a_first_pass_that_was_never_reported_outlasts_an_empty_recovery():
+    async with site({}) as one:
+        await one.world.change_spec("db", labels=STANDBY)
+        while not one.agents.stored[one.ids["w2"]]:
+            await one.advance(0.2)
+        await one.lose()
+        assert (one.standbys(), await one.recover(empty=("data", "wal"))) == ({}, "")
+        assert one.kept("w2") == OLD
+
+
 async def test_a_name_alone_does_not_make_a_volume_a_standby():
     async with site({}) as one:
         name = "pg-standby-20260301-120000"
