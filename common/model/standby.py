@@ -20,7 +20,10 @@ class StandbyProgress:
     """What the source or the target reports about a standby."""
 
     ended_id: str = ""
-    """The last pass or promotion in which this node has finished its part, with or without success."""
+    """The last pass or promotion in which this node has finished its part, with or without success.
+
+    The standby's own id confirms that the target has deleted it.
+    """
     error: str = ""
     """Why that failed on this node."""
     is_full: bool = False
@@ -94,11 +97,20 @@ class Standby(Stored):
     """Once it is set there is no further pass: the target may have installed some volumes."""
     freezes: tuple[Seconds, ...] = ()
     """Those of the source's last ``FREEZES_KEPT`` passes, the latest last. Written by the dispatcher."""
+    failed_ids: tuple[str, ...] = ()
+    """The last few passes that have failed. The source's report of one may arrive after its end."""
+    discarded: tuple[StandbyVolume, ...] = ()
+    """The former ``volumes`` of one that is to be deleted. It then has neither volumes nor a source."""
+
+    @property
+    def is_discarded(self) -> bool:
+        """Whether this is only the order to delete the data. Without one, its target keeps that as volumes."""
+        return bool(self.discarded)
 
     @property
     def is_complete(self) -> bool:
         """Whether the target has the data of a whole pass."""
-        return bool(self.data_at) and self.target.has_data
+        return bool(self.data_at) and self.target.has_data and not self.is_discarded
 
     @property
     def names(self) -> tuple[str, ...]:

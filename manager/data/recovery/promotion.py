@@ -5,12 +5,13 @@ from dataclasses import replace
 from typing import Final
 
 from common.model.recovery import RecoveredGroup, SourceKind
-from common.model.standby import Promotion, ReplacedData, Standby
-from manager.data.volumes.claims import is_left_by_move, name_of_node
-from manager.data.volumes.histories import history_id, history_of, promoted, stale_data_at
-from manager.data.volumes.lineage import rolled_back_at
-from manager.data.volumes.set_aside import set_aside_name
-from manager.store.changes import Change, Delete, Update
+from common.model.standby import Promotion, Standby
+from manager.data.recovery.replaced import replaced_data
+from manager.data.recovery.retirement import discard, release, written_until
+from manager.data.volumes.claims import name_of_node
+from manager.data.volumes.histories import history_id, promoted
+from manager.data.volumes.inventory import Inventory
+from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
 
@@ -24,7 +25,11 @@ def promote(state: State, group: RecoveredGroup, now: float) -> Verdict | str:
     promotion, report = standby.promotion, standby.target
     names = [one.name for one in group.volumes if one.source is SourceKind.STANDBY]
     if promotion is None or promotion.id != group.promotion_id:
-        replaced = {name: _replaced(state, standby, name, now) for name in names}
+        inventory, target_id = Inventory(state), standby.target_id
+        replaced = {
+            name: replaced_data(state, inventory, name, target_id, now, promoted=standby)
+            for name in names
+        }
         promotion = Promotion(id=group.promotion_id, started_at=now, replaced=replaced)
         return Verdict(changes=(Update(object=replace(standby, promotion=promotion, pass_id="")),))
     host = name_of_node(state, standby.target_id)
@@ -39,28 +44,18 @@ def promote(state: State, group: RecoveredGroup, now: float) -> Verdict | str:
 
 
 def superseded_standbys(state: State, node_id: str, group: RecoveredGroup) -> Iterator[Change]:
-    """Deletes the standby that the group has used, and those with older data."""
+    """Deletes those with older data. Of the one that the group has used, the volumes that it has left out are kept."""
     recovered = {(one.name, one.history_id): one.data_at for one in group.volumes}
     for standby in state.standbys_by_source.of(node_id):
         moments = (recovered.get((one.name, one.history.id)) for one in standby.volumes)
-        is_older = all(at is not None and standby.data_at <= at for at in moments)
-        if is_older or standby.id == group.standby_id:
-            yield Delete(table="standby", id=standby.id, basis=standby.version)
+        is_older = all(at is not None and written_until(state, standby) <= at for at in moments)
+        if standby.id == group.standby_id:
+            yield release(standby)
+        elif is_older:
+            yield discard(standby)
 
 
 def is_installed(state: State, standby: Standby, name: str) -> bool:
     """Whether the target has reported the volume, after this promotion or an earlier one."""
     copy = state.volumes.copy(name, standby.target_id)
     return history_id(copy) == promoted(state, standby, name).id
-
-
-def _replaced(state: State, standby: Standby, name: str, now: float) -> ReplacedData:
-    """Whatever the node has under that name is set aside, unless the standby is a later state of it."""
-    copy = state.volumes.copy(name, standby.target_id)
-    data_at = stale_data_at(copy) if copy else 0.0
-    is_same_history = history_id(copy) == standby.volume(name).history.id
-    is_earlier = is_same_history and standby.data_at > data_at > rolled_back_at(state)
-    if copy is not None and is_left_by_move(copy) and is_earlier:
-        return ReplacedData()
-    keeps_as = set_aside_name(name, now)
-    return ReplacedData(keeps_as=keeps_as, history=history_of(copy), data_at=data_at)

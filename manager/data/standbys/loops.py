@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 
 from common.features import STANDBY, is_enabled
-from common.labels.table import VOLUME_STANDBY
 from common.model.node import Node
 from common.model.recovery import Recovery
 from common.model.service import Service
@@ -12,6 +11,7 @@ from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes
 from manager.data.volumes.assignments import copies_of_changed_service
+from manager.data.volumes.standbys import wants_standby
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
@@ -26,7 +26,7 @@ class StandbyPlacementLoop:
 
     def keys(self, state: State) -> Iterable[str]:
         """The sources, and the nodes whose volumes need a standby."""
-        copies = (copy for copy in state.copies.values() if _needs_standby(state, copy))
+        copies = (copy for copy in state.copies.values() if wants_standby(state, copy))
         return sorted(_sources(state).union(copy.node_id for copy in copies))
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
@@ -37,7 +37,7 @@ class StandbyPlacementLoop:
             case Standby() as old, Standby() as new:
                 return old.source_id, new.source_id
             case _:
-                copies = (one for one in _copies(state, changed) if _needs_standby(state, one))
+                copies = (one for one in _copies(state, changed) if wants_standby(state, one))
                 sources = (one.source_id for one in _standbys(state, changed))
                 return [*sources, *(copy.node_id for copy in copies)]
 
@@ -49,7 +49,7 @@ class StandbyPlacementLoop:
 
 
 class StandbyPassLoop:
-    """Requests passes; its key is the id of a standby."""
+    """Requests passes, and awaits the deletion of a discarded standby; its key is the id of a standby."""
 
     name = "standby passes"
     kinds = (Node, Service, VolumeCopy, Recovery, Standby)
@@ -65,10 +65,14 @@ class StandbyPassLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
         """Decides about one standby."""
-        from manager.data.standbys.passes import advance  # noqa: PLC0415 - only with standbys
+        from manager.data.standbys import passes, placement  # noqa: PLC0415 - only with standbys
 
         standby = state.standbys.get(key)
-        return Verdict() if standby is None else advance(state, standby, now, new_id)
+        if standby is None:
+            return Verdict()
+        if standby.is_discarded:
+            return placement.await_deletion(state, standby)
+        return passes.advance(state, standby, now, new_id)
 
 
 class FailoverLoop:
@@ -94,16 +98,11 @@ class FailoverLoop:
 
 
 def _sources(state: State) -> set[str]:
-    return {one.source_id for one in state.standbys.values()}
+    return {one.source_id for one in state.standbys.values() if not one.is_discarded}
 
 
 def _outline(standby: Standby) -> object:
     return standby.source_id, standby.is_complete, standby.failures, standby.avoided
-
-
-def _needs_standby(state: State, copy: VolumeCopy) -> bool:
-    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
-    return any(VOLUME_STANDBY.name in service.spec.labels for service in services)
 
 
 def _copies(state: State, changed: Changed) -> Iterable[VolumeCopy]:
@@ -119,7 +118,8 @@ def _copies(state: State, changed: Changed) -> Iterable[VolumeCopy]:
 def _standbys(state: State, changed: Changed) -> Iterable[Standby]:
     match changed.new or changed.old:
         case Standby() as standby:
-            return standby, *state.standbys_by_volume.of(standby.names[0])
+            others = () if standby.is_discarded else state.standbys_by_volume.of(standby.names[0])
+            return standby, *others
         case Node(id=node_id) | Recovery(node_id=node_id):
             return *state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id)
         case Task() as task:

@@ -32,6 +32,7 @@ from manager.data.volumes.histories import (
     saved_at,
     stale_data_at,
 )
+from manager.data.volumes.lineage import rolled_back_at
 from manager.data.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
 from manager.data.volumes.node_volumes import node_volumes
 from manager.store.state import State
@@ -106,8 +107,9 @@ class HistoryData:
     @property
     def undecided_copies(self) -> list[OnNode]:
         """The stale copies that the user has not decided against."""
-        reasons = (StaleReason.MOVED, StaleReason.ABANDONED, StaleReason.RECOVERED)
-        return [one for one in self.copies if one.copy.stale and one.copy.stale.reason in reasons]
+        decided = (StaleReason.REPLACED, StaleReason.INHERITED)
+        stale = ((one, one.copy.stale) for one in self.copies)
+        return [one for one, mark in stale if mark and mark.reason not in decided]
 
 
 @dataclass(frozen=True)
@@ -149,6 +151,22 @@ class VolumeData:
             if data.history.parent_id and moment > data.history.branched_at:
                 return True
             key = data.history.parent_id
+        return False
+
+    def has_writes(self, key: str, moment: float) -> bool:
+        """Whether an available copy or a backup has a history up to that time, even if it has branched since."""
+        is_trusted = not rolled_back_at(self._state)
+        for found in self.histories.values():
+            copies = (
+                one for one in found.copies if is_trusted or _is_vouched_for(one.copy, moment)
+            )
+            own: list[Source] = [*(one for one in copies if one.is_available), *found.backups]
+            until, at = max((one.data_at for one in own), default=-math.inf), found.history.id
+            left = dict(self.histories)
+            while at != key and (data := left.pop(at, None)):
+                at, until = data.history.parent_id, min(until, data.history.branched_at)
+            if at == key and until >= moment:
+                return True
         return False
 
     def is_continued_by(self, copy: VolumeCopy, current: VolumeCopy) -> bool:

@@ -1,9 +1,13 @@
 """Basic questions about standbys. ``manager.data.standbys`` makes the decisions."""
 
+from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
+from common.model.service import Service
 from common.model.standby import Standby
 from common.model.volume import VolumeCopy
-from common.services.standby_labels import standby_seconds
-from manager.data.volumes.claims import has_options, is_node_lost
+from common.services.disconnect import stop_after_seconds
+from common.services.service_volumes import NamedVolume
+from common.services.standby_labels import max_loss_seconds, standby_seconds
+from manager.data.volumes.claims import follows_volumes, has_options, is_missing, is_node_lost
 from manager.data.volumes.groups import VolumeGroup, group_of
 from manager.data.volumes.histories import history_id
 from manager.store.state import State
@@ -35,12 +39,32 @@ def complete_standby(state: State, copy: VolumeCopy) -> Standby | None:
     return next((one for one in standbys_of(state, copy) if one.is_complete), None)
 
 
+def wants_standby(state: State, copy: VolumeCopy) -> bool:
+    """Whether a service that has claimed the copy asks for a standby."""
+    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
+    return any(standby_seconds(service.spec.labels) for service in services)
+
+
 def needs_recovery(state: State, copy: VolumeCopy) -> bool:
     """Whether only a recovery may take its slots to another node. That holds before the first pass too."""
-    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
-    is_wanted = any(standby_seconds(service.spec.labels) for service in services)
     is_local = copy.is_created and not has_options(copy)
-    return (is_wanted and is_local) or complete_standby(state, copy) is not None
+    return (is_local and wants_standby(state, copy)) or complete_standby(state, copy) is not None
+
+
+def unprepared_writer(service: Service, volume: NamedVolume) -> str:
+    """Why the service prevents a failover of a volume that it mounts; "" if it does not.
+
+    It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only
+    while it runs.
+    """
+    labels = service.spec.labels
+    if follows_volumes(service) and volume.is_pinned:
+        needed, value = VOLUME_FAILOVER_MAX_LOSS, max_loss_seconds(labels)
+    else:
+        needed, value = DISCONNECT_STOP_AFTER, stop_after_seconds(labels)
+    if value is not None or not volume.writes or service.job_status is not None:
+        return ""
+    return f"service {service.spec.name} also writes to volume {volume.name}, and has no --{needed.flag}"
 
 
 def is_available(state: State, standby: Standby) -> bool:
@@ -82,3 +106,9 @@ def is_used_by_recovery(state: State, standby: Standby) -> bool:
     """Whether a recovery is turning it into the volumes."""
     groups = (each for one in state.recoveries.values() if one.is_active for each in one.groups)
     return any(group.is_open and group.standby_id == standby.id for group in groups)
+
+
+def has_lost_source(state: State, standby: Standby) -> bool:
+    """Whether it has data that its source cannot provide now, and so may be the last copy."""
+    is_gone = any(map(is_missing, source_copies(state, standby)))
+    return standby.is_complete and (is_gone or is_node_lost(state, standby.source_id))

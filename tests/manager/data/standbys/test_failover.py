@@ -1,14 +1,20 @@
 """Recoveries from a standby, by hand and automatic, with all control loops in virtual time."""
 
+import asyncio
+from dataclasses import replace
+
 import pytest
 
 from common.errors import ConflictError
+from common.events import EventLog
+from common.model.engine_json import rfc3339
 from common.model.node import Availability, NodeState
-from common.model.service import Outcome
+from common.model.service import Outcome, Replicated
+from manager.api.events import tell_swarm_events
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import plan_in_progress, recovery_of
 from manager.data.volumes.histories import history_id
-from manager.data.volumes.warnings import abandonment_warnings
+from manager.data.volumes.warnings import abandonment_warnings, service_warnings
 from manager.store.snapshot import unpack_snapshot
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.support.standby_site import FAILOVER, LEASE, STANDBY, site
@@ -40,24 +46,6 @@ async def test_a_newer_backup_is_preferred():
         await one.lose()
         assert await one.recover() == ""
         assert (one.rows(), one.standbys()) == ({"1@w2": NEW}, {})
-
-
-async def test_a_standby_that_was_passed_over_stays_until_it_is_given_up():
-    async with site(others=("w2", "w3")) as one:
-        await one.back_up()
-        await one.made.write("b")
-        await one.advance(70)
-        await one.lose()
-        await one.lose("w2")
-        assert "its node w2 is down too" in one.plan().warnings[0]
-        assert await one.recover() == ""
-        await one.world.change_spec("db", labels={})
-        await one.set_state("w2", NodeState.READY)
-        await one.advance(100)
-        assert (one.rows(), one.standbys()) == ({"1@w3": OLD}, {"w2": NEW})
-        assert one.reasons()["volume-last-copy"].startswith("the standby on w2")
-        await forget_lost_histories(one)
-        assert (one.standbys(), one.reasons()) == ({}, {})
 
 
 async def test_a_standby_on_a_node_that_is_down_is_named_before_an_empty_volume():
@@ -149,6 +137,62 @@ async def test_a_failover_waits_for_the_lease_reports_its_loss_and_does_not_move
         assert one.reasons() == {}
 
 
+@pytest.mark.parametrize(("down_seconds", "rows"), [(45, {"1@w1": NEW}), (55, {"1@w2": OLD})])
+@pytest.mark.parametrize("wakes", [False, True])
+async def test_a_service_without_a_task_waits_as_long_as_its_lease(down_seconds, rows, wakes):
+    async with site(FAILOVER) as one:
+        await one.made.write("b")
+        await one.world.change_spec("db", mode=Replicated(replicas=0))
+        await one.advance(5)
+        await one.lose()
+        await one.world.change_spec("db", mode=Replicated(replicas=int(wakes)))
+        assert "db waits 51s for its node" in one.reasons()["failover-waiting"]
+        await one.advance(down_seconds)
+        await one.set_state("w1", NodeState.READY)
+        await one.world.change_spec("db", mode=Replicated(replicas=1))
+        await one.advance(10)
+        assert one.rows() == rows
+
+
+@pytest.mark.parametrize("replicas", [0, 1])
+async def test_a_reader_that_is_slow_to_stop_does_not_delay_a_failover(replicas):
+    async with site(FAILOVER) as one:
+        await one.made.create("reader", "data:ro", labels=LEASE)
+        template = one.state.services["reader"].spec.task_template
+        slow = replace(template.container_spec, stop_grace_period_seconds=1800)
+        await one.world.change_spec(
+            "reader",
+            task_template=replace(template, container_spec=slow),
+            mode=Replicated(replicas=replicas),
+        )
+        await one.advance(20)
+        assert one.reasons() == {}
+        await one.lose()
+        await one.advance(55)
+        assert one.rows() == {"1@w2": OLD}
+
+
+@pytest.mark.parametrize("action", ["failover", "recover"])
+async def test_each_volume_gets_one_event_with_what_was_given_up(action):
+    is_automatic = action == "failover"
+    async with site(FAILOVER if is_automatic else STANDBY) as one, asyncio.TaskGroup() as group:
+        events, (standby,) = EventLog(one.made.clock), one.state.standbys.values()
+        telling = group.create_task(tell_swarm_events(one.world.store, events))
+        await one.lose()
+        await (one.advance(70) if is_automatic else one.recover())
+        telling.cancel()
+        told = [each for each in events.past(0.0, one.made.clock.now()) if each.type == "volume"]
+    attributes = {
+        "node.old": "w1",
+        "node.new": "w2",
+        "source": "standby",
+        "lost": f"writes after {rfc3339(standby.data_at)}",
+    } | ({"maxloss": "58s"} if is_automatic else {})
+    assert [(each.action, each.actor_id, each.attributes) for each in told] == [
+        (action, name, attributes) for name in ("data", "wal")
+    ]
+
+
 async def test_a_failover_back_sets_the_lost_writes_aside():
     async with site(FAILOVER) as one:
         await one.made.write("b")
@@ -215,6 +259,26 @@ async def test_every_writer_must_have_accepted_the_loss(mount, fails_over):
         await one.lose()
         await one.advance(100)
         assert (bool(one.rows()), bool(one.rows("other"))) == (fails_over, fails_over)
+
+
+@pytest.mark.parametrize(
+    ("mount", "labels", "flag"),
+    [
+        ("data", {}, "--failover-max-loss"),
+        ("data", FAILOVER | {"swarmd.volume.failover-max-loss": "off"}, "--failover-max-loss"),
+        ("data", {"swarmd.volume.pin": "false"}, "--disconnect-stop-after"),
+        ("data", LEASE | {"swarmd.volume.pin": "false"}, ""),
+        ("data", FAILOVER, ""),
+        ("data:ro", {}, ""),
+    ],
+)
+async def test_both_services_are_warned_of_a_writer_that_prevents_a_failover(mount, labels, flag):
+    async with site(FAILOVER) as one:
+        await one.made.create("other", mount, labels=labels, on="node.hostname==w1")
+        text = f"service db might not fail over: service other also writes to volume data, and has no {flag}"
+        for service in one.state.services.values():
+            assert service_warnings(one.state, service) == ([text] if flag else [])
+        assert ("failover-impossible" in one.reasons()) == bool(flag)
 
 
 async def test_a_state_that_was_rolled_back_is_no_fence():

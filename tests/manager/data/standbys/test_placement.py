@@ -110,7 +110,9 @@ async def test_the_old_standby_stays_until_its_replacement_is_complete(change):
         await one.advance(20)
         assert one.standbys() == {"w2": OLD}
         await one.advance(20)
+        await one.set_state("w2", NodeState.READY)
         assert (one.standbys(), len(one.state.standbys), one.reasons()) == ({"w3": OLD}, 1, {})
+        assert (one.agents.stored[one.ids["w2"]], one.on_disk("w2")) == ({}, {})
 
 
 async def test_a_node_that_is_back_in_time_keeps_its_standby():
@@ -141,6 +143,17 @@ async def test_each_node_is_tried_until_one_can_take_it(fault):
         assert (one.standbys(), one.reasons()) == ({"w5": OLD}, {})
 
 
+async def test_only_a_recent_error_of_the_source_excuses_the_target():
+    async with site(others=("w2", "w3")) as one:
+        one.agents.source_error = "I/O error"
+        await one.advance(200)
+        assert [each.target_id for each in one.state.standbys.values()] == [one.ids["w2"]]
+        one.agents.source_error = ""
+        one.agents.unreachable.add(one.ids["w2"])
+        await one.advance(300)
+        assert one.standbys() == {"w3": OLD}
+
+
 async def test_it_goes_to_another_zone():
     async with site(others=("w2", "w3", "w4")) as one:
         for name, zone in (("w1", "a"), ("w2", "a"), ("w4", "b")):
@@ -160,7 +173,7 @@ async def test_a_new_volume_joins_the_others():
         assert [each.names for each in one.state.standbys.values()] == [("data", "files", "wal")]
 
 
-@pytest.mark.parametrize("cause", ["label", "service", "constraint"])
+@pytest.mark.parametrize("cause", ["label", "off", "service", "constraint"])
 @pytest.mark.parametrize("is_lost", [False, True])
 async def test_an_unwanted_standby_is_deleted_unless_it_is_the_last_copy(cause, is_lost):
     async with site() as one:
@@ -168,12 +181,14 @@ async def test_an_unwanted_standby_is_deleted_unless_it_is_the_last_copy(cause, 
             await one.lose()
         if cause == "label":
             await one.world.change_spec("db", labels={})
+        elif cause == "off":
+            await one.world.change_spec("db", labels=dict.fromkeys(STANDBY, "off"))
         elif cause == "service":
             await one.world.store.propose([Delete(table="service", id="db")])
         else:
             await change_template(one, placement=Placement(constraints=("node.hostname!=w2",)))
         await one.advance(30)
-        assert bool(one.agents.stored[one.ids["w2"]]) == is_lost
+        assert (bool(one.agents.stored[one.ids["w2"]]), one.kept("w2")) == (is_lost, [])
 
 
 async def test_a_drain_moves_the_volumes_to_their_standby():
