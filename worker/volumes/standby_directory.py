@@ -24,8 +24,6 @@ class Generation:
     """The result of a pass."""
 
     pass_id: str
-    node_id: str
-    """Of the target. A host gets a new one when it joins a swarm."""
     started_at: float
     trees: Mapping[str, TreeRecord]
     size_bytes: int = 0

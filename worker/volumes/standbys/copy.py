@@ -66,7 +66,6 @@ class StandbyCopy:
         """Receives a pass, after ``check_updatable``. If it fails, the standby is the old generation or the new one."""
         draft = Generation(
             pass_id=pass_id,
-            node_id=self._volumes.assigned.node_id,
             started_at=self._clock.now(),
             trees={name: TreeRecord(labels=one.labels) for name, one in records.items()},
         )

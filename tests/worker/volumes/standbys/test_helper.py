@@ -80,7 +80,7 @@ class Pair:
         trees = dict.fromkeys(NAMES, TreeRecord(labels={}))
         with self._trees() as found, closing_fd(os.open(self.path, os.O_RDONLY)) as disk:
             receiver = receiving.PassReceiver(Peer(connection, "source"), found, SpaceGuard(disk))
-            receiver.run(Generation(pass_id=pass_id, node_id="b", started_at=0.0, trees=trees))
+            receiver.run(Generation(pass_id=pass_id, started_at=0.0, trees=trees))
 
     @contextmanager
     def _trees(self):

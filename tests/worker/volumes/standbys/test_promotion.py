@@ -23,9 +23,7 @@ async def standby_beside_old_volumes(root):
         directory.tree(name).mkdir(parents=True)
         write(directory.tree(name), "file", b"new")
     trees = dict.fromkeys(NAMES, TreeRecord(labels={}))
-    directory.record.write_bytes(
-        encode(Generation(pass_id="p", node_id="b", started_at=0.0, trees=trees))
-    )
+    directory.record.write_bytes(encode(Generation(pass_id="p", started_at=0.0, trees=trees)))
     return StandbyCopy("s1", volumes, SystemClock())
 
 
