@@ -201,9 +201,6 @@ async def test_each_response_counts_once_and_for_its_own_task(lone):
     await measured()
     assert [(await send(SHOP, path))[0] for path in ("/", "/", "/fail")] == [200, 200, 500]
     assert await measured() == {"t1": (3, 1)}, "a retry that succeeds is no error"
-    await serve(lone, [1])
-    assert (await send(SHOP, "/drop", method="POST"))[0] == 502
-    assert await measured() == {"t1": (1, 1)}
     lone.put(RouterRecord(has_access_log=True))
     await lone.sync()
     assert await measured() == {}

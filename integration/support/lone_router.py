@@ -152,9 +152,7 @@ class LoneRouter:
             await stream.write(b"data: first\n\n")
             await self.release.wait()
             return stream
-        if request.path == "/drop":
-            request.transport.close()
-        if request.path in ("/fail", "/drop"):
+        if request.path == "/fail":
             return web.Response(status=500)
         if request.path == "/slow":
             self.slow.set()

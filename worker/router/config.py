@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from common.routes.labels import RESERVED_PATH, subnets
-from worker.router import log_format, maps
+from worker.router import log_format, maps, unanswered
 from worker.router.pool import GRPC, UNUSED, Backend
 
 CONFIG_FILE: Final = "haproxy.cfg"
@@ -33,10 +33,7 @@ _COOKIE: Final = "swarmd-task"
 _REAL_IP: Final = ("x-real-ip", "x_real_ip", "x-real_ip", "x_real-ip")
 _HOST: Final = "req.fhdr(host,1)"
 """Without the number, HAProxy would search all headers for a later one."""
-_RETRIES: Final = (
-    "retry-on conn-failure empty-response",
-    "http-request disable-l7-retry unless { method GET HEAD }",
-)
+_RETRIES: Final = 3
 _NEXT: Final = "next"
 """The backend and the socket by which a replaced worker hands requests to the current one."""
 
@@ -95,6 +92,7 @@ def _global(machine: Machine, admin_socket: str) -> Iterator[str]:
     yield "no strict-limits"
     yield "noreuseport"  # or another HAProxy on these ports would silently get half of the clients
     yield "hard-stop-after 12h"
+    yield f"lua-load {unanswered.SCRIPT_FILE}"
     yield "ssl-load-extra-files none"
     yield "ssl-default-bind-options ssl-min-ver TLSv1.2"
 
@@ -106,7 +104,7 @@ def _defaults(machine: Machine) -> Iterator[str]:
     yield from ("timeout connect 2s", "timeout http-request 30s")
     yield "timeout http-keep-alive 75s"  # longer than that of load balancers in front
     yield from ("timeout client 1h", "timeout server 1h", "timeout tunnel 1h")
-    yield from ("timeout client-fin 30s", "retries 3", "option redispatch 1")
+    yield from ("timeout client-fin 30s", f"retries {_RETRIES}", "option redispatch 1")
     for status, text in (
         (502, "Bad Gateway"),
         (503, "Service Unavailable"),
@@ -132,7 +130,7 @@ def _frontend(machine: Machine, logging: Iterable[str], *, has_trusted: bool) ->
     yield from logging
     # A replaced worker has outdated maps and tasks.
     rules = [f"set-var(txn.to) str({_NEXT}) if {{ stopping }}", "allow if { stopping }"]
-    rules += _forwarded(has_trusted=has_trusted)
+    rules += (unanswered.FRONTEND_RULE, *_forwarded(has_trusted=has_trusted))
     rules += (*_host_rules(has_trusted=has_trusted), *_path_rules(), *_option_rules())
     yield from (f"http-request {rule}" for rule in rules)
     yield from _backend_choice()
@@ -270,7 +268,8 @@ def _hold() -> Iterator[str]:
     yield f"http-request set-header {HELD_HEADER} %[var(txn.held)]"
     yield from ("option http-server-close", "http-reuse never", "timeout queue 1s")
     # While swarmd restarts, a request alternates between the two servers.
-    yield from ("balance first", "timeout connect 1s", f"retries {2 * HOLD_SECONDS}", *_RETRIES)
+    yield from ("balance first", "timeout connect 1s", f"retries {2 * HOLD_SECONDS}")
+    yield from _repeat_reads(2 * HOLD_SECONDS)
     yield f"server {_HOLD} unix@/{HOLD_SOCKET} maxconn {HELD_PER_NODE_MAX}"
     yield f"server {_PAUSE} unix@/{_PAUSE}.sock maxconn {HELD_PER_NODE_MAX} ssl verify none"
 
@@ -293,7 +292,14 @@ def _resume() -> Iterator[str]:
     yield from _backend_choice()
 
 
+def _repeat_reads(retries: int) -> Iterator[str]:
+    yield "retry-on conn-failure empty-response junk-response"
+    yield "http-request disable-l7-retry unless { method GET HEAD }"
+    yield from unanswered.backend_lines(retries)
+
+
 def _next(protocol: str) -> Iterator[str]:
+    yield from unanswered.backend_lines()
     yield f"server {_NEXT} unix@/{_NEXT}.sock send-proxy-v2{protocol}"
 
 
@@ -301,12 +307,13 @@ def _backend(backend: Backend, *, is_grpc: bool) -> Iterator[str]:
     if is_grpc:
         yield "http-reuse always"  # else a connection belongs to one client, and outlasts its slot
         yield "default-server proto h2"
+        yield from unanswered.backend_lines()
     else:
         # The value is derived from the task's address, so every router understands it.
         yield f"cookie {_COOKIE} insert indirect httponly secure dynamic"
         yield f"dynamic-cookie-key {_COOKIE}"
         yield "ignore-persist unless { var(txn.sticky) -m found }"
         # A task may close an idle connection just as a request is sent, or crash.
-        yield from _RETRIES
+        yield from _repeat_reads(_RETRIES)
     for number, target in enumerate(backend.slots):
         yield f"server s{number} {target or f'{UNUSED} disabled'}"

@@ -16,7 +16,7 @@ from common.model.node import RouterReport
 from common.protocol.load_messages import LoadReport, MeasureLoad
 from common.protocol.network_records import ROUTER_KEY, Record, RouterRecord, ServedRoute
 from common.system.clock import Clock
-from worker.router import config, maps
+from worker.router import config, maps, unanswered
 from worker.router.certificates import Certificates
 from worker.router.counts import Counts
 from worker.router.pool import Commands, Pool, PoolExhaustedError, Upstream
@@ -335,6 +335,7 @@ class Router:
                 lines[name].append(f"{key} {value}\n")
         files = {name: "".join(found) for name, found in lines.items()}
         files[config.TRUSTED_FILE] = config.trusted_text(settings.trusted_proxies)
+        files[unanswered.SCRIPT_FILE] = unanswered.SCRIPT
         files[config.CONFIG_FILE] = config.config_text(
             machine,
             f"{number}.sock",

@@ -20,7 +20,9 @@ from worker.router.pool import Pool
 from worker.router.stats import read_columns
 from worker.router.table import RouteTable
 
-_COLUMNS: Final = ("scur", "stot", "econ", "eresp", *(f"hrsp_{name}" for name in STATUS_CLASSES))
+_FAILURES: Final = ("econ", "dresp", "srv_abrt")
+"""Not "eresp", which counts a reset connection up to three times, and also before a retry that succeeds."""
+_COLUMNS: Final = ("scur", "stot", *_FAILURES, *(f"hrsp_{name}" for name in STATUS_CLASSES))
 _SERVER_ERRORS: Final = STATUS_CLASSES.index("5xx")
 
 
@@ -68,6 +70,7 @@ class Traffic:
             if old and server.service_id in judged and (task_id := _only_task(old, server)):
                 totals[task_id] += server.responses - old.responses
                 errors[task_id] += server.errors - old.errors
+        totals |= errors  # a response may break off after the reading that has counted it
         for address, count in lingering.items():
             if task := table.tasks.get(address):
                 concurrency[task.service_id] += count
@@ -82,7 +85,7 @@ class Traffic:
             ),
             responses=tuple(
                 TaskResponses(task_id=one, total=total, errors=errors[one])
-                for one, total in (+totals).most_common(LOAD_ENTRIES_MAX)
+                for one, total in totals.most_common(LOAD_ENTRIES_MAX)
             ),
         )
 
@@ -97,10 +100,10 @@ class Traffic:
         }
         for backend_name, server, values in read_columns(answer, _COLUMNS) if slots else ():
             service_id, task = slots[name := f"{backend_name}/{server}"]
-            current, requests, refused, broken, *statuses = values
-            # HAProxy counts these two after its last retry, when it answers with 502, 503 or 504 itself.
-            failed = refused + broken
-            responses, errors = sum(statuses) + failed, statuses[_SERVER_ERRORS] + failed
+            current, requests, refused, unanswered, broken, *statuses = values
+            # HAProxy counts these two after its last retry, when it answers with 502 or 503 itself.
+            failed = refused + unanswered
+            responses, errors = sum(statuses) + failed, statuses[_SERVER_ERRORS] + failed + broken
             task_id = task.task_id if task else ""
             yield name, _Server(service_id, task_id, current, requests, responses, errors)
 

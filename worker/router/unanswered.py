@@ -1,0 +1,34 @@
+"""Answers with 502 when a task ends a request without a valid response. Pure.
+
+HAProxy takes a closed connection for a race with the end of keep-alive. It counts nothing, and invites the client to
+repeat the request, even a POST: it closes an HTTP/1.1 connection silently, and refuses an HTTP/2 stream. No option
+changes that, but a ``tcp-response`` rule runs first. Only Lua can answer from there, and it runs only for such requests.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+SCRIPT_FILE: Final = "unanswered.lua"
+SCRIPT: Final = """\
+core.register_action("unanswered", {"tcp-res"}, function(txn)
+  local reply = txn:reply({status = 502, body = "502 Bad Gateway\\n"})
+  reply:add_header("content-type", "text/plain")
+  reply:add_header("cache-control", "no-store")
+  -- "done" ends the action by raising an error. It has to return a denial, which the server's "dresp" counts.
+  pcall(txn.done, txn, reply)
+  return act.DENY
+end)
+"""
+FRONTEND_RULE: Final = "wait-for-body time 1h at-least 1 if { req.hdr(expect) -m found }"
+"""HAProxy sends "100 Continue" itself, because one from the task would end the wait for its response."""
+
+
+def backend_lines(retries: int = 0) -> Iterator[str]:
+    """A GET or HEAD is left to HAProxy while it has ``retries``."""
+    yield "tcp-response inspect-delay 20d"  # "timeout server" ends the wait, and spares a long upload
+    skipped = "{ status -m found }"
+    if retries:
+        # The rule must not even wait for these attempts: HAProxy 2.6 would pass the close on to the client.
+        yield "tcp-response content set-var(txn.tally) str(x),concat(,txn.tally)"
+        skipped = f"{{ method GET HEAD }} {{ var(txn.tally) -m len le {retries} }} || {skipped}"
+    yield f"tcp-response content lua.unanswered unless {skipped}"
