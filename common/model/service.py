@@ -146,6 +146,8 @@ class Rollout:
     """What it waits for besides its tasks: a volume that has to move, or responses."""
     canaries_ready_at: Timestamp = 0.0
     """When all canaries had run for the monitor period."""
+    why_not_judged: str = ""
+    """Why it has completed without a verdict on its error rate."""
 
 
 class RunCause(StrEnum):

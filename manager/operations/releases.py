@@ -63,8 +63,10 @@ def status(state: State, query: Query, now: float) -> Status:
         reason = "" if verdict is OperationState.RUNNING else reason or next(failures, "")
     warnings = release.warnings
     if verdict is not OperationState.RUNNING:  # only now are the images known
-        members = filter(None, (state.services.get(one.service_id) for one in release.members))
-        warnings += tuple(text for one in members for text in data_warnings(state, one))
+        for member in release.members:
+            if service := state.services.get(member.service_id):
+                warnings += tuple(data_warnings(state, service))
+                warnings += services.error_rate_warnings(service, release.created_at)
     return Status(
         "release",
         release.id,

@@ -66,6 +66,8 @@ def status(state: State, query: Query, now: float) -> Status:
             reason += f"; {rollout}"
     if goal.revision is not None and verdict is OperationState.SUCCEEDED:
         warnings += tuple(data_warnings(state, service))  # only now is the image known
+    if verdict is OperationState.SUCCEEDED:
+        warnings += services.error_rate_warnings(service, query.since)
     text = f"{'rolling back update: ' * is_back}{progress.done} out of {progress.total} tasks"
     logs = services.log_tasks(services.troubled_tasks(state, service, goal))
     overall = Row(OVERALL, text, verdict, progress.done, progress.total, log_tasks=logs)

@@ -99,6 +99,14 @@ def _why_replaced(service: Service, number: int) -> str:
     return reason
 
 
+def error_rate_warnings(service: Service, since: float) -> tuple[str, ...]:
+    """For an update that has completed without a verdict. A later deploy that updates nothing does not repeat it."""
+    why, update = service.rollout.why_not_judged, service.update_status
+    if not why or update is None or update.completed_at < since:
+        return ()
+    return (f"service {service.spec.name}: the update was not judged by its error rate: {why}",)
+
+
 def has_ready_canaries(service: Service, goal: Goal, progress: Progress) -> bool:
     """Whether the canaries of the goal's revision have passed their monitor period, and still run."""
     return (

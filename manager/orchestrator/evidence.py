@@ -30,6 +30,8 @@ class Evidence(NamedTuple):
     """Why it is neither promoted nor completed yet."""
     holds_updates: bool = False
     """No further slot is updated meanwhile."""
+    why_not_judged: str = ""
+    """Why it continues without a verdict."""
     look_again_at: float | None = None
 
 
@@ -62,7 +64,9 @@ def _weigh(view: ServiceView, load: Load, now: float) -> Evidence:
     deadline = deadline_after(max(starts) + EVIDENCE_SECONDS, view)
     if load.covered_seconds is None and now >= deadline:
         return Evidence(failure="because its error rate is unknown: a router does not report")
-    return Evidence(waits_for="" if has_waited else FOR_RESPONSES, holds_updates=not has_waited)
+    if has_waited:
+        return Evidence(why_not_judged=_why_not_judged(found, limit))
+    return Evidence(waits_for=FOR_RESPONSES, holds_updates=True)
 
 
 def _lacks_baseline(view: ServiceView, load: Load, now: float) -> bool:
@@ -75,15 +79,22 @@ def _lacks_baseline(view: ServiceView, load: Load, now: float) -> bool:
 
 
 def _cause(found: Comparison, limit: float) -> str:
+    return f"because the error rate rose by more than {100 * limit:g}%: {_both_counts(found)}"
+
+
+def _why_not_judged(found: Comparison, limit: float) -> str:
+    if not found.new.total:
+        return "the new tasks got no requests"
+    return f"too few requests for a limit of {100 * limit:g}%: {_both_counts(found)}"
+
+
+def _both_counts(found: Comparison) -> str:
     old = (
         f"the old ones {_counts(found.old)}"
         if found.old.total
         else "the old ones had none to compare"
     )
-    return (
-        f"because the error rate rose by more than {100 * limit:g}%: "
-        f"the new tasks failed {_counts(found.new)}, {old}"
-    )
+    return f"the new tasks failed {_counts(found.new)}, {old}"
 
 
 def _counts(responses: Responses) -> str:

@@ -144,9 +144,9 @@ class _Rollout:
             arrivals
         ):  # no failure ratio makes that a good revision
             cause = cause or _cause(failures)
-        return _stored(
-            transitions.completed(self._service, self._now, cause, has_run=bool(arrivals))
-        )
+        rollout = replace(self._service.rollout, why_not_judged=evidence.why_not_judged)
+        service = replace(self._service, rollout=rollout)
+        return _stored(transitions.completed(service, self._now, cause, has_run=bool(arrivals)))
 
     def _not_arrived(self) -> list[Trial]:
         """The slots whose new task does not run now, and whose failure has not been counted."""

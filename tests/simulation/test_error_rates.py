@@ -9,6 +9,8 @@ from common.model.policies import FailureAction
 from common.model.service import Outcome, UpdateState
 from common.protocol.network_records import Canaries
 from common.services.revisions import awaits_promotion
+from manager.operations import rollouts
+from manager.operations.kind import Query
 from manager.orchestrator.evidence import FOR_RESPONSES
 from manager.routes.canaries import canaries_of
 from tests.simulation.traffic import traffic
@@ -100,6 +102,29 @@ async def test_without_requests_an_update_completes_but_not_without_reports():
         assert (await web.deploy("good", 50)).outcome is Outcome.SUCCEEDED
         web.silent = {"n2"}
         assert "a router does not report" in (await web.deploy("unknown")).reason
+
+
+@pytest.mark.parametrize(
+    ("per_second", "expected"),
+    [
+        (0, r"service web: the update was not judged .*: the new tasks got no requests"),
+        (1, r".* not judged .* limit of 2%: the new tasks failed 0 of \d+ requests .* old ones .*"),
+        (50, ""),
+    ],
+)
+async def test_a_deploy_warns_if_its_update_got_no_verdict(per_second, expected):
+    def warnings(since):
+        query = Query("web", since, {"revision": "2"})
+        status = rollouts.status(web.world.state, query, web.world.clock.now())
+        assert status.state == "succeeded"
+        return "".join(status.warnings)
+
+    async with traffic(JUDGED) as web:
+        web.per_second, started_at = per_second, web.world.clock.now()
+        await web.deploy("good")
+        await web.run(10)
+        assert re.fullmatch(expected, warnings(started_at))
+        assert not warnings(web.world.clock.now()), "a later deploy has updated nothing"
 
 
 async def test_a_canary_without_requests_is_promoted_only_if_the_user_allows_it():

@@ -12,7 +12,7 @@ from common.model.task import TaskState
 from manager.operations.kind import Query, kind_named
 from manager.operations.services import SLOTS_MAX
 from manager.orchestrator.slots import has_ended
-from manager.store.changes import Delete, ObserveTask
+from manager.store.changes import Delete, ObserveTask, Update
 from manager.store.watch import Changed
 from tests.manager.stacks.test_releases import ONCE, new_shop, spec
 from tests.support.builders import template
@@ -392,6 +392,18 @@ async def test_a_failure_waits_for_the_other_services_but_not_for_its_dependents
     assert states(found) == {"a": "failed", "b": "succeeded", "c": "running"}
     assert (found.state, wait.seconds < 40) == ("failed", True)
     assert found.reason.startswith("service a: No such image")
+
+
+async def test_only_the_release_whose_update_got_no_verdict_warns_of_it(shop):
+    await shop.deploy(spec("a", "v1"))
+    await shop.deploy(spec("a", "v2"))
+    release_id, service = shop.history[-1].id, shop.world.state.service_named("a")
+    rollout = replace(service.rollout, why_not_judged="no requests")
+    await shop.world.store.propose([Update(object=replace(service, rollout=rollout))])
+    assert Wait(shop, "release", release_id).read().warnings == (
+        "service a: the update was not judged by its error rate: no requests",
+    )
+    assert not (await (await released(shop, spec("a", "v2"), spec("b", "v1"))).end()).warnings
 
 
 async def test_an_atomic_release_fails_at_once(shop):
