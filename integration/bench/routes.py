@@ -36,6 +36,10 @@ MANAGER, SITE_NODE, WORKER = NODES = ("m1", "w1", "w2")
 SITE = "site.test"
 HTTPS_PORT = 443
 BY_HAND, WITH_RETRIES = "HAProxy by hand", "HAProxy by hand, with retries"
+LOADS = (
+    ("GET", "requests per CPU second", (BY_HAND, WITH_RETRIES, "Traefik")),
+    ("POST", "POST requests per CPU second", (BY_HAND, "Traefik")),
+)
 POLL_SECONDS = 0.01
 MIB = 1024 * 1024
 ROUTER_MODULE = re.compile(
@@ -231,14 +235,16 @@ def _requests(cluster: Cluster, engine: Engine, size: Size) -> Iterator[Row]:
             traefik := if_it_runs("Traefik", routes_peers.traefik(host, SITE, task), stack)
         ):
             proxies["Traefik"] = traefik
-        samples = [
-            routes_load.rates(host, SITE, proxies, size.load_seconds)
-            for _ in range(size.load_samples)
-        ]
-    rates = {name: [sample[name] for sample in samples] for name in proxies}
-    for name in (BY_HAND, WITH_RETRIES, "Traefik"):
-        peer = Peer(name=name, samples=rates.get(name, ()))
-        yield row(BENCH, "requests per CPU second", "requests/s", rates["swarmd"], peer)
+        for method, title, peers in LOADS:
+            loaded = {name: proxies[name] for name in ("swarmd", *peers) if name in proxies}
+            samples = [
+                routes_load.rates(host, SITE, loaded, size.load_seconds, method)
+                for _ in range(size.load_samples)
+            ]
+            rates = {name: [sample[name] for sample in samples] for name in loaded}
+            for name in peers:
+                peer = Peer(name=name, samples=rates.get(name, ()))
+                yield row(BENCH, title, "requests/s", rates["swarmd"], peer)
 
 
 def _start_site(cluster: Cluster, engine: Engine) -> str:

@@ -19,14 +19,21 @@ from integration.support.links import inside
 CONNECTIONS = 32
 TURN_SECONDS = 0.1
 EXIT_SECONDS = 60
+POST_SCRIPT = 'wrk.method = "POST"; wrk.body = string.rep("x", 100)'
 
 
-def rates(host: Host, site: str, proxies: Mapping[str, Proxy], seconds: int) -> dict[str, float]:
+def rates(
+    host: Host, site: str, proxies: Mapping[str, Proxy], seconds: int, method: str
+) -> dict[str, float]:
     """One sample of each proxy. Its CPU time includes the handshakes, and what it does between its turns."""
-    wrk = (
+    wrk: tuple[str, ...] = (
         *inside(host.client), "wrk", "--threads", "1", "--connections", str(CONNECTIONS),
         "--duration", f"{seconds}s", "--timeout", f"{EXIT_SECONDS}s", "--header", f"Host: {site}",
     )  # fmt: skip
+    if method == "POST":
+        script = host.directory / "post.lua"
+        script.write_text(POST_SCRIPT)
+        wrk += ("--script", str(script))
     used = {name: -processes.cpu_seconds(proxy.pids) for name, proxy in proxies.items()}
     deadline = time.monotonic() + seconds + EXIT_SECONDS
     with contextlib.ExitStack() as stack:
