@@ -313,7 +313,8 @@ def _backend(backend: Backend, *, is_grpc: bool) -> Iterator[str]:
         yield f"cookie {_COOKIE} insert indirect httponly secure dynamic"
         yield f"dynamic-cookie-key {_COOKIE}"
         yield "ignore-persist unless { var(txn.sticky) -m found }"
-        # A task may close an idle connection just as a request is sent, or crash.
+        # A POST fails if the task closes an idle connection just then, which many servers do after 2 or 5 seconds.
+        yield "default-server pool-purge-delay 500ms"
         yield from _repeat_reads(_RETRIES)
     for number, target in enumerate(backend.slots):
         yield f"server s{number} {target or f'{UNUSED} disabled'}"
