@@ -1,4 +1,4 @@
-"""Part of ``./test.sh chaos --only releases``: releases that are healthy, but fail a fifth of their requests.
+"""Part of ``./test.sh chaos --only releases``: releases that are healthy, but fail a fifth of their requests, or drop each POST.
 
 Each must be rolled back, also through the loss of the leader, and good ones must pass. The clients' responses decide.
 """
@@ -34,12 +34,19 @@ def run_failing_releases(seed: int, rounds: int) -> None:
             disturbed = rng.choice(kinds)
             for flags in kinds:
                 deploy(swarm, flags, fails=True, kills_leader=flags is disturbed)
+            deploy(swarm, rng.choice((ROLLING, AT_ONCE)), fails=True, drops=True)
 
 
 def deploy(
-    swarm: Swarm, flags: tuple[str, ...], *, fails: bool, kills_leader: bool = False
+    swarm: Swarm,
+    flags: tuple[str, ...],
+    *,
+    fails: bool,
+    drops: bool = False,
+    kills_leader: bool = False,
 ) -> None:
-    """A new build of ``shop`` under load."""
+    """A new build of ``shop`` under load. If it ``drops`` its requests, that is how it fails."""
+    method, error = ("POST", 502) if drops else ("GET", 500)
     site, build = swarm.sites["shop"], next(swarm.numbers)
     nodes = swarm.cluster[HOME].engine.get("/nodes")
     leader = next(
@@ -51,26 +58,28 @@ def deploy(
     words = (
         f"--env-add=BUILD={build}",
         f"--env-add=FAIL={FAILING_PERCENT * fails}",
+        f"--env-add=DROP={method * drops}",
         "--max-error-rate=2%",
         *flags,
     )
-    with _requests(swarm) as statuses, ThreadPoolExecutor(1) as pool:
+    with _requests(swarm, method) as statuses, ThreadPoolExecutor(1) as pool:
         running = pool.submit(
             swarm.ctl, "service", "update", *words, "shop", node=node, check=False
         )
         if kills_leader:
-            wait_for("the first error", lambda: statuses[500])
+            wait_for("the first error", lambda: statuses[error])
             swarm.cluster.kill(leader)
             swarm.cluster.start(leader)
         done = running.result()
-    share = statuses[500] / statuses.total()
-    title = f"{'failing' if fails else 'good'} {' '.join(flags)}{', leader killed' * kills_leader}"
+    share = statuses[error] / statuses.total()
+    kind = "dropping" if drops else "failing" if fails else "good"
+    title = f"{kind} {' '.join(flags)}{', leader killed' * kills_leader}"
     print(
         f"    {title}: exit {done.returncode}, {share:.2%} of {statuses.total()} requests failed",
         flush=True,
     )
     assert done.returncode == fails, done.stdout + done.stderr
-    assert statuses.keys() == ({200, 500} if fails else {200}), statuses
+    assert statuses.keys() == ({200, error} if fails else {200}), statuses
     assert not fails or re.search(
         r"rolled back.* new tasks failed \d+ of \d+ requests", done.stderr
     ), done.stderr
@@ -81,7 +90,7 @@ def deploy(
 
 
 @contextlib.contextmanager
-def _requests(swarm: Swarm) -> Iterator[Counter[int]]:
+def _requests(swarm: Swarm, method: str) -> Iterator[Counter[int]]:
     """Sends requests through each node in turn, and counts their statuses."""
     statuses, stop = Counter[int](), threading.Event()
 
@@ -90,7 +99,7 @@ def _requests(swarm: Swarm) -> Iterator[Counter[int]]:
         for node in itertools.islice(itertools.cycle(connections), REQUESTS_MAX):
             if connections[node].sock is None:  # a replaced worker has closed it after a response
                 connections[node] = swarm.connect(node)
-            statuses[connections[node].ask(SHOP).status] += 1
+            statuses[connections[node].ask(SHOP, method).status] += 1
             if stop.wait(PAUSE_SECONDS):
                 break
         for connection in connections.values():

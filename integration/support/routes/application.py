@@ -33,6 +33,7 @@ while read -r method path version; do
         exec cat
     fi
     [ "$length" = 0 ] || size=$(head -c "$length" | wc -c)
+    [ "$method" != "$DROP" ] || exit
     page="$SERVICE $BUILD $size"
     [ -z "$SLOW" ] || sleep "$SLOW"
     status='200 OK'
@@ -46,6 +47,7 @@ def import_image(host: Host) -> None:
     """The image has no healthcheck. Its variables are SERVICE, BUILD and PORT, and optionally DELAY and CRASH.
 
     SLOW is the seconds that each response takes, and FAIL the percentage of them with status 500.
+    Requests with the method DROP get no response: their connection is closed.
     """
     path = host.directory / "site.tar"
     path.write_bytes(hello_archive())
