@@ -1,4 +1,4 @@
-"""Part of ``./test.sh chaos --only releases``: releases that are healthy, but fail a fifth of their requests, or drop each POST.
+"""Part of ``./test.sh chaos --only releases``: healthy releases that fail a fifth of their requests, or drop each POST.
 
 Each must be rolled back, also through the loss of the leader, and good ones must pass. The clients' responses decide.
 """

@@ -64,9 +64,8 @@ def _weigh(view: ServiceView, load: Load, now: float) -> Evidence:
     deadline = deadline_after(max(starts) + EVIDENCE_SECONDS, view)
     if load.covered_seconds is None and now >= deadline:
         return Evidence(failure="because its error rate is unknown: a router does not report")
-    if has_waited:
-        return Evidence(why_not_judged=_why_not_judged(found, limit))
-    return Evidence(waits_for=FOR_RESPONSES, holds_updates=True)
+    waiting = Evidence(waits_for=FOR_RESPONSES, holds_updates=True)
+    return Evidence(why_not_judged=_why_not_judged(found, limit)) if has_waited else waiting
 
 
 def _lacks_baseline(view: ServiceView, load: Load, now: float) -> bool:

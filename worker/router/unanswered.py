@@ -2,7 +2,7 @@
 
 HAProxy takes a closed connection for a race with the end of keep-alive. It counts nothing, and invites the client to
 repeat the request, even a POST: it closes an HTTP/1.1 connection silently, and refuses an HTTP/2 stream. No option
-changes that, but a ``tcp-response`` rule runs first. Only Lua can answer from there, and it runs only for such requests.
+changes that, but a ``tcp-response`` rule runs first. Only Lua can answer from there, and it runs only in this case.
 """
 
 from collections.abc import Iterator
