@@ -406,6 +406,9 @@ class Agent:
     def _add_runner(
         self, task_id: str, task: Task | None, status: TaskStatus, container: Container | None
     ) -> TaskRunner:
+        if status.state is TaskState.ORPHANED:
+            # Managers accept no report of that state, and after a rollback they wait for the task's end again.
+            status = replace(status, state=TaskState.SHUTDOWN)
         runner = TaskRunner(task_id, task, status, container, self._task_deps)
         runner.is_lost_with_host = self._is_first_since_boot and is_container_gone(
             status, container

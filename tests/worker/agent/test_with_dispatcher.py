@@ -13,6 +13,7 @@ from common.model.node import NodeState
 from common.model.task import Task, TaskState
 from common.model.task_errors import CONTAINER_REMOVED
 from common.services.disconnect import STOP_AFTER_LABEL
+from manager.orchestrator.node_loss import orphaned
 from manager.store.changes import Create, Delete
 from tests.support.agent_world import NODE, World
 from tests.support.builders import network, secret, template_with
@@ -45,6 +46,22 @@ async def test_a_task_assigned_runs(world: World) -> None:
 
 
 LEASED = {STOP_AFTER_LABEL: "30s"}
+
+
+async def test_the_end_of_an_orphaned_task_is_reported_to_managers_that_were_rolled_back(
+    world: World,
+) -> None:
+    async with world.running():
+        await world.assign("t1", labels=LEASED)
+        before = world.store.state.tasks["t1"]
+        await world.store.propose([orphaned(before, world.clock.now(), "its lease has expired")])
+        async with world.agent():  # it has lost its state file with the power
+            assert world.state("t1") is TaskState.ORPHANED
+        await world.store.propose([Delete(table="task", id="t1")])
+        await world.assign("t1", labels=LEASED)
+        async with world.agent():
+            assert world.state("t1") is TaskState.SHUTDOWN
+            assert not world.containers.all()
 
 
 async def test_a_task_with_a_lease_runs_as_long_as_managers_answer_and_stops_after(
