@@ -153,6 +153,7 @@ class VolumeRestore(Stored):
     kept_history: History | None = None
     kept_data_at: Timestamp = 0.0
     """The history and the time of that data."""
+    is_kept_given_up: bool = False
 
     @property
     def is_finished(self) -> bool:

@@ -56,6 +56,8 @@ class ReplacedData:
     """The name under which it is kept; "": it is deleted."""
     history: History | None = None
     data_at: Timestamp = 0.0
+    is_given_up: bool = False
+    """The user has decided against it, and is not asked again under its new name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

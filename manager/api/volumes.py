@@ -34,6 +34,7 @@ from manager.data.volumes.claims import (
 )
 from manager.data.volumes.histories import history_id, stale_data_at
 from manager.data.volumes.problems import copy_state, services_of
+from manager.data.volumes.standbys import needs_recovery
 from manager.data.volumes.warnings import service_warnings
 from manager.store.changes import Change, Delete
 from manager.store.state import State
@@ -156,13 +157,17 @@ async def forget_on_removed_node(store: ClientStore, name: str, node: str) -> bo
     """``volume rm`` for a node that was removed, by its name or id: deletes the record. False if there is none."""
     state = store.state
     gone = [
-        Delete(table="volume", id=copy.id, basis=copy.version)
+        copy
         for copy in state.volumes.named(name)
         if copy.node_id not in state.nodes and node in (copy.node_id, copy.node_name)
     ]
     if not gone or any(node_name(one) == node for one in state.nodes.values()):
         return False
-    await store.propose(gone)
+    if awaited := [copy for copy in gone if needs_recovery(state, copy)]:
+        from manager.data.recovery.giving_up import check_not_awaited  # noqa: PLC0415 - rarely needed
+
+        check_not_awaited(state, awaited)
+    await store.propose([Delete(table="volume", id=one.id, basis=one.version) for one in gone])
     return True
 
 

@@ -108,7 +108,7 @@ class StandbyCheck:
         if not failover.wants_failover(group) or is_being_recovered(state, group.copies[0]):
             return
         if isinstance(why := failover.failover_plan(state, group, self._now), str):
-            yield _problem(group, "failover-waiting", "not failed over", f"no failover yet: {why}")
+            yield _problem(group, "failover-waiting", "not failed over", f"no failover: {why}")
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:

@@ -106,12 +106,13 @@ def _is_recoverable(state: State, inventory: Inventory, data: HistoryData) -> bo
 
 def _last_copy(volume: VolumeData, data: HistoryData, in_policy: Collection[str]) -> Source | None:
     """The newest of those that are kept only for this reason."""
-    if data.is_current:
-        return None
+    undecided = data.undecided_copies
+    if data.is_current or any(one.copy.stale and one.copy.stale.failover for one in undecided):
+        return None  # the report of a failover names the newest copy
     kept: list[Source] = [*data.standbys]
-    for one in data.undecided_copies:
+    for one in undecided:
         stale = one.copy.stale
-        has_own_problem = stale and (stale.failover or stale.reason is StaleReason.ABANDONED)
+        has_own_problem = stale and stale.reason is StaleReason.ABANDONED
         if one.is_available and not has_own_problem and volume.is_last_copy(one.copy):
             kept.append(one)
     if (last := data.last_backup) is not None and last.backup.id not in in_policy:

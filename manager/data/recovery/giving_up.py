@@ -1,11 +1,11 @@
 """``volume forget``: the user gives up a history that has ended."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import islice
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.model.volume import StaleReason
+from common.model.volume import StaleReason, VolumeCopy
 from common.text.wording import and_more
 from manager.data.recovery.retirement import release
 from manager.data.volumes.claims import host_of, is_node_lost, name_of_node
@@ -30,7 +30,9 @@ def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list
     """
     data = _find(state, name, reference)
     refuse_during_recovery(state, name)
-    _check_is_not_awaited(state, data)
+    # A standby ends as a whole, so its other volumes count too.
+    together = (copy for one in data.standbys for copy in source_copies(state, one.standby))
+    check_not_awaited(state, (*(one.copy for one in data.copies), *together))
     changes: list[Change] = []
     warnings = []
     for copy in (one.copy for one in data.copies):
@@ -61,16 +63,15 @@ def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list
     return changes, [*warnings, *islice(_still_kept(state, name, data), WARNINGS_MAX)]
 
 
-def _check_is_not_awaited(state: State, data: HistoryData) -> None:
-    """They would start with empty volumes. A standby ends as a whole, so its other volumes count too."""
+def check_not_awaited(state: State, copies: Iterable[VolumeCopy]) -> None:
+    """Raises ``ConflictError`` if services wait for one of the copies: without its record they would start empty."""
     inventory = Inventory(state)
-    together = (copy for one in data.standbys for copy in source_copies(state, one.standby))
-    for copy in (*(one.copy for one in data.copies), *together):
+    for copy in copies:
         is_claimed = copy.users and is_node_lost(state, copy.node_id)
         if is_claimed and (loss := loss_of(state, inventory, copy)):
             raise ConflictError(
-                f"history {data.history.id} has not ended: {and_more(loss.services)} waits for "
-                f"volume {copy.name} of node {host_of(state, copy)}",
+                f"service {and_more(loss.services)} waits for volume {copy.name} of node "
+                f"{host_of(state, copy)}",
                 hint=f"run `{recovery_command(state, copy)}`, with --empty {copy.name} to continue "
                 "without the data",
             )

@@ -1,7 +1,7 @@
 """What becomes of the data that the target of a recovery already has under the name of a volume."""
 
 from common.model.standby import ReplacedData, Standby
-from manager.data.volumes.claims import is_left_by_move
+from manager.data.volumes.claims import is_decided_against, is_left_by_move
 from manager.data.volumes.histories import history_id, history_of, stale_data_at
 from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.lineage import rolled_back_at
@@ -32,5 +32,9 @@ def replaced_data(
             for one in (inventory.of(name).newest_backup(key), standby)
         ):
             return ReplacedData()
-    keeps_as = set_aside_name(name, now)
-    return ReplacedData(keeps_as=keeps_as, history=history_of(copy), data_at=data_at)
+    return ReplacedData(
+        keeps_as=set_aside_name(name, now),
+        history=history_of(copy),
+        data_at=data_at,
+        is_given_up=copy is not None and is_decided_against(copy),
+    )

@@ -68,6 +68,7 @@ def start(
                 keeps_as=replaced.keeps_as,
                 kept_history=replaced.history,
                 kept_data_at=replaced.data_at,
+                is_kept_given_up=replaced.is_given_up,
             )
             changes.append(Create(object=volume))
     if active is not None:

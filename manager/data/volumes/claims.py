@@ -217,6 +217,12 @@ def is_outdated(copy: VolumeCopy) -> bool:
     return copy.stale is None and copy.facts is not None and copy.facts.is_outdated
 
 
+def is_decided_against(copy: VolumeCopy) -> bool:
+    """Whether it is stale because the user has chosen other data, or has given it up."""
+    decided = (StaleReason.REPLACED, StaleReason.INHERITED)
+    return copy.stale is not None and copy.stale.reason in decided
+
+
 def is_left_by_move(copy: VolumeCopy) -> bool:
     """Whether it is the source of a move: the only stale copy that is known to be an earlier state of another."""
     return copy.stale is not None and copy.stale.reason is StaleReason.MOVED

@@ -13,7 +13,7 @@ from common.model.backup import Backup, VolumeBackup
 from common.model.history import History
 from common.model.standby import Standby
 from common.model.task import may_run
-from common.model.volume import StaleReason, VolumeCopy
+from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes, volumes_of_task
 from manager.data.volumes import standbys
 from manager.data.volumes.claims import (
@@ -21,6 +21,7 @@ from manager.data.volumes.claims import (
     has_data,
     has_had_container,
     has_options,
+    is_decided_against,
     is_left_by_move,
     is_missing,
     is_node_lost,
@@ -107,9 +108,7 @@ class HistoryData:
     @property
     def undecided_copies(self) -> list[OnNode]:
         """The stale copies that the user has not decided against."""
-        decided = (StaleReason.REPLACED, StaleReason.INHERITED)
-        stale = ((one, one.copy.stale) for one in self.copies)
-        return [one for one, mark in stale if mark and mark.reason not in decided]
+        return [one for one in self.copies if one.copy.stale and not is_decided_against(one.copy)]
 
 
 @dataclass(frozen=True)

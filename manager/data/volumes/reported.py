@@ -60,12 +60,14 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     if not (since and records_histories(state)):
         ended = ended_history(state, node, facts) if records_histories(state) else None
         return changed(copy, stale=INHERITED, history=ended) if ended or facts.was_stale else copy
+    reason = StaleReason.STANDBY if is_standby else StaleReason.RECOVERED
     for volume in state.volume_restores_by_kept_name.of(facts.name):
         if volume.node_id == node.id:
             copy = changed(copy, history=volume.kept_history, lost_at=volume.kept_data_at)
+            reason = StaleReason.REPLACED if volume.is_kept_given_up else reason
     for standby in state.standbys_by_target.of(node.id):
         for data in standby.promotion.replaced.values() if standby.promotion else ():
             if data.keeps_as == facts.name:
                 copy = changed(copy, history=data.history, lost_at=data.data_at)
-    reason = StaleReason.STANDBY if is_standby else StaleReason.RECOVERED
+                reason = StaleReason.REPLACED if data.is_given_up else reason
     return changed(copy, stale=Staleness(reason=reason, since=since, successor=node_name(node)))

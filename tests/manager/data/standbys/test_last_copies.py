@@ -3,8 +3,9 @@
 import pytest
 
 from common.errors import ConflictError
-from common.model.node import NodeState
+from common.model.node import Availability, NodeState
 from common.model.volume import StaleReason
+from manager.api.volumes import forget_on_removed_node
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import recovery_of
 from manager.data.volumes.histories import history_id
@@ -39,6 +40,8 @@ async def test_after_the_removal_of_the_source_only_a_recovery_is_advised():
         with pytest.raises(ConflictError, match="db waits for volume data of node w2") as refusal:
             forget(one, "w2")
         assert "swarmctl node recover w2" in refusal.value.hint
+        with pytest.raises(ConflictError, match="db waits for volume data of node w2"):
+            await forget_on_removed_node(one.world.store, "data", "w2")
         warnings = abandonment_warnings(one.state, one.state.find_node("w1"), 0.0)
         assert "the standby of data and wal on w1 may be the last copy" in warnings
         assert (await one.recover("w2"), one.rows()) == ("", {"1@w1": NEW})
@@ -190,3 +193,35 @@ async def test_the_removal_of_a_recovered_node_is_advised_only_after_its_data():
         assert summary(one).endswith("Keep the node: volume uploads must still be recovered.")
         assert await one.recover() == ""
         assert "only copy of writes to volumes data and wal. Keep the node until" in summary(one)
+
+
+async def test_a_failover_names_only_the_copy_with_the_lost_writes():
+    async with site(FAILOVER, ("w2", "w3")) as one:
+        await one.move("w2")
+        await one.change_node("w1", availability=Availability.DRAIN)
+        await one.advance(70)
+        await one.lose("w2")
+        await one.advance(70)
+        assert one.rows() == {"1@w3": OLD}
+        assert "the old copy on w2 has them" in one.reasons()["volume-failover"]
+        assert "volume-last-copy" not in one.reasons()
+
+
+@pytest.mark.parametrize("source", ["standby", "backup"])
+async def test_a_forgotten_copy_stays_forgotten_when_a_recovery_sets_it_aside(source):
+    async def recover_and_forget(host):
+        if source == "backup":
+            await one.back_up()
+        await one.lose(host)
+        assert await one.recover(host) == ""
+        await one.set_state(host, NodeState.READY)
+        for name in ("data", "wal"):
+            key = history_id(one.state.volumes.copy(name, one.ids[host]))
+            await one.world.store.propose(give_up(one.state, name, key)[0])
+        await one.advance(70)
+
+    async with site(STANDBY if source == "standby" else {}) as one:
+        await recover_and_forget("w1")
+        await recover_and_forget("w2")
+        assert sum("-replaced-" in name for name in one.on_disk("w1")) == 2
+        assert (one.rows(), one.reasons()) == ({"1@w1": OLD}, {})
