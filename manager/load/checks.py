@@ -58,6 +58,15 @@ def with_autoscale_of(spec: ServiceSpec, other: ServiceSpec) -> ServiceSpec:
     return spec if any(any(_obstacles(label, after)) for label in AUTOSCALE_LABELS) else after
 
 
+def with_error_limit_of(spec: ServiceSpec, other: ServiceSpec) -> ServiceSpec:
+    """The spec with the other's limit of the error rate, if it has none and can have one."""
+    label = table.MAX_ERROR_RATE
+    if label.value_in(spec.labels) is not None or label.value_in(other.labels) is None:
+        return spec
+    after = replace(spec, labels={**spec.labels, label.name: other.labels[label.name]})
+    return spec if any(_obstacles(label, after)) else after
+
+
 def _obstacles(label: table.Label, spec: ServiceSpec) -> Iterator[tuple[str, str]]:
     """Why the label cannot work, and what to do."""
     if label.value_in(spec.labels) is None:

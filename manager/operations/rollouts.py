@@ -20,6 +20,7 @@ from manager.data.volumes.warnings import data_warnings
 from manager.operations import services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, judge
+from manager.orchestrator.evidence import FOR_RESPONSES
 from manager.store.state import State
 
 STABLE_SECONDS: Final = 5.0
@@ -93,6 +94,10 @@ def _at_canaries(service: Service, *, is_goal: bool) -> tuple[OperationState, st
         return OperationState.SUCCEEDED, (
             f"{ready} Run {promote} to update all replicas, "
             f"or `swarmctl service rollback {name}` to remove them."
+        )
+    if service.rollout.waits_for == FOR_RESPONSES:
+        return OperationState.RUNNING, (
+            f"{ready} They are not promoted yet: {FOR_RESPONSES}. Send them requests, or run {promote}."
         )
     until = promote if delay is None else f"their promotion after {delay}"
     return OperationState.RUNNING, f"{ready} Waiting for {until}."

@@ -40,6 +40,7 @@ from common.services.revisions import (
 from common.services.rollout_labels import canary_count, promote_after_seconds
 from common.services.scaling import is_asleep
 from common.services.service_volumes import volumes_of_service
+from manager.load.checks import with_error_limit_of
 from manager.load.transitions import scaling_after_update
 from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
@@ -395,6 +396,8 @@ def _released(
 
 def _restored(service: Service, target: Revision, tasks: Tasks, now: float, cause: str) -> Service:
     spec = with_suspension_of(spec_of(service, target), service.spec)
+    # Or the rollback of the first update with a limit would leave the next update unjudged.
+    spec = with_error_limit_of(spec, service.spec)
     after = _released(service, spec, tasks, now, target.image)
     after = _with_current(
         after,

@@ -13,7 +13,7 @@ from manager.operations import rollouts
 from manager.operations.kind import Query
 from manager.orchestrator.evidence import FOR_RESPONSES
 from manager.routes.canaries import canaries_of
-from tests.simulation.traffic import traffic
+from tests.simulation.traffic import labelled, template, traffic
 from tests.support.world import container_of
 
 RELEASES = 1000 if os.environ.get("SWARMD_EXHAUSTIVE") else 20
@@ -134,11 +134,24 @@ async def test_a_canary_without_requests_is_promoted_only_if_the_user_allows_it(
             True,
             FOR_RESPONSES,
         )
+        query = Query(id="web", since=0.0, parameters={"revision": "2"})
+        (note,) = rollouts.status(web.world.state, query, web.world.clock.now()).notes
+        assert note.endswith("Send them requests, or run `swarmctl service promote web`.")
         await web.world.lead()
         await web.relabel({"update.promote-idle": "true"})
         await web.run(20)
         assert awaits_promotion(web.service), "a new leader has no history"
         assert (await web.finish(2)).outcome is Outcome.SUCCEEDED
+
+
+async def test_the_limit_outlasts_the_rollback_of_the_update_that_has_set_it():
+    async with traffic({}) as web:
+        web.per_second = 50
+        labels = {**web.service.spec.labels, **labelled(JUDGED)}
+        await web.world.change_spec("web", labels=labels, task_template=template("bad"))
+        assert (await web.finish(2)).outcome is Outcome.FAILED
+        assert {container_of(task).image for task in web.serving} == {"web:1"}
+        assert (await web.deploy("bad:2")).outcome is Outcome.FAILED
 
 
 async def test_turning_it_off_ends_the_wait():
