@@ -9,7 +9,7 @@ from typing import Final
 from common.model.node import Availability, node_name
 from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState
-from common.services.scaling import autoscale_of, wanted_replicas
+from common.services.scaling import autoscale_of, is_asleep, wanted_replicas
 from manager.health.jobs import job_problems
 from manager.health.problem import NAMED_MAX, ObjectType, Problem, Severity, listed, swarmctl
 from manager.health.restarts import RestartLoops, SlotKey
@@ -18,6 +18,7 @@ from manager.orchestrator.convergence import is_down, is_serving
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.slots import age, is_running, is_wanted
 from manager.orchestrator.tasks import satisfies_placement
+from manager.orchestrator.waking import has_node_to_wake_on
 from manager.store.state import State
 
 REASONS_MAX: Final = 10
@@ -35,6 +36,7 @@ _COMMANDS: Final = {
     "crash-loop": "service ps --failed",
     "failed": "service ps --failed",
     "at-maximum": "service stats",
+    "cannot-wake": "service inspect --pretty",
     "exited": "service logs --tail 50",
 }
 
@@ -117,6 +119,9 @@ class ServiceCheck:
                 "raise it with `swarmctl service update --autoscale MIN:MAX`"
             )
             yield self._problem("at-maximum", state, (reason,))
+        if is_asleep(self._service) and not has_node_to_wake_on(self._state, self._service):
+            reason = "no active node satisfies its constraints, so requests to it fail"
+            yield self._problem("cannot-wake", "cannot wake", (reason,))
         if self._slots < desired:
             missing = f"{desired - self._slots} of its tasks do not exist yet"
             yield self._problem(
@@ -165,7 +170,8 @@ class ServiceCheck:
         return listed(names, slots.count)
 
     def _problem(self, kind: str, state: str, reasons: tuple[str, ...]) -> Problem:
-        is_out = self.desired > 0 and not self._stable and kind not in STARTING_KINDS
+        is_wanted_up = self.desired > 0 or kind == "cannot-wake"
+        is_out = is_wanted_up and not self._stable and kind not in STARTING_KINDS
         words = _COMMANDS.get(kind, "service ps --no-trunc")
         return Problem(
             type=ObjectType.SERVICE,

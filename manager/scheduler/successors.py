@@ -57,7 +57,7 @@ class Successors:
         return self._assign(group, ((task, old.node_id) for task, old in olds if old), now)
 
     def waking(self, group: Group, now: float) -> tuple[Group, list[AssignTask]] | None:
-        """Assigns the tasks of a woken service to the nodes that have kept their image and anonymous volumes."""
+        """Assigns the tasks of a woken service to the nodes that have kept their image and their caches."""
         service = self._state.services.get(group.service_id)
         slots = sleeping_slots(service) if service else ()
         if not slots or group.requirement.site.volumes.nodes is not None:

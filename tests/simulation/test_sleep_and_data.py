@@ -9,6 +9,7 @@ from common.ids import id_source
 from common.model.backup import BackupOutcome
 from common.model.container_spec import ContainerSpec, Mount
 from common.model.node import Availability, NodeState
+from common.model.placement import Placement
 from common.model.service import Replicated
 from common.model.task import TaskSpec, TaskState
 from common.protocol.load_messages import RequestsHeld
@@ -16,10 +17,12 @@ from common.protocol.volume_messages import Sleeper
 from common.services.scaling import is_asleep
 from manager.api.events import events_of
 from manager.control.loop import run_together
+from manager.data.moves.drains import drain_warnings
 from manager.data.recovery.plan import Wanted, plan
 from manager.data.recovery.start import start
 from manager.data.volumes.assignments import affected_nodes, volume_assignments
 from manager.data.volumes.warnings import service_warnings
+from manager.health.services import ServiceCheck
 from manager.operations.backups import backup_status
 from manager.operations.kind import Query
 from manager.store.watch import Changed
@@ -34,9 +37,12 @@ KEEPS = {"volume.keep-anonymous": "true"}
 
 
 @asynccontextmanager
-async def database(mount: Mount = DATA, image: str = "db", options: dict | None = None):
+async def database(
+    mount: Mount = DATA, image: str = "db", options: dict | None = None, *, is_tied=False
+):
     """It has written a row on n1, and falls asleep within 20 seconds."""
-    spec = TaskSpec(container_spec=ContainerSpec(image=image, mounts=(mount,)))
+    placement = Placement(constraints=("node.id==n1",)) if is_tied else None
+    spec = TaskSpec(container_spec=ContainerSpec(image=image, mounts=(mount,)), placement=placement)
     async with traffic({"sleep.after": "10s", **(options or {})}, replicas=0) as web:
         await web.world.change_node("n2", availability=Availability.PAUSE)
         await web.world.change_spec("web", mode=Replicated(replicas=1), task_template=spec)
@@ -74,7 +80,7 @@ async def test_only_its_node_keeps_its_volume_and_image_until_it_has_a_container
         assert sleepers(web) == {"n1": sleeper("data")}
         assert await wake(web) == ["n1"]
         assert sleepers(web) == {}
-        assert not [*events_of(Changed(old=woken, new=web.service))]
+        assert not [*events_of(Changed(old=woken, new=web.service), web.world.state)]
         for old, new, nodes in ((asleep, woken, set()), (woken, web.service, {"n1"})):
             assert set(affected_nodes(web.world.state, Changed(old=old, new=new))) == nodes
 
@@ -90,8 +96,8 @@ async def test_scaling_to_0_or_removing_the_label_ends_that(change):
 
 
 @pytest.mark.parametrize("is_turned_off", [False, True])
-async def test_it_wakes_where_its_anonymous_volumes_are(is_turned_off):
-    async with database(ANONYMOUS, options=KEEPS) as web:
+async def test_it_wakes_where_its_image_is(is_turned_off):
+    async with database(ANONYMOUS, options={"backup": "false"}) as web:
         await web.run(4)
         assert sleepers(web) == {"n1": sleeper()}
         await web.world.change_node("n2", availability=Availability.PAUSE)
@@ -103,8 +109,25 @@ async def test_it_wakes_where_its_anonymous_volumes_are(is_turned_off):
         assert await wake(web) == ["n1"]
 
 
+@pytest.mark.parametrize("is_tied", [False, True])
+async def test_a_drain_and_the_status_say_if_it_cannot_wake(is_tied):
+    async with database(mount_of("data:cache"), is_tied=is_tied) as web:
+        state = web.world.state
+        before = state.nodes["n1"]
+        await web.world.change_node("n1", availability=Availability.DRAIN)
+        warnings = drain_warnings(state, before, state.nodes["n1"], 0.0)
+        assert ["the sleeping service web" in one for one in warnings] == [True] * is_tied
+        check = ServiceCheck(web.service, state, web.world.clock.now())
+        list(check.steps())
+        found = [(one.kind, one.severity) for one in check.problems()]
+        assert found == [("cannot-wake", "critical")] * is_tied
+
+
 async def test_it_stays_awake_while_sleep_would_delete_an_anonymous_volume():
-    async with database(ANONYMOUS) as web:
+    async with database(ANONYMOUS, options=KEEPS) as web:  # it could wake on another node
+        await web.run(30)
+        assert not is_asleep(web.service)
+    async with database(ANONYMOUS, is_tied=True) as web:
         await web.relabel(KEEPS)  # its task was created without the label
         await web.run(30)
         (warning,) = service_warnings(web.world.state, web.service)
@@ -119,7 +142,7 @@ async def test_it_stays_awake_while_sleep_would_delete_an_anonymous_volume():
 
 @pytest.mark.parametrize(("mount", "options"), [(DATA, {}), (ANONYMOUS, KEEPS)])
 async def test_a_wake_waits_for_the_task_that_is_still_stopping(mount, options):
-    async with database(mount, "slow:40", options) as web:
+    async with database(mount, "slow:40", options, is_tied=bool(options)) as web:
         state = web.world.state
         (old,) = state.tasks.values()
         assert (old.desired_state, old.status.state) == (TaskState.REMOVE, TaskState.RUNNING)

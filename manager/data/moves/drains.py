@@ -13,6 +13,7 @@ from manager.data.volumes.anonymous import departure_warnings
 from manager.data.volumes.claims import is_evacuated
 from manager.data.volumes.groups import groups_on
 from manager.data.volumes.warnings import WARNINGS_MAX, abandonment_warnings
+from manager.orchestrator.waking import has_node_to_wake_on
 from manager.store.state import State
 
 _OF_ONE_DRAIN = (DRAIN_VOLUMES, DRAIN_DEADLINE.name)
@@ -37,11 +38,24 @@ def with_spec(node: Node, spec: NodeSpec, now: float, *, abandons: bool = False)
 
 
 def drain_warnings(state: State, old: Node, new: Node, now: float) -> list[str]:
-    """The data that tasks will not take with them."""
+    """The data that tasks will not take with them, and the services that cannot wake."""
     was_drained = old.spec.availability is Availability.DRAIN
     begins = new.spec.availability is Availability.DRAIN and not was_drained
     anonymous = departure_warnings(state, state.tasks_of_node(new.id)) if begins else []
-    return [*_about_named_volumes(state, old, new, now), *anonymous]
+    sleepers = _about_sleepers(state, new) if begins else []
+    return [*_about_named_volumes(state, old, new, now), *anonymous, *sleepers]
+
+
+def _about_sleepers(state: State, node: Node) -> list[str]:
+    names = sorted(
+        service.spec.name
+        for service in state.services_by_sleeping_node.of(node.id)
+        if not has_node_to_wake_on(state, service, without=node.id)
+    )
+    text = (
+        "no other node can run the sleeping service {}: its requests fail until {} is active again"
+    )
+    return [text.format(and_more(names), node_name(node))] if names else []
 
 
 def _about_named_volumes(state: State, old: Node, new: Node, now: float) -> list[str]:

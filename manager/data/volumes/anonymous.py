@@ -13,9 +13,10 @@ from common.model.container_spec import Mount, MountType, VolumeOptions
 from common.model.service import Service
 from common.model.task import IMAGE_VOLUME_CHARS_MAX, IMAGE_VOLUMES_MAX, Task, TaskSpec, may_run
 from common.services.backup_labels import is_backed_up
+from common.services.constraints import parse_constraints
 from common.services.revisions import current_revision
 from common.services.scaling import sleep_after_seconds
-from common.services.volume_labels import KEEP_ANONYMOUS, keeps_anonymous_volumes
+from common.services.volume_labels import keeps_anonymous_volumes
 from common.text.plain_text import one_line
 from common.text.wording import and_more
 from manager.store.state import State
@@ -66,20 +67,27 @@ def current_anonymous_volumes(state: State, service: Service) -> list[AnonymousV
 
 
 def lost_by_sleep(state: State, service: Service) -> list[AnonymousVolume]:
-    """Those with data that would be removed with the containers. A task has the labels that it was created with."""
+    """Those with data that would be removed with the containers, or left behind by a wake on another node.
+
+    A task has the labels that it was created with.
+    """
     tasks = filter(may_run, state.tasks_of_service(service.id))
     labels = (service.spec.labels, *(task.service_labels for task in tasks))
-    if all(map(keeps_anonymous_volumes, labels)):
+    if all(map(keeps_anonymous_volumes, labels)) and _is_tied_to_a_node(service):
         return []
     return [one for one in current_anonymous_volumes(state, service) if not one.is_scratch]
+
+
+def _is_tied_to_a_node(service: Service) -> bool:
+    placement = service.spec.task_template.placement
+    constraints = parse_constraints(placement.constraints if placement else ())
+    return any(one.is_equal and one.key.casefold() == "node.id" for one in constraints)
 
 
 def deploy_warnings(state: State, service: Service) -> list[str]:
     """If the service keeps its anonymous volumes, as under ``compose up``, only of those that hide part of a mount."""
     if sleep_after_seconds(service.spec) and (lost := lost_by_sleep(state, service)):
-        loss = "is lost whenever a task is replaced, so the service does not sleep"
-        remedy = f". Or keep it with --label-add {KEEP_ANONYMOUS}=true --force"
-        return [text + remedy for text in _warning(service, lost, loss)]
+        return _warning(service, lost, "could be lost, so the service does not sleep")
     found = current_anonymous_volumes(state, service)
     if not keeps_anonymous_volumes(service.spec.labels):
         return _warning(service, found, "is lost whenever a task is replaced")
