@@ -1,14 +1,10 @@
 """PostgreSQL with its default settings under ``pgbench``, with and without a standby; then the recovery from it.
 
-A sample lasts one interval, and so contains one pass. Samples without a standby precede each series, to even out drift.
-
-The hosts of a lab share their CPUs and their disk, so the target's writes slow the database down, which another machine
-would not. So there are two series: with such a target, and with one that is kept apart from the source's hardware.
+A sample lasts one interval, and so contains one pass. Series with and without a standby alternate, to even out drift.
 """
 
 import contextlib
 import itertools
-import operator
 import os
 import subprocess
 import tempfile
@@ -25,9 +21,7 @@ from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.support import postgres
 from integration.support.backed_up import in_background
 from integration.support.cluster import Cluster, lab
-from integration.support.cpu_group import CpuGroup
 from integration.support.host import wait_for
-from integration.support.links import run
 
 PROGRAMS = "/usr/lib/postgresql/15/bin"
 SERVER = f"""set -e; export PATH={PROGRAMS}:/usr/bin PGDATA={postgres.DATA}/pgdata
@@ -36,10 +30,9 @@ if [ ! -s $PGDATA/PG_VERSION ]; then
     echo 'host all all all trust' >>$PGDATA/pg_hba.conf
 fi
 exec postgres -c listen_addresses='*' -c unix_socket_directories="""
-SOURCE, APART, SHARING = "w1", "w2", "w3"
-APART_DISK_BYTES = 8 * 1024**3
-STANDBY_LABEL = "swarmd.volume.standby"
+SOURCE, TARGET = "w1", "w2"
 CLIENTS = 4
+SERIES = 2
 MEGABYTES_PER_SCALE = 15.7
 MEMORY_POLL_SECONDS = 0.5
 STEP_SECONDS_MAX = 600
@@ -54,7 +47,7 @@ class Sample:
     pause_seconds: float
     """The longest time in which no transaction ended."""
     cpu_seconds: float
-    """Of swarmd and its helpers on all workers."""
+    """Of swarmd and its helpers on both hosts."""
     memory_bytes: Sequence[int]
     """The peak on each host."""
 
@@ -62,52 +55,47 @@ class Sample:
 def measure() -> Iterator[Row]:
     """The rows of a standby."""
     megabytes, interval, count = (16, 5, 1) if os.environ.get(QUICK_VARIABLE) else (1000, 60, 3)
-    name, title = f"swarmd-sb{os.getpid()}", f"{megabytes} MB database"
-    with CpuGroup(name) as group, lab(name, ("m1", SOURCE, APART, SHARING)) as cluster:
-        _start(cluster, group)
+    without, loaded, states, first_passes, passes = [], [], [], [], 0
+    with lab(f"swarmd-sb{os.getpid()}", ("m1", SOURCE, TARGET)) as cluster:
         database = Database(cluster)
         database.deploy(round(megabytes / MEGABYTES_PER_SCALE))
         database.load(interval // 2)
-        without, series = [], {}
-        for target in (APART, SHARING):
+        for _ in range(SERIES):
             database.remove_standby()
             without += [database.load(interval), database.load(interval)]
-            series[target] = database.load_with_standby(target, interval, count)
-        to_running, to_answer = database.recover(SHARING)
+            first_passes.append(database.add_standby(interval))
+            # Each pass then starts a quarter into its sample, and has a whole interval's changes.
+            database.load(max(1, round(0.75 * interval - first_passes[-1])))
+            before = database.standby()
+            for _ in range(count):
+                loaded.append(database.load(interval))
+                states.append(database.standby())
+            passes += len({one["DataAt"] for one in states[-count:]} - {before["DataAt"]})
+        to_running, to_answer = database.recover()
 
-    def compared(name: str, unit: str, field: str, samples: Sequence[Sample]) -> Row:
-        ours, theirs = ([getattr(one, field) for one in group] for group in (samples, without))
-        return row("standby", name, unit, ours, Peer(name="no standby", samples=theirs))
+    def compared(name: str, unit: str, field: str) -> Row:
+        ours, theirs = ([getattr(one, field) for one in group] for group in (loaded, without))
+        return row(
+            "standby", f"{title}: {name}", unit, ours, Peer(name="no standby", samples=theirs)
+        )
 
-    for target, kind in ((APART, "target apart"), (SHARING, "shared hardware")):
-        samples, states, _ = series[target]
-        # There are fewer if freezes have extended the interval.
-        passes = len({state["DataAt"] for state in states}) - 1
-        freezes, name = [state["FrozenSeconds"] for state in states[1:]], f"{title}, {kind}"
-        yield row("standby", f"{name}: passes in {count} x {interval} s", "passes", [passes])
-        yield compared(f"{name}: pgbench", "transactions/s", "rate", samples)
-        yield compared(f"{name}: longest pause", "s", "pause_seconds", samples)
-        yield row("standby", f"{name}: freeze", "s", freezes)
-    samples, _, first_pass = series[SHARING]
-    idle = without[-1].memory_bytes
-    extra = [max(map(operator.sub, one.memory_bytes, idle)) / MIB for one in samples]
-    yield compared(f"{title}: CPU time of swarmd in {interval} s", "s", "cpu_seconds", samples)
+    title = f"{megabytes} MB database"
+    extra = [
+        max(now - then for now, then in zip(one.memory_bytes, without[0].memory_bytes, strict=True))
+        / MIB
+        for one in loaded
+    ]
+    freezes = [state["FrozenSeconds"] for state in states]
+    # There are fewer passes than samples if freezes have extended the interval.
+    yield row("standby", f"{title}: passes in {len(loaded)} x {interval} s", "passes", [passes])
+    yield compared("pgbench", "transactions/s", "rate")
+    yield compared("longest pause", "s", "pause_seconds")
+    yield compared(f"CPU time of swarmd in {interval} s", "s", "cpu_seconds")
+    yield row("standby", f"{title}: freeze", "s", freezes)
     yield row("standby", f"{title}: extra memory", "MiB", extra)
-    yield row("standby", f"{title}: first pass", "s", [first_pass])
+    yield row("standby", f"{title}: first pass", "s", first_passes)
     yield row("standby", f"{title}: recover: task running", "s", [to_running])
     yield row("standby", f"{title}: recover: PostgreSQL's recovery", "s", [to_answer - to_running])
-
-
-def _start(cluster: Cluster, group: CpuGroup) -> None:
-    """Forms the swarm. ``APART`` gets a disk in memory, and the CPU time that the others leave."""
-    root = cluster[APART].data_root
-    root.mkdir(parents=True, exist_ok=True)
-    run("mount", "-t", "tmpfs", "-o", f"size={APART_DISK_BYTES}", "swarmd-disk", root)
-    with group.inherited():
-        cluster.start(APART)
-    group.set_lowest_weight()
-    cluster.start("m1", SOURCE, SHARING)
-    cluster.form(("m1",), (SOURCE, APART, SHARING))
 
 
 class Database:
@@ -115,48 +103,36 @@ class Database:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._manager = cluster, cluster["m1"]
-        self._workers = [cluster[name] for name in (SOURCE, SHARING, APART)]
+        self._workers = [cluster[SOURCE], cluster[TARGET]]
         """The first one runs the database."""
 
     def deploy(self, scale: int) -> None:
         manager = self._manager
+        self._cluster.start()
+        self._cluster.form(("m1",), (SOURCE, TARGET))
         (archive := manager.directory / "postgres.tar").write_bytes(postgres.image_archive())
         postgres.import_image(manager, archive)
-        self._offer_only("")
+        manager.ctl("node", "update", "--availability", "pause", TARGET)
         manager.ctl(
             "service", "create", "--detach", "--name", "db", "--constraint", "node.role==worker",
             "--publish", f"mode=host,published={postgres.PORT},target={postgres.PORT}",
             "--mount", f"type=volume,source=data,target={postgres.DATA}", postgres.IMAGE, "sh", "-c", SERVER,
         )  # fmt: skip
         wait_for("the database", self._answers, seconds=STEP_SECONDS_MAX)
+        manager.ctl("node", "update", "--availability", "active", TARGET)
         self._pgbench("--initialize", "--quiet", f"--scale={scale}")
-
-    def _offer_only(self, target: str) -> None:
-        for name in (APART, SHARING):
-            availability = "active" if name == target else "pause"
-            self._manager.ctl("node", "update", "--availability", availability, name)
 
     def remove_standby(self) -> None:
         if self.standby():
-            self._manager.ctl("service", "update", "--detach", "--label-rm", STANDBY_LABEL, "db")
-            wait_for("the standby's removal", lambda: not self.standby(), seconds=STEP_SECONDS_MAX)
+            self._manager.ctl("service", "update", "--detach", "--standby", "off", "db")
+            wait_for("its removal", lambda: not self.standby(), seconds=STEP_SECONDS_MAX)
 
-    def load_with_standby(
-        self, target: str, interval: int, count: int
-    ) -> tuple[list[Sample], list[dict[str, Any]], float]:
-        """Returns the samples, the standby before and after each, and the seconds that its first pass took."""
-        self._offer_only(target)
+    def add_standby(self, interval: int) -> float:
+        """Returns the seconds until it is complete."""
         start = time.monotonic()
         self._manager.ctl("service", "update", "--detach", "--standby", f"{interval}s", "db")
         wait_for("the standby", lambda: self.standby().get("DataAt"), seconds=STEP_SECONDS_MAX)
-        first_pass = time.monotonic() - start
-        # Each pass then starts a quarter into its sample, and has a whole interval's changes.
-        self.load(max(1, round(0.75 * interval - first_pass)))
-        samples, states = [], [self.standby()]
-        for _ in range(count):
-            samples.append(self.load(interval))
-            states.append(self.standby())
-        return samples, states, first_pass
+        return time.monotonic() - start
 
     def standby(self) -> dict[str, Any]:
         """Empty until there is one. A failed pass would make the figures look too good."""
@@ -193,10 +169,10 @@ class Database:
             memory_bytes=peaks,
         )
 
-    def recover(self, target: str) -> tuple[float, float]:
+    def recover(self) -> tuple[float, float]:
         """Cuts the source's power. Returns the seconds from the command until the task runs, and until it answers."""
         engine = self._manager.engine
-        target_id = engine.get(f"/nodes/{target}")["ID"]
+        target_id = engine.get(f"/nodes/{TARGET}")["ID"]
 
         def is_running() -> bool:
             return any(

@@ -10,19 +10,18 @@ import os
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
-from cli.lab import images
+from cli.lab import images, leftovers
 from cli.lab.host import Host
 from cli.lab.lab import down, up
 from cli.lab.lab_files import Plan, Records
 from cli.lab.programs import run
 from common.engine_client.client import ApiError
 from integration.support.cluster import Cluster, lab
-from integration.support.cpu_group import CpuGroup
 from integration.support.host import wait_for
 
 MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1", "w2", "w3")
@@ -59,7 +58,7 @@ def run_overload(_seed: int, _rounds: int) -> None:
 def starve() -> None:
     """Two minutes with a CPU quota: running tasks keep running, and within a minute the swarm has recovered."""
     name = f"swarmd-o{os.getpid()}"
-    with CpuGroup(name) as quota, lab(name, (*MANAGERS, *WORKERS)) as cluster:
+    with CpuQuota(name) as quota, lab(name, (*MANAGERS, *WORKERS)) as cluster:
         for hostname, host in cluster.hosts.items():
             host.paths = replace(host.paths, cgroup_parent=f"/{name}/{hostname}")
         with quota.inherited():
@@ -73,7 +72,7 @@ def starve() -> None:
         wait_for("the networks", lambda: _ctl(manager, "network", "verify", check=False) == 0)
         steady, log = _processes(manager, "steady"), LogCounts(cluster.hosts.values())
         _start_update(manager, STARVED_PARALLELISM, "--update-deadline", PROGRESS_DEADLINE)
-        with quota.limited(QUOTA_MICROSECONDS, PERIOD_MICROSECONDS):
+        with quota.limited():
             requests = _request_from_all(cluster, STARVED_SECONDS)
         lifted = time.monotonic()
         print(f"==> starved for {STARVED_SECONDS:g} s: {requests} requests answered; {log}")
@@ -222,3 +221,60 @@ class LogCounts:
     def __str__(self) -> str:
         counts = self.counts()
         return ", ".join(f"{counts[event]} {event}" for event in LOG_TEXTS)
+
+
+class CpuQuota(contextlib.AbstractContextManager["CpuQuota"]):
+    """A cgroup with the CPU controller, of v1 or v2. The hosts' cgroups and one for the daemons are below it."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._root = next(filter(_controls_cpu, leftovers.hierarchies(_mounts())))
+        self._is_v2 = (self._root / "cgroup.controllers").exists()
+        self._group = self._root / name
+
+    def __enter__(self) -> Self:
+        if self._is_v2:
+            (self._root / "cgroup.subtree_control").write_text("+cpu")
+        (self._group / "daemons").mkdir(parents=True)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        leftovers.remove_groups(f"/{self._name}")
+
+    @contextlib.contextmanager
+    def inherited(self) -> Iterator[None]:
+        """Processes that are started within the context belong to the cgroup, and so do their children."""
+        lines = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
+        wanted = "" if self._is_v2 else "cpu"
+        own = next(path for _, controllers, path in lines if wanted in controllers.split(","))
+        (self._group / "daemons/cgroup.procs").write_text(str(os.getpid()))
+        try:
+            yield
+        finally:
+            (self._root / own.lstrip("/") / "cgroup.procs").write_text(str(os.getpid()))
+
+    @contextlib.contextmanager
+    def limited(self) -> Iterator[None]:
+        """The quota applies within the context."""
+        if self._is_v2:
+            file, unlimited = self._group / "cpu.max", "max"
+            file.write_text(f"{QUOTA_MICROSECONDS} {PERIOD_MICROSECONDS}")
+        else:
+            file, unlimited = self._group / "cpu.cfs_quota_us", "-1"
+            (self._group / "cpu.cfs_period_us").write_text(str(PERIOD_MICROSECONDS))
+            file.write_text(str(QUOTA_MICROSECONDS))
+        try:
+            yield
+        finally:
+            file.write_text(unlimited)
+
+
+def _mounts() -> str:
+    return Path("/proc/self/mounts").read_text()
+
+
+def _controls_cpu(hierarchy: Path) -> bool:
+    controllers = hierarchy / "cgroup.controllers"
+    if controllers.exists():
+        return "cpu" in controllers.read_text().split()
+    return (hierarchy / "cpu.cfs_quota_us").exists()
