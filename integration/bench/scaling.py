@@ -124,7 +124,9 @@ def _peer_starts(samples: int) -> Iterator[float]:
     with peer_side() as peer:
         if peer is None:
             return
-        engine, ports = peer.engine, {"Ports": [{"TargetPort": 80, "PublishedPort": PEER_PORT}]}
+        # Docker's routing mesh needs IPVS, which not every kernel has.
+        port = {"TargetPort": 80, "PublishedPort": PEER_PORT, "PublishMode": "host"}
+        engine, ports = peer.engine, {"Ports": [port]}
         image = engine.import_image(hello_archive(), "swarmd-bench-wake:1", 'CMD ["/serve"]')
         try:
             for _ in range(samples):
