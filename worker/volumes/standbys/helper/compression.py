@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 import zstandard
+from typing_extensions import override
 
 from worker.volumes.standbys.helper.messages import CompressedWrite, Message
 from worker.volumes.transfer import messages as wire
@@ -23,6 +24,7 @@ class CompressingOutput(wire.Output):
         super().__init__(write)
         self._compressor = zstandard.ZstdCompressor(level=LEVEL)
 
+    @override
     def send(self, operation: object, payload_bytes: int = 0) -> None:
         """Queues an operation."""
         if isinstance(operation, wire.Write):
