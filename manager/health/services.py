@@ -119,7 +119,7 @@ class ServiceCheck:
                 "raise it with `swarmctl service update --autoscale MIN:MAX`"
             )
             yield self._problem("at-maximum", state, (reason,))
-        if is_asleep(self._service) and not has_node_to_wake_on(self._state, self._service):
+        if is_asleep(self._service) and not has_node_to_wake_on(self._service, self._state.nodes):
             reason = "no active node satisfies its constraints, so requests to it fail"
             yield self._problem("cannot-wake", "cannot wake", (reason,))
         if self._slots < desired:

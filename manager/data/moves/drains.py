@@ -50,7 +50,7 @@ def _about_sleepers(state: State, node: Node) -> list[str]:
     names = sorted(
         service.spec.name
         for service in state.services_by_sleeping_node.of(node.id)
-        if not has_node_to_wake_on(state, service, without=node.id)
+        if not has_node_to_wake_on(service, state.nodes, without=node.id)
     )
     text = (
         "no other node can run the sleeping service {}: its requests fail until {} is active again"
