@@ -75,7 +75,12 @@ async def test_updates_start_first_unless_the_user_insists(swarm):
 
 @pytest.mark.parametrize(
     ("label", "is_warned"),
-    [("swarmd.route", True), ("swarmd.route.basic-auth", True), ("swarmd.router", False)],
+    [
+        ("swarmd.route", True),
+        ("swarmd.route.basic-auth", True),
+        ("swarmd.router", True),
+        ("shop.route", False),
+    ],
 )
 async def test_a_label_of_routes_on_the_containers_gets_a_warning(swarm, label, is_warned):
     body = service_body()

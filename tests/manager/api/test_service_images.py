@@ -129,7 +129,7 @@ async def test_credentials_are_in_no_answer_no_event_and_no_log(swarm: ApiSwarm)
     assert task.spec.container_spec.registry_auth == SECOND
     answers = [await swarm.get(path) for path in ANSWERS]
     assert "PreviousSpec" in answers[2]
-    told = list(events_of(Changed(old=before, new=service)))
+    told = list(events_of(Changed(old=before, new=service), swarm.store.state))
     shown = f"{json.dumps(answers)} {told} {service!r} {task!r}".lower()
     for word in (FIRST, SECOND, "first-secret", "registryauth", "registry_auth", "pulloptions"):
         assert word.lower() not in shown
