@@ -28,6 +28,8 @@ MANAGERS = ("m1", "m2", "m3")
 HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>\u202e" + "W" * 150
 PHONE, DESKTOP = {"width": 360, "height": 740}, {"width": 1280, "height": 800}
 WAIT_MS = 60_000
+LOG_COMMAND = ".log + .command code"
+"""A problem on the same page, such as a task that is still starting, shows a command too."""
 SERVE = "trap exit TERM; echo started $VERSION; echo careful >&2; sleep 9999 & wait"
 QUICK = ("--update-monitor", "100ms", "--rollback-monitor", "100ms")
 
@@ -265,9 +267,7 @@ def test_logs_are_filtered_by_task_and_time_and_downloaded(cluster: Cluster, pag
     page.get_by_label("To", exact=True).fill("2001-02-03T04:05")
     expect(page.get_by_role("log")).to_have_text("No output in this time range.")
     until = page.evaluate("Date.parse('2001-02-03T04:05') / 1000")
-    check_command(
-        page.locator(".command code").inner_text(), f"service logs --until {until} {second}"
-    )
+    check_command(page.locator(LOG_COMMAND).inner_text(), f"service logs --until {until} {second}")
     page.get_by_label("To", exact=True).fill("2200-01-01T00:00")
     expect(lines).to_have_count(3)
     page.get_by_label("From", exact=True).fill("2199-01-01T00:00")
@@ -317,7 +317,7 @@ def test_a_job_is_triggered_and_each_run_has_its_logs(cluster: Cluster, page: Pa
         expect(page.locator(".log .text")).to_have_text(outputs[-1:])
     follow(page, "Run 0")
     expect(page.locator(".log .text")).to_have_text(outputs[:1])
-    check_command(page.locator(".command code").inner_text(), "service logs --run 0 report")
+    check_command(page.locator(LOG_COMMAND).inner_text(), "service logs --run 0 report")
 
 
 def test_a_stack_is_rolled_back_and_its_node_drained(cluster: Cluster, page: Page, tmp_path: Path):
