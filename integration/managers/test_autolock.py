@@ -12,6 +12,7 @@ import pytest
 from cli.swarmctl.client import ApiError
 from integration.support.cluster import Cluster, lab
 from integration.support.host import NOT_PULLED, Host, wait_for
+from integration.support.walk import files_containing
 
 MANAGERS = ("m1", "m2", "m3")
 LOCKED = "Swarm is encrypted and needs to be unlocked before it can be used."
@@ -68,11 +69,7 @@ def is_sealed(host: Host) -> bool:
 
 def in_clear(directory: Path, *secrets: str) -> list[str]:
     looked_for = [b"BEGIN PRIVATE KEY", b"BEGIN EC PRIVATE", *map(str.encode, secrets)]
-    return [
-        path.name
-        for path in directory.rglob("*")
-        if path.is_file() and any(secret in path.read_bytes() for secret in looked_for)
-    ]
+    return [path.name for path in files_containing(directory, *looked_for)]
 
 
 def reachable(host: Host) -> int:

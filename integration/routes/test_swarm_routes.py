@@ -17,6 +17,7 @@ from integration.support.links import inside, run
 from integration.support.routes.application import IMAGE
 from integration.support.routes.clients import Answer
 from integration.support.routes.swarm import CHAT, HOME, SHOP, routed_swarm
+from integration.support.walk import below, files_containing
 
 STEPS = (
     "deploy to another port",
@@ -37,9 +38,13 @@ def proxies(host) -> list[int]:
     return [pid for pid, line in host.processes() if "haproxy" in line]
 
 
-def files_with_keys(*directories: Path) -> list[Path]:
-    files = (one for directory in directories for one in directory.rglob("*") if one.is_file())
-    return [one for one in files if b"PRIVATE KEY" in one.read_bytes()]
+def proxy_and_keys(host) -> list:
+    keys = (one for one in below(host.exec_root / "router") if one.suffix == ".pem")
+    return [*proxies(host), *keys]
+
+
+def files_with_keys(directory: Path) -> list[Path]:
+    return files_containing(directory, b"PRIVATE KEY")
 
 
 def is_served(swarm, node: str, route: str = CHAT) -> bool:
@@ -163,7 +168,7 @@ def test_only_routers_have_keys(swarm):
     assert not any(secret in one.read_bytes() for one in on_disk)
 
     swarm.ctl("swarm", "update", "--route-constraint-add=node.role==manager")
-    wait_until_gone("the proxy and its keys", lambda: [*proxies(host), *directory.rglob("*.pem")])
+    wait_until_gone("the proxy and its keys", lambda: proxy_and_keys(host))
     swarm.ctl("service", "update", "--route-add=late.test:80", "chat")
     assert is_served(swarm, HOME, "late.test")
     assert files_with_keys(directory) == []
@@ -185,9 +190,6 @@ def test_requests_for_a_lost_host_go_to_another_task(swarm):
 def test_the_proxy_is_gone_with_the_last_route(swarm):
     home = swarm.cluster[HOME]
     swarm.ctl("service", "rm", *swarm.sites)
-    wait_until_gone(
-        "the proxy and its keys",
-        lambda: [*proxies(home), *(home.exec_root / "router").rglob("*.pem")],
-    )
+    wait_until_gone("the proxy and its keys", lambda: proxy_and_keys(home))
     with pytest.raises(ConnectionRefusedError):
         swarm.ask(HOME, CHAT)

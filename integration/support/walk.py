@@ -22,3 +22,16 @@ def bytes_below(directory: Path) -> int:
             continue
         size += found.st_size if stat.S_ISREG(found.st_mode) else 0
     return size
+
+
+def files_containing(directory: Path, *texts: bytes) -> list[Path]:
+    """The files below a directory that contain any of the texts."""
+    found = []
+    for path in filter(Path.is_file, below(directory)):
+        try:
+            content = path.read_bytes()
+        except FileNotFoundError:
+            continue
+        if any(text in content for text in texts):
+            found.append(path)
+    return found
