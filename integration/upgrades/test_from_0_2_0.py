@@ -351,11 +351,20 @@ def test_an_upgraded_leader_has_an_old_follower(swarm: Swarm) -> None:
 
 
 @pytest.mark.parametrize("manager", ["m1", "m2"])
-def test_a_route_is_refused_until_the_last_manager_is_upgraded(swarm: Swarm, manager: str) -> None:
-    create = ("service", "create", "--detach", "--route", "shop.test:80", "hello:1")
-    refused = swarm.ctl(TODAY, manager, *create, check=False)
+@pytest.mark.parametrize(
+    ("feature", "label", "flags"),
+    [
+        ("routes", "swarmd.route", ["--route=shop.test:80"]),
+        ("standby", "swarmd.volume.standby", ["--standby=1m", "--mount=src=data,dst=/data"]),
+        ("requests", "swarmd.autoscale", ["--autoscale=1:2"]),
+    ],
+)
+def test_a_new_feature_is_refused_until_the_last_manager_is_upgraded(
+    swarm: Swarm, manager: str, feature: str, label: str, flags: list[str]
+) -> None:
+    refused = swarm.ctl(TODAY, manager, "service", "create", "-d", *flags, "hello:1", check=False)
     assert refused.returncode == 1
-    assert ("the feature routes" if manager == "m2" else "swarmd.route") in refused.stderr
+    assert (f"the feature {feature}" if manager == "m2" else label) in refused.stderr
 
 
 def test_the_upgraded_hosts_are_rolled_back(swarm: Swarm) -> None:
