@@ -19,6 +19,8 @@ ERRORS_MIN: Final = 8
 BASELINE_RESPONSES: Final = 200
 STANDARD_ERRORS: Final = 3.5
 """The margin of a failure. It is far above the usual 1.64, because the test is repeated with every report."""
+ENDED_OUTAGE_CHANCE: Final = 0.001
+"""An outage has ended if a steady rate would this rarely put all its errors before the last responses."""
 
 
 class Comparison(NamedTuple):
@@ -72,14 +74,29 @@ def _weighted_baseline(intervals: Sequence[Interval]) -> list[tuple[float, Respo
             olds.append(old)
             weights.append(new.total)
             continue
-        first, latest = len(olds), Responses()
-        # Errors end the search, so that good times do not dilute an outage that has just begun.
-        while first and latest.total < BASELINE_RESPONSES and latest.errors < ERRORS_MIN:
-            first -= 1
-            latest = latest.plus(olds[first])
+        first = _start_of_latest(olds)
+        total = sum(one.total for one in olds[first:])
         for place in range(first, len(olds)):
-            weights[place] += new.total * olds[place].total / latest.total
+            weights[place] += new.total * olds[place].total / total
     return [pair for pair in zip(weights, olds, strict=True) if pair[0]]
+
+
+def _start_of_latest(olds: Sequence[Responses]) -> int:
+    """The index from which they show how the old tasks did at the end.
+
+    Good times must not dilute an outage that has just begun, and one that has ended must not excuse the new tasks.
+    """
+    first = first_clean = len(olds)
+    latest, clean = Responses(), 0
+    while first and latest.total < BASELINE_RESPONSES and latest.errors < ERRORS_MIN:
+        first -= 1
+        latest = latest.plus(olds[first])
+        if not latest.errors:
+            first_clean, clean = first, latest.total
+    if latest.errors < ERRORS_MIN:
+        return first
+    chance = (1 - clean / latest.total) ** latest.errors
+    return first_clean if chance < ENDED_OUTAGE_CHANCE else first
 
 
 def _wilson_lower_bound(rate: float, size: int) -> float:

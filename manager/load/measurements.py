@@ -6,10 +6,15 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from common.model.service import Outcome, Service
-from common.model.task import Task
+from common.model.task import Task, TaskState
 from common.protocol.load_messages import REPORT_SECONDS, LoadReport, ServiceTraffic, TaskResponses
 from common.services.measures import Measure, measures_of
-from common.services.revisions import current_revision, is_under_way, revision_of_task
+from common.services.revisions import (
+    current_revision,
+    is_under_way,
+    last_good_revision,
+    revision_of_task,
+)
 from manager.load.view import SAMPLES_AVERAGED, Interval, Load, Responses
 from manager.routes.routers import is_router, is_serving, selected_nodes
 from manager.store.state import State
@@ -18,6 +23,8 @@ FRESH_SECONDS: Final = 3 * REPORT_SECONDS
 """After this time without a report, data is missing."""
 BASELINE_INTERVALS_MAX, ROLLOUT_INTERVALS_MAX = 150, 900
 """The intervals with responses that are kept between rollouts, and during one."""
+BASELINE_SECONDS_MAX: Final = BASELINE_INTERVALS_MAX * REPORT_SECONDS
+"""At the start of a rollout, older responses are dropped: their errors may be of an outage that has long ended."""
 VALUE_MAX: Final = 10_000_000
 """A report's entry with a larger number is ignored."""
 
@@ -44,6 +51,53 @@ class _Gauge:
         return sum(self._samples) / len(self._samples)
 
 
+class _ResponseLog:
+    """The responses of the current attempt at a rollout, and of the release that it replaces."""
+
+    def __init__(self) -> None:
+        self._intervals: list[tuple[float, Interval]] = []
+        """Each with its start."""
+        self._interval_ends_at = -math.inf
+        self._attempt = 0
+        """The version of the revision that is new in the intervals."""
+        self._baseline = 0
+        """The number of the revision that is old in them."""
+
+    def add(self, service: Service, task: Task, found: Responses, now: float) -> None:
+        self._follow(service, now)
+        revision = revision_of_task(service, task)
+        is_replaced = task.revision < self._baseline and task.desired_state > TaskState.RUNNING
+        if is_replaced or (revision is not None and revision.outcome is Outcome.FAILED):
+            return
+        if not self._intervals or now >= self._interval_ends_at:
+            self._intervals.append((now, Interval()))
+            self._interval_ends_at = now + REPORT_SECONDS
+            kept = ROLLOUT_INTERVALS_MAX if is_under_way(service) else BASELINE_INTERVALS_MAX
+            del self._intervals[:-kept]
+        at, (old, new) = self._intervals[-1]
+        is_new = is_under_way(service) and task.revision == current_revision(service).number
+        added = Interval(old, new.plus(found)) if is_new else Interval(old.plus(found), new)
+        self._intervals[-1] = at, added
+
+    def intervals(self, service: Service, now: float) -> tuple[Interval, ...]:
+        self._follow(service, now)
+        return tuple(one for _, one in self._intervals)
+
+    def _follow(self, service: Service, now: float) -> None:
+        """The errors of a release that was rolled back or fixed must not excuse a later one."""
+        current = current_revision(service)
+        good = None if current.outcome is Outcome.SUCCEEDED else last_good_revision(service)
+        if (baseline := (good or current).number) != self._baseline:
+            self._baseline, self._intervals = baseline, []
+        if current.version != self._attempt:
+            self._intervals = [
+                (at, Interval(one.old))
+                for at, one in self._intervals
+                if one.old.total and now - at <= BASELINE_SECONDS_MAX
+            ]
+            self._attempt, self._interval_ends_at = current.version, -math.inf
+
+
 class _ServiceLoad:
     """The reports on one service."""
 
@@ -52,39 +106,13 @@ class _ServiceLoad:
         self._used_at = -math.inf
         """The last time at which it had a request, or may have had one."""
         self.cores: defaultdict[str, _Gauge] = defaultdict(_Gauge)
-        self._intervals: list[Interval] = []
-        self._interval_ends_at = -math.inf
-        self._attempt = 0
-        """The version of the revision that is new in the intervals."""
+        self.responses = _ResponseLog()
 
     def add_traffic(self, node_id: str, traffic: ServiceTraffic, now: float) -> None:
         self._routers[node_id].add(traffic.concurrency, now)
         self._used_at = max(self._used_at, now - traffic.idle_seconds)
 
-    def add_responses(self, service: Service, task: Task, found: Responses, now: float) -> None:
-        self._follow_attempt(service)
-        revision = revision_of_task(service, task)
-        if revision is not None and revision.outcome is Outcome.FAILED:
-            return
-        if not self._intervals or now >= self._interval_ends_at:
-            self._intervals.append(Interval())
-            self._interval_ends_at = now + REPORT_SECONDS
-            kept = ROLLOUT_INTERVALS_MAX if is_under_way(service) else BASELINE_INTERVALS_MAX
-            del self._intervals[:-kept]
-        old, new = self._intervals[-1]
-        is_new = is_under_way(service) and task.revision == current_revision(service).number
-        self._intervals[-1] = (
-            Interval(old, new.plus(found)) if is_new else Interval(old.plus(found), new)
-        )
-
-    def _follow_attempt(self, service: Service) -> None:
-        """Each attempt is judged by its own responses."""
-        if (attempt := current_revision(service).version) != self._attempt:
-            self._intervals = [Interval(one.old) for one in self._intervals if one.old.total]
-            self._attempt, self._interval_ends_at = attempt, -math.inf
-
     def load(self, service: Service, routers: Sequence[str], now: float) -> Load:
-        self._follow_attempt(service)
         for gauges in (self._routers, self.cores):
             for key in [key for key, gauge in gauges.items() if not gauge.is_fresh(now)]:
                 del gauges[key]
@@ -101,7 +129,7 @@ class _ServiceLoad:
             idle_seconds=idle,
             concurrency=sum(one.mean for one in reporting),
             cores={task_id: gauge.mean for task_id, gauge in self.cores.items()},
-            intervals=tuple(self._intervals),
+            intervals=self.responses.intervals(service, now),
         )
 
 
@@ -144,7 +172,7 @@ class Measurements:
             return
         if _is_measured(state, task.service_id, Measure.RESPONSES):
             service, found = state.services[task.service_id], Responses(one.total, one.errors)
-            self._services[service.id].add_responses(service, task, found, now)
+            self._services[service.id].responses.add(service, task, found, now)
 
     def load_of(self, state: State, service: Service) -> Load:
         """A copy. A router counts until its node is down."""

@@ -97,6 +97,23 @@ async def test_a_sliver_of_a_baseline_does_not_save_a_failing_release():
         assert "the old ones 0 of 4 requests" in (await web.finish(number)).reason
 
 
+@pytest.mark.parametrize("end", ["rollback", "fix", "time"])
+async def test_earlier_errors_do_not_excuse_a_release(end):
+    async with traffic(JUDGED, replicas=1) as web:
+        await web.deploy("unjudged")
+        web.per_second, web.background_errors = 50, 1.0
+        await web.run(10)
+        web.per_second = web.background_errors = 0
+        if end == "rollback":
+            await web.world.act("web", "rollback")
+        elif end == "fix":
+            await web.deploy("good")
+        await web.run(400 if end == "time" else 20)
+        number = (await web.deploy("bad", 16)).number
+        web.per_second = 50
+        assert (await web.finish(number)).outcome is Outcome.FAILED
+
+
 async def test_without_requests_an_update_completes_but_not_without_reports():
     async with traffic(JUDGED | {"update.deadline": "1m"}) as web:
         assert (await web.deploy("good", 50)).outcome is Outcome.SUCCEEDED

@@ -27,6 +27,8 @@ CASES = {
     "a tiny baseline proves little": ([at((3, 0), (900, 270))], "open"),
     "an outage when most tasks are new": ([at((900, 0), (100, 0)), at((100, 50), (900, 450))], "passes"),
     "an outage in the old tasks' last moment": ([at((9000, 0)), at((20, 20)), at(new=(900, 900))], "passes"),
+    "an outage that has ended": ([at((200, 200)), at((20, 0)), at(new=(900, 600))], "fails"),
+    "a short lull in an outage": ([at((200, 100)), at((3, 0)), at(new=(900, 450))], "passes"),
 }  # fmt: skip
 
 
