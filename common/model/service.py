@@ -129,6 +129,8 @@ class Revision:
     commit: str = ""
     is_held: bool = False
     """Of a scheduled job: its dependencies have not been met yet, so the schedule runs an earlier revision."""
+    must_pass: bool = False
+    """The same tasks have exceeded the error rate before, so it does not complete without a verdict."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

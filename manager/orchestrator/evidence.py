@@ -19,6 +19,11 @@ EVIDENCE_SECONDS: Final = 30.0
 """How long the two waits last for a service with few requests."""
 FOR_BASELINE: Final = "measuring the error rate of the old tasks"
 FOR_RESPONSES: Final = f"the new tasks need {RESPONSES_MIN} or more responses within the error rate"
+_NO_REPORTS: Final = "because its error rate is unknown: a router does not report"
+_FAILED_BEFORE: Final = (
+    "because this release has exceeded the error rate before, and got too few requests to pass now: "
+    f"send it requests, or deploy it with --{MAX_ERROR_RATE.flag} off"
+)
 
 
 class Evidence(NamedTuple):
@@ -26,6 +31,7 @@ class Evidence(NamedTuple):
 
     failure: str = ""
     """The cause for the failure action."""
+    exceeds_limit: bool = False
     waits_for: str = ""
     """Why it is neither promoted nor completed yet."""
     holds_updates: bool = False
@@ -44,28 +50,29 @@ def evidence_of(view: ServiceView, now: float) -> Evidence:
 
 def _weigh(view: ServiceView, load: Load, now: float) -> Evidence:
     service = view.service
-    limit, number = MAX_ERROR_RATE.value_in(service.spec.labels), current_revision(service).number
-    new = [task for task in view.tasks if task.revision == number]
+    limit, revision = MAX_ERROR_RATE.value_in(service.spec.labels), current_revision(service)
+    new = [task for task in view.tasks if task.revision == revision.number]
     starts = [task.running_at for task in new if task.running_at]
     if not starts:
         waits = not new and _lacks_baseline(view, load, now)
         return Evidence(waits_for=FOR_BASELINE if waits else "", holds_updates=waits)
     since = max(min(starts), service.rollout.started_at)
     has_waited = min(now - since, load.covered_seconds or 0.0) >= EVIDENCE_SECONDS
+    may_continue = has_waited and not revision.must_pass
     found = compare(load.intervals, is_final=now - since >= EVIDENCE_SECONDS)
     if found.fails(limit):
-        return Evidence(failure=_cause(found, limit))
+        return Evidence(failure=_cause(found, limit), exceeds_limit=True)
     if found.passes(limit):
         return Evidence()
     if awaits_promotion(service):
         may_be_idle = PROMOTE_IDLE.value_in(service.spec.labels) and found.excess <= limit
-        needs_none = service.rollout.promote_after_seconds is None or (has_waited and may_be_idle)
+        needs_none = service.rollout.promote_after_seconds is None or (may_continue and may_be_idle)
         return Evidence(waits_for="" if needs_none else FOR_RESPONSES)
     deadline = deadline_after(max(starts) + EVIDENCE_SECONDS, view)
-    if load.covered_seconds is None and now >= deadline:
-        return Evidence(failure="because its error rate is unknown: a router does not report")
+    if now >= deadline and (load.covered_seconds is None or revision.must_pass):
+        return Evidence(failure=_NO_REPORTS if load.covered_seconds is None else _FAILED_BEFORE)
     waiting = Evidence(waits_for=FOR_RESPONSES, holds_updates=True)
-    return Evidence(why_not_judged=_why_not_judged(found, limit)) if has_waited else waiting
+    return Evidence(why_not_judged=_why_not_judged(found, limit)) if may_continue else waiting
 
 
 def _lacks_baseline(view: ServiceView, load: Load, now: float) -> bool:

@@ -117,6 +117,8 @@ class _Rollout:
 
     def judge(self, evidence: Evidence) -> Verdict:
         """The service to store, or when to look again."""
+        if evidence.exceeds_limit:
+            self._service = transitions.with_excess_errors(self._service)
         misplaced = self._misplacement()
         due, overdue = self._deadline(misplaced)
         cause = self._failure() or evidence.failure or overdue

@@ -51,6 +51,7 @@ from manager.orchestrator.spec_changes import (
     auth_of,
     changes_update_config,
     difference,
+    does_same_work,
     normalized,
     summary,
 )
@@ -263,7 +264,7 @@ def resumed(service: Service, now: float) -> Service:
         return service
     if not is_paused(service):
         raise ConflictError(f"service {service.spec.name} has no paused update")
-    return _retried(service, now)
+    return _with_current(_retried(service, now), must_pass=False)
 
 
 def promoted(service: Service, now: float) -> Service:
@@ -332,6 +333,11 @@ def started(service: Service, now: float) -> Service:
     return replace(service, update_status=status, rollout=rollout)
 
 
+def with_excess_errors(service: Service) -> Service:
+    """Otherwise a pipeline that is run again in a quiet hour would roll the same release out."""
+    return _with_current(service, must_pass=True)
+
+
 def failed(service: Service, tasks: Tasks, now: float, cause: str, *, rolls_back: bool) -> Service:
     """The rollout has failed: it is rolled back if possible and wanted, else paused. A rollback is only paused."""
     after = _with_current(service, outcome=Outcome.FAILED, reason=_short(_reason(cause)))
@@ -362,7 +368,7 @@ def completed(service: Service, now: float, failure: str = "", *, has_run: bool 
 
 def succeeded(service: Service) -> Service:
     """Every replica has run the current revision for the monitor period."""
-    return _with_current(service, outcome=Outcome.SUCCEEDED, reason="")
+    return _with_current(service, outcome=Outcome.SUCCEEDED, reason="", must_pass=False)
 
 
 # ------------------------------------------------------------------------------------------- steps
@@ -377,7 +383,7 @@ def _released(
     if not message or message == service.spec.labels.get(UPDATE_MESSAGE.name):
         message = summary(service.spec, spec)
     new = Revision(number=current.number + 1, image=image, created_at=now, message=_short(message))
-    new = replace(new, is_held=starts_held(spec))
+    new = replace(new, is_held=starts_held(spec), must_pass=_must_pass(service, spec, image))
     rollout = Rollout(
         started_at=now,
         canaries=canary_count(spec.labels),
@@ -497,6 +503,17 @@ def _is_another(image: PinnedImage, current: Revision, tasks: Tasks) -> bool:
     if image.digest != current.image.digest:
         return True
     return current.image.is_late and any(is_wanted(task) and not task.revision for task in tasks)
+
+
+def _must_pass(service: Service, spec: ServiceSpec, image: PinnedImage) -> bool:
+    """Inherited from the latest revision with the same tasks."""
+    revisions = revisions_of(service)
+    same = (
+        one.must_pass
+        for one in reversed(revisions)
+        if one.image.digest == image.digest and does_same_work(spec_of(service, one), spec)
+    )
+    return any(one.must_pass for one in revisions) and next(same, False)
 
 
 def _can_be_retried(service: Service, tasks: Tasks) -> bool:

@@ -114,6 +114,32 @@ async def test_earlier_errors_do_not_excuse_a_release(end):
         assert (await web.finish(number)).outcome is Outcome.FAILED
 
 
+@pytest.mark.parametrize("action", [FailureAction.PAUSE, FailureAction.ROLLBACK])
+async def test_a_release_that_has_failed_is_not_rolled_out_for_lack_of_requests(action):
+    async with traffic(JUDGED | {"update.deadline": "1m"}, failure_action=action) as web:
+        web.per_second = 50
+        await web.deploy("bad")
+        web.per_second = 0
+        await web.world.lead()
+        for _ in range(2):
+            assert "has exceeded the error rate before" in (await web.deploy("bad")).reason
+            assert "web:1" in {container_of(task).image for task in web.serving}
+        assert (await web.deploy("good")).outcome is Outcome.SUCCEEDED
+
+
+@pytest.mark.parametrize("way", ["responses", "resume", "off"])
+async def test_a_release_that_has_failed_can_still_be_rolled_out(way):
+    async with traffic(JUDGED, replicas=1, failure_action=FailureAction.PAUSE) as web:
+        await web.deploy("good", 16)
+        web.per_second, web.background_errors = 50, 0.5
+        assert (await web.finish(2)).outcome is Outcome.FAILED
+        web.per_second, web.background_errors = 50 * (way == "responses"), 0.0
+        if way == "off":
+            await web.relabel({"update.max-error-rate": "off"})
+        await (web.world.act("web", "resume") if way == "resume" else web.start_deploy("good"))
+        assert (await web.finish(2)).outcome is Outcome.SUCCEEDED
+
+
 async def test_without_requests_an_update_completes_but_not_without_reports():
     async with traffic(JUDGED | {"update.deadline": "1m"}) as web:
         assert (await web.deploy("good", 50)).outcome is Outcome.SUCCEEDED
