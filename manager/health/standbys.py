@@ -1,12 +1,13 @@
 """Standbys that are missing, late or slow, and failovers that cannot happen."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from common.model.service import Service
 from common.model.standby import FREEZES_KEPT, Standby
 from common.text.spans import exact_span
-from manager.data.standbys import failover, passes, targets
+from common.text.wording import and_more
+from manager.data.standbys import failover, passes, placement, targets
 from manager.data.volumes.claims import (
     has_options,
     is_missing,
@@ -15,7 +16,13 @@ from manager.data.volumes.claims import (
 )
 from manager.data.volumes.groups import VolumeGroup, group_of
 from manager.data.volumes.holds import is_being_recovered
-from manager.data.volumes.standbys import copied_group, is_available, standbys_of, wanted_interval
+from manager.data.volumes.standbys import (
+    complete_standby,
+    copied_group,
+    is_available,
+    standbys_of,
+    wanted_interval,
+)
 from manager.health.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.state import State
 
@@ -55,10 +62,11 @@ class StandbyCheck:
         standbys = [one for one in standbys_of(state, group.copies[0]) if copied_group(state, one)]
         if not standbys or not is_available(state, best := standbys[0]):
             reasons = [*map(self._progress, standbys), targets.why_unplaced(state, group)]
+            reasons += self._avoided(standbys)
             yield _problem(group, "standby-missing", "no standby", *reasons)
             return
         host, age = name_of_node(state, best.target_id), self._now - best.data_at
-        if age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
+        if _is_late(age, interval):
             reason = f"its standby on {host} is {exact_span(age)} old"
             others = map(self._progress, standbys)
             yield _problem(group, "standby-late", "standby is late", reason, *others)
@@ -66,6 +74,13 @@ class StandbyCheck:
         if why := why or best.target.image_error:
             reason = f"node {host} has its standby, but could not start its services: {why}"
             yield _problem(group, "standby-unusable", f"standby unusable on {host}", reason)
+
+    def _avoided(self, standbys: Sequence[Standby]) -> list[str]:
+        avoided = placement.avoided_nodes(standbys, self._now).keys()
+        ids = avoided - {one.target_id for one in standbys}
+        hosts = and_more(sorted(name_of_node(self._state, one) for one in ids))
+        pause = exact_span(placement.AVOID_SECONDS)
+        return [f"passes to {hosts} have failed, and are tried again after {pause}"] if ids else []
 
     def _progress(self, standby: Standby) -> str:
         host = name_of_node(self._state, standby.target_id)
@@ -84,7 +99,8 @@ class StandbyCheck:
             usual = passes.usual_freeze_seconds(self._state, group)
             suitable = usual / passes.FROZEN_SHARE_MAX
             advice = (
-                f"set --standby {exact_span(suitable)} or more, or use the database's own replication"
+                f"set --standby {exact_span(max(suitable, shortest))} or more, "
+                "or use the database's own replication"
                 if suitable > interval
                 else f"it shrinks again within {FREEZES_KEPT} passes"
             )
@@ -97,8 +113,11 @@ class StandbyCheck:
             )
 
     def _impossible_failover(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:
+        standby = complete_standby(self._state, group.copies[0])
+        age = self._now - standby.data_at if standby else 0.0
+        oldest = age if _is_late(age, interval) else interval
         if failover.wants_failover(group) and (
-            why := failover.expected_obstacle(self._state, group, interval)
+            why := failover.expected_obstacle(self._state, group, oldest)
         ):
             reason = f"it might not fail over if its node were lost: {why}"
             yield _problem(group, "failover-impossible", "no failover", reason)
@@ -109,6 +128,10 @@ class StandbyCheck:
             return
         if isinstance(why := failover.failover_plan(state, group, self._now), str):
             yield _problem(group, "failover-waiting", "not failed over", f"no failover: {why}")
+
+
+def _is_late(age: float, interval: float) -> bool:
+    return age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:

@@ -9,6 +9,7 @@ from common.model.backup import Backup
 from common.model.node import Node, NodeState, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
+from common.text.spans import exact_span
 from common.text.wording import and_more, named
 from manager.data.recovery.promotion import is_installed
 from manager.data.recovery.sources import (
@@ -332,14 +333,15 @@ def _set_aside(state: State, volume: RecoveredVolume, target_id: str) -> Iterato
 
 def _other_histories(state: State, node_id: str, volume: RecoveredVolume) -> Iterator[str]:
     """A host that has returned after an earlier recovery may have later writes than the source."""
-    for copy in state.volumes.named(volume.name):
+    for copy in sorted(state.volumes.named(volume.name), key=stale_data_at, reverse=True):
         is_other = copy.node_id != node_id and copy.stale and not is_left_by_move(copy)
         if not is_other or not has_data(copy) or is_node_lost(state, copy.node_id):
             continue
         host = host_of(state, copy)
         if stale_data_at(copy) > volume.data_at:
             yield (
-                f"node {host} has newer data from another history of volume {copy.name}: "
+                f"node {host} has newer data from another history of volume {copy.name} "
+                f"({exact_span(stale_data_at(copy) - volume.data_at)} newer): "
                 f"`swarmctl volume use {copy.name} {host}` chooses that instead"
             )
 

@@ -138,7 +138,7 @@ def _best(
         if not targets.is_failing(one)
         and not targets.takeover_obstacle(state, group, state.nodes[one.target_id])
     )
-    best, avoided = min(usable, key=zones, default=None), _avoided(current, now)
+    best, avoided = min(usable, key=zones, default=None), avoided_nodes(current, now)
     if (best is None or zones(best)) and not targets.source_obstacle(state, group):
         node = targets.best_target(state, group, {*avoided, *(one.target_id for one in current)})
         if node and (best is None or targets.shared_zones(state, group, node) < zones(best)):
@@ -148,7 +148,8 @@ def _best(
     return replace(best, avoided=avoided)
 
 
-def _avoided(standbys: Sequence[Standby], now: float) -> dict[str, float]:
+def avoided_nodes(standbys: Sequence[Standby], now: float) -> dict[str, float]:
+    """The nodes that get no new standby for now, with the time of their last failure."""
     failures = {key: at for one in standbys for key, at in one.avoided.items()}
     failures |= {one.target_id: one.ended_at for one in standbys if targets.is_failing(one)}
     recent = sorted((at, key) for key, at in failures.items() if now < at + AVOID_SECONDS)
