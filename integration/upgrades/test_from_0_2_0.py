@@ -356,6 +356,7 @@ def test_an_upgraded_leader_has_an_old_follower(swarm: Swarm) -> None:
     [
         ("routes", "swarmd.route", ["--route=shop.test:80"]),
         ("standby", "swarmd.volume.standby", ["--standby=1m", "--mount=src=data,dst=/data"]),
+        ("standby", "swarmd.volume.standby", ["--standby=off"]),
         ("requests", "swarmd.autoscale", ["--autoscale=1:2"]),
     ],
 )

@@ -24,16 +24,18 @@ def check_standby(cluster: Cluster | None, spec: ServiceSpec) -> None:
     Raises:
         InvalidInputError: says what the spec lacks.
     """
-    interval, loss = standby_seconds(spec.labels), max_loss_seconds(spec.labels)
-    if interval is None:
-        if loss is not None:
-            raise _needs(VOLUME_STANDBY, "1m", "a failover switches to the standby")
+    if spec.labels.keys().isdisjoint((VOLUME_STANDBY.name, VOLUME_FAILOVER_MAX_LOSS.name)):
         return
     if cluster is None or not is_enabled(cluster, STANDBY):
         raise InvalidInputError(
             f"{VOLUME_STANDBY.name} needs the feature {STANDBY}, which this swarm has not enabled yet",
             hint="upgrade swarmd on all managers; `swarmctl status` lists them",
         )
+    interval, loss = standby_seconds(spec.labels), max_loss_seconds(spec.labels)
+    if interval is None:
+        if loss is not None:
+            raise _needs(VOLUME_STANDBY, "1m", "a failover switches to the standby")
+        return
     _check_volumes(Service(id="", spec=spec))
     if loss is not None:
         _check_loss(cluster, spec, interval, loss)

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 
 from common.features import VOLUMES, is_enabled
+from common.labels.table import VOLUME_STANDBY
 from common.model.node import Availability, Node, NodeState, node_name
 from common.model.service import ReplicatedJob, Service
 from common.model.task import Task, TaskSpec, TaskState, may_run
@@ -20,7 +21,6 @@ from common.services.service_volumes import (
     volumes_of_task,
     volumes_on_node,
 )
-from common.services.standby_labels import standby_seconds
 from common.services.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
 
@@ -72,11 +72,13 @@ def is_single(service: Service, volume: NamedVolume) -> bool:
 
 
 def is_replaced_while_down(service: Service) -> bool:
-    """Whether the service has asked to run elsewhere while its node is down. With a standby it waits for its data."""
+    """Whether the service has asked to run elsewhere while its node is down.
+
+    A lease beside the label of a standby does not ask for that, even if it is "off": it was set for a failover.
+    """
     labels = service.spec.labels
-    if standby_seconds(labels) is not None:
-        return False
-    return STOP_AFTER_LABEL in labels or labels.get(REPLACE_LABEL) == "true"
+    has_only_lease = STOP_AFTER_LABEL in labels and VOLUME_STANDBY.name not in labels
+    return has_only_lease or labels.get(REPLACE_LABEL) == "true"
 
 
 def user_of(task: Task, volume: NamedVolume) -> VolumeUser:

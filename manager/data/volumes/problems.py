@@ -9,6 +9,7 @@ from common.model.volume import StaleReason, VolumeCopy
 from common.text.wording import and_more
 from manager.data.volumes.assignments import stale_text
 from manager.data.volumes.claims import (
+    has_data,
     has_options,
     host_of,
     is_missing,
@@ -18,7 +19,7 @@ from manager.data.volumes.claims import (
     name_of_node,
     same_directory,
 )
-from manager.data.volumes.histories import records_histories
+from manager.data.volumes.histories import history_id, history_of, records_histories
 from manager.data.volumes.holds import is_being_recovered
 from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.location import missing_text
@@ -138,15 +139,17 @@ def _lost(state: State, inventory: Inventory, copy: VolumeCopy, now: float) -> V
 
 def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
     stale = copy.stale
-    if stale is not None and stale.reason is StaleReason.ABANDONED:
+    is_abandoned = stale is not None and stale.reason is StaleReason.ABANDONED
+    successor = stale.successor if stale else _successor_of_unused(state, copy)
+    if is_abandoned or (successor and not stale):
         host = host_of(state, copy)
         reason = (
-            f"its service started on {stale.successor} without the data on {host}: choose the copy "
+            f"its service started on {successor} without the data on {host}: choose the copy "
             f"to keep with `swarmctl volume use {copy.name} NODE`"
         )
         if copy.node_id not in state.nodes:
             reason += f" ({host} has to join again for that)"
-        return "volume-abandoned", f"stale on {host}", reason
+        return "volume-abandoned", f"{'stale' if stale else 'left'} on {host}", reason
     if is_outdated(copy):
         return "volume-outdated", f"outdated on {host_of(state, copy)}", missing_text(state, copy)
     if stale is None and is_missing(copy):
@@ -162,3 +165,15 @@ def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
     if copy.blocked:
         return "volume-blocked", f"cannot leave {host_of(state, copy)}", copy.blocked
     return None
+
+
+def _successor_of_unused(state: State, copy: VolumeCopy) -> str:
+    """The host on which a writer has started empty while the copy's node was down, as a lease permits; or ""."""
+    if copy.users or not has_data(copy) or is_missing(copy) or is_node_lost(state, copy.node_id):
+        return ""
+    for other in state.volumes.named(copy.name) if history_id(copy) else ():
+        history = history_of(other)
+        writers = (one.is_single and one.volume.writes for one in live_users(state, other))
+        if history and history.parent_id == history_id(copy) and any(writers):
+            return host_of(state, other)
+    return ""

@@ -3,10 +3,12 @@
 import shlex
 from collections.abc import Iterable, Iterator
 
+from common.features import STANDBY, is_enabled
+from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
 from common.model.node import Node, node_name
 from common.model.service import Replicated, Service
 from common.model.task import may_run
-from common.model.volume import VolumeCopy
+from common.model.volume import StaleReason, VolumeCopy
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
 from common.services.scaling import most_replicas
@@ -22,6 +24,7 @@ from manager.data.volumes.claims import (
     host_of,
     is_abandoned,
     is_node_lost,
+    is_replaced_while_down,
     is_single,
     live_users,
     pinned_volume,
@@ -82,7 +85,7 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
             found.append(f"the data of volume {copy.name} stays on {node_name(node)}{advice}")
         elif (
             copy.stale
-            and not is_node_lost(state, node.id)
+            and (copy.stale.reason is StaleReason.STANDBY or not is_node_lost(state, node.id))
             and inventory.of(copy.name).is_last_copy(copy)
         ):
             found.append(
@@ -116,7 +119,18 @@ def data_warnings(state: State, service: Service) -> list[str]:
     """What a deploy says about the service's data, even if it changes nothing."""
     names = sorted({copy.name for copy in state.volumes.of_service(service.spec.name)})
     copies = (copy for name in names for copy in state.volumes.named(name))
-    return [*unrecovered_warnings(state, copies), *deploy_warnings(state, service)]
+    unrecovered = unrecovered_warnings(state, copies)
+    return [*unrecovered, *_about_removed_standby(service), *deploy_warnings(state, service)]
+
+
+def _about_removed_standby(service: Service) -> list[str]:
+    """A rollback or an older compose file removes the labels unnoticed."""
+    before = service.previous_spec.labels if service.previous_spec else {}
+    return [
+        f"service {service.spec.name} no longer has a {what}: the last change has removed its label {label.name}"
+        for label, what in ((VOLUME_STANDBY, "standby"), (VOLUME_FAILOVER_MAX_LOSS, "failover"))
+        if label.name not in service.spec.labels and label.value_in(before) is not None
+    ]
 
 
 def _loss(state: State, copy: VolumeCopy) -> str:
@@ -139,6 +153,7 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
     if not (is_local and follows_volumes(service) and volume.is_pinned):
         return
     if is_single(service, volume):
+        yield from _about_lease(state, service, volume)
         yield from _about_sharing(state, service, volume)
         filled = sorted(host_of(state, copy) for copy in copies if has_data(copy))
         if len(filled) > 1 and not any(single_writers(state, volume.name)):
@@ -160,6 +175,17 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
     for copy in _claimed_by(service, copies):
         if is_abandoned(state, copy) and not needs_recovery(state, copy):
             yield _loss(state, copy)
+
+
+def _about_lease(state: State, service: Service, volume: NamedVolume) -> Iterator[str]:
+    leaves = DISCONNECT_STOP_AFTER.name in service.spec.labels and is_replaced_while_down(service)
+    is_writer = volume.writes and service.job_status is None and not _is_tied_to_one_node(service)
+    if leaves and is_writer and is_enabled(state.cluster(), STANDBY):
+        yield (
+            f"if its node is lost, --{DISCONNECT_STOP_AFTER.flag} starts service {service.spec.name} "
+            f"elsewhere without the data of volume {volume.name}: add --{VOLUME_STANDBY.flag} 1m, or "
+            f"--{VOLUME_STANDBY.flag} off to wait for the node"
+        )
 
 
 def _excluded_hosts(state: State, service: Service, copies: Iterable[VolumeCopy]) -> list[str]:

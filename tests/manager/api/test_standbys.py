@@ -41,10 +41,13 @@ async def test_labels_that_could_not_work_are_refused():
         assert status == 201, answer
 
 
-async def test_off_needs_nothing_and_conflicts_with_nothing(swarm):
+async def test_off_needs_only_the_feature_and_conflicts_with_nothing(swarm):
     labels = {"swarmd.volume.standby": "off", LOSS: "off", "swarmd.disconnect.replace": "true"}
     status, answer = await swarm.call("POST", "/services/create", json=spec(Labels=labels))
-    assert status == 201, answer
+    assert (status, "needs the feature standby" in answer) == (400, True), answer
+    async with two_stacks() as upgraded:
+        status, answer = await upgraded.create(spec(Labels=labels))
+        assert status == 201, answer
 
 
 async def test_every_manager_must_support_it(swarm):

@@ -11,6 +11,7 @@ from common.model.engine_json import rfc3339
 from common.model.node import Availability, NodeState
 from common.model.service import Outcome, Replicated
 from manager.api.events import tell_swarm_events
+from manager.data.moves import requests
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import plan_in_progress, recovery_of
 from manager.data.volumes.histories import history_id
@@ -316,3 +317,54 @@ async def test_each_service_of_a_node_fails_over_by_its_own_labels():
         assert plan_in_progress(one.state, recovery_of(one.state, one.ids["w1"])).remaining == 1
         assert (await one.finish(), await one.recover()) == ("", "")
         assert one.rows("files") == {"1@w2": []}
+
+
+async def test_the_lease_of_a_failover_that_is_turned_off_starts_no_empty_database():
+    async with site(FAILOVER) as one:
+        await one.world.change_spec("db", labels=dict.fromkeys(FAILOVER, "off") | LEASE)
+        await one.advance(20)
+        assert (one.standbys(), service_warnings(one.state, one.state.services["db"])) == ({}, [])
+        await one.lose()
+        await one.advance(200)
+        assert one.rows() == {}
+        await one.set_state("w1", NodeState.READY)
+        await one.advance(20)
+        assert one.rows() == {"1@w1": OLD}
+
+
+async def test_a_lease_alone_is_warned_of_and_its_data_is_reported_until_the_user_chooses():
+    async with site(FAILOVER) as one:
+        await one.world.change_spec("db", labels=LEASE)
+        standby, failover, data, _ = service_warnings(one.state, one.state.services["db"])
+        assert "no longer has a standby" in standby
+        assert "no longer has a failover" in failover
+        assert "elsewhere without the data of volume data" in data
+        await one.advance(20)
+        await one.lose()
+        await one.advance(200)
+        await one.set_state("w1", NodeState.READY)
+        await one.advance(20)
+        assert "started on w2 without the data on w1" in one.reasons()["volume-abandoned"]
+        for name in ("data", "wal"):
+            node, now = one.state.find_node("w1"), one.made.clock.now()
+            changes, _ = requests.use(one.state, name, node, now, may_be_empty=False)
+            await one.world.store.propose(changes)
+        await one.advance(20)
+        assert (one.rows(), one.reasons()) == ({"1@w1": OLD}, {})
+
+
+async def test_a_standby_that_is_older_than_the_accepted_loss_is_no_failover():
+    async with site(FAILOVER) as one:
+        one.agents.unreachable.add(one.ids["w2"])
+        await one.advance(180)
+        assert list(one.reasons()) == ["standby-late"]
+        await one.advance(120)
+        assert "--failover-max-loss is 5m" in one.reasons()["failover-impossible"]
+
+
+async def test_status_names_a_node_that_is_avoided_after_failed_passes():
+    async with site(others=("w2", "w3")) as one:
+        one.agents.unreachable.add(one.ids["w2"])
+        await one.advance(300)
+        await one.lose("w3")
+        assert "passes to w2 have failed" in one.reasons()["standby-missing"]
