@@ -9,6 +9,7 @@ from typing import Final
 from common.model.node import Availability, node_name
 from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState
+from common.services.revisions import awaits_promotion, current_revision
 from common.services.scaling import autoscale_of, is_asleep, wanted_replicas
 from manager.health.jobs import job_problems
 from manager.health.problem import NAMED_MAX, ObjectType, Problem, Severity, listed, swarmctl
@@ -107,7 +108,7 @@ class ServiceCheck:
             yield from job_problems(self._service, self._service.job_status, self._state)
             return
         if update is not None and update.state in _PAUSED:
-            yield self._problem(*_PAUSED[update.state], (update.message,))
+            yield self._problem(*_PAUSED[update.state], (update.message, *self._still_serving()))
         state = f"{self.running}/{desired} running"
         for kind, reasons in sorted(self._affected.items()):
             ordered = sorted(reasons.items(), key=lambda item: item[1].first)
@@ -116,7 +117,7 @@ class ServiceCheck:
         if self._stays_at_maximum():
             reason = (
                 f"the autoscaler has been at its maximum for over {AT_MAXIMUM_MINUTES} minutes: "
-                "raise it with `swarmctl service update --autoscale MIN:MAX`"
+                f"raise it with `swarmctl service update --autoscale MIN:MAX {self._service.spec.name}`"
             )
             yield self._problem("at-maximum", state, (reason,))
         if is_asleep(self._service) and not has_node_to_wake_on(self._service, self._state.nodes):
@@ -127,6 +128,13 @@ class ServiceCheck:
             yield self._problem(
                 "no-tasks", state, (missing if self._slots else "it has no tasks yet",)
             )
+
+    def _still_serving(self) -> Iterator[str]:
+        """Tasks that fail requests stay healthy, so a pause does not take them out."""
+        service = self._service
+        if current_revision(service).must_pass and not awaits_promotion(service):
+            rollback = swarmctl("service rollback", service.spec.name)
+            yield f"the new tasks still get requests until you run `{rollback}`"
 
     def _stays_at_maximum(self) -> bool:
         service, policy = self._service, autoscale_of(self._service.spec)

@@ -40,7 +40,8 @@ def demand_of(
     if policy.cpu:
         found.append(_cpu_demand(policy.cpu, replicas, serving, load, now))
     if policy.requests:
-        reason = f"{load.concurrency:.0f} concurrent requests, target {policy.requests} per task"
+        average = f"{load.concurrency:.1f}".removesuffix(".0")
+        reason = f"{average} concurrent requests, target {policy.requests} per task"
         is_complete = load.covered_seconds is not None
         found.append(Demand(load.concurrency / policy.requests, reason, is_complete))
     return max(found)._replace(is_complete=bool(serving) and all(one.is_complete for one in found))

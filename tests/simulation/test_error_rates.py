@@ -9,6 +9,7 @@ from common.model.policies import FailureAction
 from common.model.service import Outcome, UpdateState
 from common.protocol.network_records import Canaries
 from common.services.revisions import awaits_promotion
+from manager.health.survey import Survey
 from manager.operations import rollouts
 from manager.operations.kind import Query
 from manager.orchestrator.evidence import FOR_RESPONSES
@@ -85,6 +86,10 @@ async def test_the_failure_action_applies_after_the_first_task(action, state, up
         assert (await web.deploy("bad")).outcome is Outcome.FAILED
         assert web.service.update_status.state is state
         assert sum(task.revision == 2 for task in web.serving) == updated
+        survey = Survey(web.world.state, {}, web.world.clock.now(), has_quorum=True)
+        list(survey.steps())
+        advice = "the new tasks still get requests until you run `swarmctl service rollback web`"
+        assert any(advice in one.reasons for one in survey.problems()) == (updated == 1)
 
 
 async def test_a_sliver_of_a_baseline_does_not_save_a_failing_release():
