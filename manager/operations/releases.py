@@ -23,6 +23,7 @@ from manager.operations import runs, services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, is_down, moved_at, tasks_of_last_run
 from manager.orchestrator.dependencies import waits_for
+from manager.orchestrator.evidence import FOR_BASELINE, FOR_RESPONSES
 from manager.orchestrator.slots import has_ended, is_running, is_unschedulable, is_wanted
 from manager.orchestrator.tasks import is_dirty
 from manager.stacks.outcome import goal_of, judge_member
@@ -227,7 +228,7 @@ class _Service:
             if not is_dirty(task, service, node):
                 since = node.updated_at if node and is_lost else task.created_at
                 found.append((since, services.error_of(state, task, "")))
-        if service.rollout.waits_for:
+        if service.rollout.waits_for not in ("", FOR_BASELINE, FOR_RESPONSES):
             found.append((service.rollout.started_at, service.rollout.waits_for))
         return min(found, default=None)
 

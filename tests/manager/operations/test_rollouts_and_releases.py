@@ -437,6 +437,14 @@ async def test_a_service_without_a_node_ends_the_wait_after_a_minute(shop, deadl
     assert (found.state, found.reason.endswith(", for 60 seconds")) == (state, bool(deadline))
 
 
+async def test_a_release_waits_for_the_responses_of_its_canaries_beyond_a_minute(shop):
+    labels = CANARY | {"swarmd.update.promote-after": "10s", "swarmd.update.max-error-rate": "2%"}
+    await shop.deploy(spec("a", "v1"))
+    wait = await released(shop, spec("a", "v2", labels=labels))
+    found = await wait.end(150)
+    assert (found.state, "more responses" in found.rows[1].error) == ("running", True)
+
+
 async def test_canaries_pause_a_release_without_an_error(shop):
     await shop.deploy(spec("a", "v1"), spec("b", "v1"))
     found = await (await released(shop, spec("a", "v2", labels=CANARY), spec("b", "v2"))).end()
