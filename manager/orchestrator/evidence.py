@@ -22,7 +22,7 @@ FOR_RESPONSES: Final = f"the new tasks need {RESPONSES_MIN} or more responses wi
 _NO_REPORTS: Final = "because its error rate is unknown: a router does not report"
 _FAILED_BEFORE: Final = (
     "because this release has exceeded the error rate before, and got too few requests to pass now: "
-    f"send it requests, or deploy it with --{MAX_ERROR_RATE.flag} off"
+    f"deploy it while it gets requests, or with {MAX_ERROR_RATE.name}=off"
 )
 
 
@@ -69,8 +69,9 @@ def _weigh(view: ServiceView, load: Load, now: float) -> Evidence:
         needs_none = service.rollout.promote_after_seconds is None or (may_continue and may_be_idle)
         return Evidence(waits_for="" if needs_none else FOR_RESPONSES)
     deadline = deadline_after(max(starts) + EVIDENCE_SECONDS, view)
-    if now >= deadline and (load.covered_seconds is None or revision.must_pass):
-        return Evidence(failure=_NO_REPORTS if load.covered_seconds is None else _FAILED_BEFORE)
+    lacks_reports = load.covered_seconds is None and now >= deadline
+    if lacks_reports or (has_waited and revision.must_pass):
+        return Evidence(failure=_NO_REPORTS if lacks_reports else _FAILED_BEFORE)
     waiting = Evidence(waits_for=FOR_RESPONSES, holds_updates=True)
     return Evidence(why_not_judged=_why_not_judged(found, limit)) if may_continue else waiting
 

@@ -121,13 +121,13 @@ async def test_earlier_errors_do_not_excuse_a_release(end):
 
 @pytest.mark.parametrize("action", [FailureAction.PAUSE, FailureAction.ROLLBACK])
 async def test_a_release_that_has_failed_is_not_rolled_out_for_lack_of_requests(action):
-    async with traffic(JUDGED | {"update.deadline": "1m"}, failure_action=action) as web:
+    async with traffic(JUDGED, failure_action=action) as web:
         web.per_second = 50
         await web.deploy("bad")
         web.per_second = 0
         await web.world.lead()
         for _ in range(2):
-            assert "has exceeded the error rate before" in (await web.deploy("bad")).reason
+            assert "has exceeded the error rate before" in (await web.deploy("bad", 50)).reason
             assert "web:1" in {container_of(task).image for task in web.serving}
         assert (await web.deploy("good")).outcome is Outcome.SUCCEEDED
 
