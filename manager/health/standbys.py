@@ -66,7 +66,7 @@ class StandbyCheck:
             yield _problem(group, "standby-missing", "no standby", *reasons)
             return
         host, age = name_of_node(state, best.target_id), self._now - best.data_at
-        if _is_late(age, interval):
+        if age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
             reason = f"its standby on {host} is {exact_span(age)} old"
             others = map(self._progress, standbys)
             yield _problem(group, "standby-late", "standby is late", reason, *others)
@@ -115,9 +115,8 @@ class StandbyCheck:
     def _impossible_failover(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:
         standby = complete_standby(self._state, group.copies[0])
         age = self._now - standby.data_at if standby else 0.0
-        oldest = age if _is_late(age, interval) else interval
         if failover.wants_failover(group) and (
-            why := failover.expected_obstacle(self._state, group, oldest)
+            why := failover.expected_obstacle(self._state, group, max(age, interval))
         ):
             reason = f"it might not fail over if its node were lost: {why}"
             yield _problem(group, "failover-impossible", "no failover", reason)
@@ -128,10 +127,6 @@ class StandbyCheck:
             return
         if isinstance(why := failover.failover_plan(state, group, self._now), str):
             yield _problem(group, "failover-waiting", "not failed over", f"no failover: {why}")
-
-
-def _is_late(age: float, interval: float) -> bool:
-    return age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:

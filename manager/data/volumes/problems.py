@@ -169,7 +169,7 @@ def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
 
 def _successor_of_unused(state: State, copy: VolumeCopy) -> str:
     """The host on which a writer has started empty while the copy's node was down, as a lease permits; or ""."""
-    if copy.users or not has_data(copy) or is_missing(copy) or is_node_lost(state, copy.node_id):
+    if copy.users or not has_data(copy) or is_missing(copy) or copy.node_id not in state.nodes:
         return ""
     for other in state.volumes.named(copy.name) if history_id(copy) else ():
         history = history_of(other)

@@ -342,6 +342,7 @@ async def test_a_lease_alone_is_warned_of_and_its_data_is_reported_until_the_use
         await one.advance(20)
         await one.lose()
         await one.advance(200)
+        assert "without the data on w1" in one.reasons()["volume-abandoned"]
         await one.set_state("w1", NodeState.READY)
         await one.advance(20)
         assert "started on w2 without the data on w1" in one.reasons()["volume-abandoned"]
@@ -354,12 +355,12 @@ async def test_a_lease_alone_is_warned_of_and_its_data_is_reported_until_the_use
 
 
 async def test_a_standby_that_is_older_than_the_accepted_loss_is_no_failover():
-    async with site(FAILOVER) as one:
+    async with site(FAILOVER | {"swarmd.volume.failover-max-loss": "3m"}) as one:
         one.agents.unreachable.add(one.ids["w2"])
-        await one.advance(180)
-        assert list(one.reasons()) == ["standby-late"]
-        await one.advance(120)
-        assert "--failover-max-loss is 5m" in one.reasons()["failover-impossible"]
+        await one.advance(80)
+        assert one.reasons() == {}
+        await one.advance(40)
+        assert list(one.reasons()) == ["failover-impossible"]
 
 
 async def test_status_names_a_node_that_is_avoided_after_failed_passes():
