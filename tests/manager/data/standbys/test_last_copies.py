@@ -1,8 +1,11 @@
 """A standby that may be the last copy is never deleted, and no advice leads to its loss."""
 
+import re
+
 import pytest
 
 from common.errors import ConflictError
+from common.model.engine_json import rfc3339
 from common.model.node import Availability, NodeState
 from common.model.volume import StaleReason
 from manager.api.volumes import forget_on_removed_node
@@ -61,6 +64,25 @@ async def test_without_a_service_the_standby_is_the_last_copy_and_outlasts_volum
         await one.world.store.propose(changes)
         await one.advance(1)
         assert one.kept("w1") == NEW
+        await one.lose("w1")
+        warnings = abandonment_warnings(one.state, one.state.find_node("w1"), 0.0)
+        assert any("data-standby-" in text and "nowhere else" in text for text in warnings)
+
+
+async def test_a_plan_names_the_old_copies_of_failovers_with_their_times_and_the_newest_first():
+    async with site(FAILOVER, ("w2", "w3")) as one:
+        expected = []
+        for host in ("w1", "w2"):
+            at = rfc3339(one.made.clock.now())[:19]
+            expected.insert(0, f"(as of {at}Z): `swarmctl volume use data {host}`")
+            await one.lose(host)
+            await one.advance(100)
+        await one.lose("w3")
+        for host in ("w1", "w2"):
+            await one.set_state(host, NodeState.READY)
+        await one.join("w4")
+        warnings = one.plan("w3", empty={"data", "wal"}).warnings
+        assert re.findall(r"\(as of .* use data w.`", "\n".join(warnings)) == expected
 
 
 async def test_a_standby_that_was_passed_over_becomes_volumes_that_no_prune_removes():
