@@ -18,6 +18,7 @@ from manager.data.volumes.claims import (
     live_users,
     name_of_node,
     same_directory,
+    single_writers,
 )
 from manager.data.volumes.histories import history_id, history_of, records_histories
 from manager.data.volumes.holds import is_being_recovered
@@ -171,9 +172,13 @@ def _successor_of_unused(state: State, copy: VolumeCopy) -> str:
     """The host on which a writer has started empty while the copy's node was down, as a lease permits; or ""."""
     if copy.users or not has_data(copy) or is_missing(copy) or copy.node_id not in state.nodes:
         return ""
-    for other in state.volumes.named(copy.name) if history_id(copy) else ():
+    key = history_id(copy)
+    # A global service has an unclaimed copy on every node, and each would search all the others.
+    if not key or not any(single_writers(state, copy.name)):
+        return ""
+    for other in state.volumes.named(copy.name):
         history = history_of(other)
         writers = (one.is_single and one.volume.writes for one in live_users(state, other))
-        if history and history.parent_id == history_id(copy) and any(writers):
+        if history and history.parent_id == key and any(writers):
             return host_of(state, other)
     return ""
