@@ -9,6 +9,7 @@ import os
 import subprocess
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
@@ -44,6 +45,8 @@ class Sample:
     """One run of pgbench."""
 
     rate: float
+    slowest_rate: int
+    """Of a single second."""
     pause_seconds: float
     """The longest time in which no transaction ended."""
     cpu_seconds: float
@@ -89,6 +92,7 @@ def measure() -> Iterator[Row]:
     # There are fewer passes than samples if freezes have extended the interval.
     yield row("standby", f"{title}: passes in {len(loaded)} x {interval} s", "passes", [passes])
     yield compared("pgbench", "transactions/s", "rate")
+    yield compared("slowest second", "transactions/s", "slowest_rate")
     yield compared("longest pause", "s", "pause_seconds")
     yield compared(f"CPU time of swarmd in {interval} s", "s", "cpu_seconds")
     yield row("standby", f"{title}: freeze", "s", freezes)
@@ -162,8 +166,10 @@ class Database:
             [log] = Path(logs).iterdir()
             lines = map(str.split, log.read_text().splitlines())
             ends = sorted(int(fields[4]) + int(fields[5]) / 1e6 for fields in lines)
+        per_second = Counter(int(end - ends[0]) for end in ends)
         return Sample(
             rate=len(ends) / seconds,
+            slowest_rate=min(per_second[second] for second in range(seconds)),
             pause_seconds=max(after - before for before, after in itertools.pairwise(ends)),
             cpu_seconds=processes.total_cpu_seconds(daemons, with_reaped=True) - cpu_before,
             memory_bytes=peaks,

@@ -13,7 +13,7 @@ from common.errors import SystemFailureError
 from common.system.descriptors import closing_fd
 from common.system.disk_space import is_disk_full
 from worker.kernel.fs.directory_trees import open_beneath
-from worker.kernel.fs.file_ranges import punch_hole, start_writeback
+from worker.kernel.fs.file_ranges import punch_hole, start_writeback, write_back
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import SEGMENT_BYTES
@@ -21,6 +21,8 @@ from worker.volumes.transfer.space import disk_full_error
 
 WRITEBACK_BYTES: Final = 16 * 1024 * 1024
 """Writeback of a file starts after this much, so that the disk works while the network does."""
+PACED_BYTES: Final = 256 * 1024
+"""A paced writer waits for the disk after this much. Another program's fsync then queues behind little data."""
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
 _OLD_FILE: Final = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 
@@ -45,8 +47,10 @@ class TreeWriter:
         finish: Callable[[int], None] = os.close,
         *,
         is_replay: bool = False,
+        is_paced: Callable[[], bool] = lambda: False,
     ) -> None:
         self._root, self._spend, self._finish, self._is_replay = root, spend, finish, is_replay
+        self._is_paced = is_paced
         self._open = [_Open(root, b"")]
         """The directories down to the current one, and then the open file."""
         self._unflushed_bytes = 0
@@ -143,7 +147,10 @@ class TreeWriter:
         while data:
             written = os.pwrite(file, data, offset)
             data, offset = data[written:], offset + written
-        if self._unflushed_bytes >= WRITEBACK_BYTES:
+        if self._unflushed_bytes >= PACED_BYTES and self._is_paced():
+            self._unflushed_bytes = 0
+            write_back(file)
+        elif self._unflushed_bytes >= WRITEBACK_BYTES:
             self._unflushed_bytes = 0
             start_writeback(file)
 

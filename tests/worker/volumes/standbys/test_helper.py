@@ -26,7 +26,7 @@ from tests.support.file_trees import describe, fill_with_every_kind, mutate
 from tests.worker.volumes.transfer import test_receiver as hostile
 from worker.kernel.fs.filesystems import tracks_mapped_writes
 from worker.volumes.standby_directory import Generation, StandbyDirectory, TreeRecord
-from worker.volumes.standbys.helper import messages, receiving
+from worker.volumes.standbys.helper import journal, messages, receiving
 from worker.volumes.standbys.helper.journal import replay
 from worker.volumes.standbys.helper.messages import (
     CommitRounds,
@@ -38,7 +38,7 @@ from worker.volumes.standbys.helper.messages import (
 from worker.volumes.standbys.helper.sending import PassSender
 from worker.volumes.standbys.helper.trees import Trees, open_indexes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer import sender
+from worker.volumes.transfer import sender, writer
 from worker.volumes.transfer.space import DiskFullError, SpaceGuard
 
 NAMES = ("db", "wal")
@@ -60,6 +60,7 @@ class Pair:
         for directory in (*self.volumes.values(), self.directory.path):
             directory.mkdir(parents=True)
         self.sent, self.answered = bytearray(), bytearray()
+        self.on_caught_up = None
 
     def original(self):
         return [describe(path) for path in self.volumes.values()]
@@ -79,7 +80,9 @@ class Pair:
     def receive(self, connection, pass_id="new"):
         trees = dict.fromkeys(NAMES, TreeRecord(labels={}))
         with self._trees() as found, closing_fd(os.open(self.path, os.O_RDONLY)) as disk:
-            receiver = receiving.PassReceiver(Peer(connection, "source"), found, SpaceGuard(disk))
+            receiver = receiving.PassReceiver(
+                Peer(connection, "source"), found, SpaceGuard(disk), self.on_caught_up
+            )
             receiver.run(Generation(pass_id=pass_id, started_at=0.0, trees=trees))
 
     @contextmanager
@@ -347,12 +350,45 @@ def test_writes_are_compressed_on_the_network_and_in_the_journal(pair, monkeypat
     (pair.db / "table").write_bytes(b"first" * 400_000)
     pair.run_pass()
     assert (len(pair.sent) < 20_000, pair.copy()) == (True, pair.original())
-    monkeypatch.setattr(receiving, "replay", lambda _: None)
+    monkeypatch.setattr(receiving, "replay", lambda *_: None)
     overwrite(pair.db / "table", b"later" * 400_000)
     pair.run_pass()
     assert sum(one.stat().st_size for one in pair.directory.journal.glob("round-*")) < 20_000
     assert (pair.directory.journal / "reserve").stat().st_size > 2_000_000
     assert (pair.recover(), pair.copy()) == ("old", pair.original())
+
+
+@pytest.fixture
+def disk_waits(pair, monkeypatch):
+    """The target's waits for its disk. The next pass has eight times ``PACED_BYTES`` to write."""
+    pair.run_pass()
+    (pair.db / "table").write_bytes(b"x" * 8 * writer.PACED_BYTES)
+    waits = []
+    monkeypatch.setattr(writer, "write_back", waits.append)
+    return waits
+
+
+@pytest.mark.parametrize(("latency", "expected"), [(0.001, 8), (4, 3)])
+def test_a_replay_is_paced_for_a_limited_time(pair, disk_waits, monkeypatch, latency, expected):
+    watch = SimpleNamespace(read=lambda: 5000 + latency * len(disk_waits))
+    monkeypatch.setattr(journal, "Stopwatch", lambda: watch)
+    pair.run_pass()
+    assert (len(disk_waits), pair.copy()) == (expected, pair.original())
+
+
+def test_the_replay_of_a_move_is_not_paced(pair, disk_waits):
+    pair.on_caught_up = lambda: None
+    with pair.connected() as source:
+        source.pause()
+        source.finish()
+    assert (disk_waits, pair.copy()) == ([], pair.original())
+
+
+def test_the_replay_of_a_recovery_is_not_paced(pair, disk_waits, monkeypatch):
+    monkeypatch.setattr(receiving, "replay", lambda *_: None)
+    pair.run_pass()
+    pair.recover()
+    assert (disk_waits, pair.copy()) == ([], pair.original())
 
 
 def test_only_a_quiet_volume_needs_no_freeze(pair, settle):
@@ -401,7 +437,7 @@ def test_the_frozen_round_uses_no_network_and_keeps_a_reserve(pair, monkeypatch)
 @pytest.mark.parametrize("damage", [lambda path: path.write_bytes(b""), os.unlink])
 def test_a_damaged_journal_invalidates_the_standby(pair, monkeypatch, damage):
     pair.run_pass()
-    monkeypatch.setattr(receiving, "replay", lambda _: None)
+    monkeypatch.setattr(receiving, "replay", lambda *_: None)
     pair.run_pass((pair.db / "file").touch)
     damage(max(pair.directory.journal.glob("round-*")))
     with pytest.raises(SwarmdError, match="is damaged"):

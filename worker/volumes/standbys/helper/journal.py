@@ -6,7 +6,7 @@ its own, so the replay makes each one durable and deletes its file before it sta
 
 import errno
 import os
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import closing
 from itertools import chain
 from pathlib import Path
@@ -15,6 +15,7 @@ from typing import Final
 from common.encoding.codec import encode
 from common.errors import SwarmdError, SystemFailureError, brief_os_errors
 from common.system.files import replace_durably, sync_directory
+from common.system.stopwatch import Stopwatch
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.kernel.fs.file_ranges import start_writeback
 from worker.volumes.standby_directory import RECORD, Generation, StandbyDirectory
@@ -113,22 +114,24 @@ class JournalWriter:
         sync_directory(self._directory.path)
 
 
-def replay(trees: Trees) -> None:
+def replay(trees: Trees, paced_seconds: float = 0) -> None:
     """Applies and verifies a committed journal, and deletes any other. It may be interrupted at any point.
+
+    For the first ``paced_seconds`` it keeps the disk's queue short, which is slower.
 
     Raises:
         SwarmdError: the disk is full or failed; or the standby is damaged, and was invalidated.
         OSError: the disk is full or failed.
     """
     directory = trees.directory
-    if generation := apply_journal(directory):
+    if generation := apply_journal(directory, paced_seconds):
         if damage := trees.mismatch(generation):
             raise invalidated(directory, damage)
         trees.record(generation)
     remove_tree(str(directory.journal))
 
 
-def apply_journal(directory: StandbyDirectory) -> Generation | None:
+def apply_journal(directory: StandbyDirectory, paced_seconds: float = 0) -> Generation | None:
     """The part of ``replay`` that needs only the reserved space; returns the generation to verify, if there is one."""
     sync_directory(directory.path)  # a killed process may have committed or invalidated without it
     remove_tree(str(directory.incoming))
@@ -137,7 +140,7 @@ def apply_journal(directory: StandbyDirectory) -> Generation | None:
         directory.invalidate()
     if generation is None or not directory.journal.exists():
         return None
-    if damage := _apply_rounds(directory, generation.trees):
+    if damage := _apply_rounds(directory, generation.trees, paced_seconds):
         raise invalidated(directory, damage)
     return generation
 
@@ -149,14 +152,15 @@ def invalidated(directory: StandbyDirectory, damage: str) -> SystemFailureError:
     return SystemFailureError(f"the standby is damaged and will be rebuilt: {damage}")
 
 
-def _apply_rounds(directory: StandbyDirectory, names: Container[str]) -> str:
+def _apply_rounds(directory: StandbyDirectory, names: Container[str], paced_seconds: float) -> str:
     """Returns why the journal can never be applied; "" after it was."""
     journal = directory.journal
-    reserve = _Reserve(journal / _RESERVE)
+    reserve, watch = _Reserve(journal / _RESERVE), Stopwatch()
+    paced_until = watch.read() + paced_seconds
     try:
         for path in sorted(journal.glob(f"{_ROUND}*")):
             sync_directory(journal)
-            _apply_round(path, directory, names, reserve)
+            _apply_round(path, directory, names, reserve, lambda: watch.read() < paced_until)
             path.unlink()
     except (SwarmdError, OSError) as error:
         cause = error if isinstance(error, OSError) else error.__cause__
@@ -170,7 +174,11 @@ def _apply_rounds(directory: StandbyDirectory, names: Container[str]) -> str:
 
 
 def _apply_round(
-    path: Path, directory: StandbyDirectory, names: Container[str], reserve: "_Reserve"
+    path: Path,
+    directory: StandbyDirectory,
+    names: Container[str],
+    reserve: "_Reserve",
+    is_paced: Callable[[], bool],
 ) -> None:
     with path.open("rb") as file, closing(_SyncBatch()) as batch:
 
@@ -185,7 +193,9 @@ def _apply_round(
             raise SystemFailureError(f"{path.name} has no valid header")
         with (
             open_tree(directory, header.volume) as root,
-            closing(TreeWriter(root, reserve.release, batch.add, is_replay=True)) as writer,
+            closing(
+                TreeWriter(root, reserve.release, batch.add, is_replay=True, is_paced=is_paced)
+            ) as writer,
         ):
             checker, decompressor = ChangeChecker(), Decompressor()
             while not isinstance(message := next(messages), wire.Confirm):

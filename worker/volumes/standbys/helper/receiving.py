@@ -22,6 +22,8 @@ from worker.volumes.transfer.writer import TreeWriter
 
 ROUNDS_MAX: Final = 16
 """Of one volume in one pass."""
+PACED_SECONDS_MAX: Final = 10.0
+"""Of a replay. On a disk with high latency, pacing all of it would make the standby late."""
 
 
 class PassReceiver:
@@ -37,6 +39,8 @@ class PassReceiver:
         self._source, self._trees, self._space = source, trees, space
         self._directory, self._on_caught_up = trees.directory, on_caught_up
         self._digests: dict[str, bytes] = {}
+        # The service is down until a move has ended.
+        self._paced_seconds = 0.0 if on_caught_up else PACED_SECONDS_MAX
 
     def run(self, draft: Generation) -> None:
         """Makes the pass the standby's generation, durably; ``draft`` lacks its digests and size.
@@ -59,7 +63,7 @@ class PassReceiver:
             journal.add_round(name, self._changes(name))
         journal.commit(self._completed(draft))
         self._source.send(wire.Confirm())
-        replay(self._trees)
+        replay(self._trees, self._paced_seconds)
 
     def _build(self, draft: Generation) -> None:
         """There is no generation to protect, so it writes in place, and continues where an earlier pass ended."""
