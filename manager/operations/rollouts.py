@@ -16,7 +16,7 @@ from common.services.revisions import (
     is_under_way,
 )
 from common.services.scaling import autoscale_of, is_asleep
-from manager.data.volumes.warnings import data_warnings
+from manager.data.volumes.warnings import data_warnings, removed_standby_warnings
 from manager.operations import services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, judge
@@ -65,8 +65,8 @@ def status(state: State, query: Query, now: float) -> Status:
             warnings = (f"service {name}: {rollout}; replicas may run an earlier revision",)
         elif reason:
             reason += f"; {rollout}"
-    if goal.revision is not None and verdict is OperationState.SUCCEEDED:
-        warnings += tuple(data_warnings(state, service))  # only now is the image known
+    if goal.revision is not None:
+        warnings += tuple(_about_data(state, service, goal.revision, verdict))
     if verdict is OperationState.SUCCEEDED:
         warnings += services.error_rate_warnings(service, query.since)
     text = f"{'rolling back update: ' * is_back}{progress.done} out of {progress.total} tasks"
@@ -84,6 +84,14 @@ def status(state: State, query: Query, now: float) -> Status:
         notes=notes,
         look_again_at=finding.look_again_at,
     )
+
+
+def _about_data(
+    state: State, service: Service, revision: int, verdict: OperationState
+) -> list[str]:
+    if verdict is OperationState.SUCCEEDED:
+        return data_warnings(state, service)  # only now is the image known
+    return [] if revision == current_revision(service).number else removed_standby_warnings(service)
 
 
 def _at_canaries(service: Service, *, is_goal: bool) -> tuple[OperationState, str]:

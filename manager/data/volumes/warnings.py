@@ -11,6 +11,7 @@ from common.model.task import may_run
 from common.model.volume import StaleReason, VolumeCopy
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
+from common.services.revisions import revisions_of
 from common.services.scaling import most_replicas
 from common.services.service_volumes import NamedVolume, volumes_of_service
 from common.services.standby_labels import max_loss_seconds
@@ -120,12 +121,15 @@ def data_warnings(state: State, service: Service) -> list[str]:
     names = sorted({copy.name for copy in state.volumes.of_service(service.spec.name)})
     copies = (copy for name in names for copy in state.volumes.named(name))
     unrecovered = unrecovered_warnings(state, copies)
-    return [*unrecovered, *_about_removed_standby(service), *deploy_warnings(state, service)]
+    return [*unrecovered, *removed_standby_warnings(service), *deploy_warnings(state, service)]
 
 
-def _about_removed_standby(service: Service) -> list[str]:
+def removed_standby_warnings(service: Service) -> list[str]:
     """A rollback or an older compose file removes the labels unnoticed."""
-    before = service.previous_spec.labels if service.previous_spec else {}
+    # An automatic rollback leaves no previous spec.
+    *earlier, current = revisions_of(service)
+    failed = earlier[-1].spec if earlier and current.restores else None
+    before = (service.previous_spec or failed or service.spec).labels
     return [
         f"service {service.spec.name} no longer has a {what}: the last change has removed its label {label.name}"
         for label, what in ((VOLUME_STANDBY, "standby"), (VOLUME_FAILOVER_MAX_LOSS, "failover"))

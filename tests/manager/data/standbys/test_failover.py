@@ -16,6 +16,10 @@ from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import plan_in_progress, recovery_of
 from manager.data.volumes.histories import history_id
 from manager.data.volumes.warnings import abandonment_warnings, service_warnings
+from manager.operations import rollouts
+from manager.operations.kind import Query
+from manager.orchestrator import transitions
+from manager.store.changes import Update
 from manager.store.snapshot import unpack_snapshot
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.support.standby_site import FAILOVER, LEASE, STANDBY, site
@@ -330,6 +334,23 @@ async def test_the_lease_of_a_failover_that_is_turned_off_starts_no_empty_databa
         await one.set_state("w1", NodeState.READY)
         await one.advance(20)
         assert one.rows() == {"1@w1": OLD}
+
+
+@pytest.mark.parametrize(
+    ("before", "removed"), [({}, ["standby", "failover"]), (STANDBY, ["failover"])]
+)
+async def test_an_automatic_rollback_warns_of_the_protection_that_it_removes(before, removed):
+    async with site(before) as one:
+        await one.world.change_spec("db", labels=FAILOVER)
+        service, now = one.state.services["db"], one.made.clock.now()
+        query = Query("db", now, {"revision": str(service.revisions[-1].number)})
+        back = transitions.failed(service, (), now, "due to a failure", rolls_back=True)
+        await one.world.store.propose([Update(object=back)])
+        await one.advance(20)
+        warnings = rollouts.status(one.state, query, now + 20).warnings
+        assert [text.partition(":")[0] for text in warnings] == [
+            f"service db no longer has a {what}" for what in removed
+        ]
 
 
 async def test_a_lease_alone_is_warned_of_and_its_data_is_reported_until_the_user_chooses():
