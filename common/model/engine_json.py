@@ -52,6 +52,11 @@ def rfc3339(moment: float) -> str:
     return rfc3339_of_ns(in_nanoseconds(moment))
 
 
+def rfc3339_seconds(moment: float) -> str:
+    """The same without the fraction, for messages."""
+    return f"{rfc3339(moment)[:19]}Z"
+
+
 def in_nanoseconds(moment: float) -> int:
     """Nanoseconds since the epoch."""
     seconds = math.floor(moment)  # the difference is exact, a product would not be

@@ -11,7 +11,7 @@ from common.access.audit import audit_detail
 from common.engine_api.http import json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.features import ROUTES
-from common.model.engine_json import parse, rfc3339
+from common.model.engine_json import parse, rfc3339_seconds
 from common.model.fields import Bytes
 from common.model.routes import Source, UserCertificate
 from common.system.clock import Clock
@@ -142,7 +142,7 @@ def _retried(state: State, name: str, now: float) -> list[Change]:
         raise ConflictError(f"no order for {name} has failed")
     if now < backoff.refused_until:
         raise ConflictError(
-            f"the CA has asked for no order for {name} before {rfc3339(backoff.refused_until)[:19]}Z"
+            f"the CA has asked for no order for {name} before {rfc3339_seconds(backoff.refused_until)}"
         )
     return [Update(object=acme_steps.retried(host, settings))]
 

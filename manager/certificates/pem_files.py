@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from common.errors import InvalidInputError
-from common.model.engine_json import rfc3339
+from common.model.engine_json import rfc3339, rfc3339_seconds
 from common.model.routes import Certificate, Source
 from common.routes.hosts import host_pattern
 from manager.certificates.keys import encoded, pem_of, short_name
@@ -172,7 +172,7 @@ def _check_one(one: x509.Certificate, now: float) -> None:
     if end <= now:
         raise InvalidInputError(f"{_called(one)} expired on {rfc3339(end)[:10]}")
     if start > now + CLOCK_SKEW_SECONDS:
-        raise InvalidInputError(f"{_called(one)} is not valid before {rfc3339(start)[:19]}Z")
+        raise InvalidInputError(f"{_called(one)} is not valid before {rfc3339_seconds(start)}")
 
 
 def _check_strength(one: x509.Certificate) -> None:

@@ -1,9 +1,9 @@
 """Problems of volumes, and the last copies of histories that have ended."""
 
 from collections.abc import Collection, Iterator
-from datetime import UTC, datetime
 from typing import Final
 
+from common.model.engine_json import rfc3339_seconds
 from common.model.volume import StaleReason, copy_id
 from common.text.spans import exact_span
 from manager.data.restores.problems import restore_problems
@@ -50,7 +50,7 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             continue
         host, data_at = host_of(state, copy), stale.failover.data_at
         loss = exact_span(stale.failover.fenced_at - data_at)
-        since = f"{datetime.fromtimestamp(data_at, UTC):%Y-%m-%dT%H:%M:%SZ}"
+        since = rfc3339_seconds(data_at)
         forget = swarmctl("volume forget", copy.name, history_id(copy))
         yield Problem(
             type=ObjectType.VOLUME,

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from common.errors import NotFoundError
-from common.model.engine_json import rfc3339
+from common.model.engine_json import rfc3339_seconds
 from common.model.node import Node
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release
@@ -188,7 +188,7 @@ class _Service:
             return f"{doing}{progress.done} of {progress.total} tasks", progress, logs
         if kind_of(service) is Kind.SCHEDULED:
             at = service.job_status.next_run_at
-            text = f"scheduled, next run at {rfc3339(at)[:19]}Z" if at else "scheduled, suspended"
+            text = f"scheduled, next run at {rfc3339_seconds(at)}" if at else "scheduled, suspended"
             return text, services.Progress(0, 0, ()), ()
         tasks, has_succeeded = (
             tasks_of_last_run(state, service),

@@ -6,7 +6,7 @@ from typing import Final
 
 from common.errors import ConflictError, InvalidInputError
 from common.model.backup import Backup
-from common.model.engine_json import rfc3339
+from common.model.engine_json import rfc3339_seconds
 from common.model.node import Node, NodeState, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
@@ -341,7 +341,7 @@ def _other_histories(state: State, node_id: str, volume: RecoveredVolume) -> Ite
         if stale_data_at(copy) > volume.data_at:
             yield (
                 f"node {host} has newer data from another history of volume {copy.name} "
-                f"(as of {rfc3339(stale_data_at(copy))[:19]}Z): "
+                f"(as of {rfc3339_seconds(stale_data_at(copy))}): "
                 f"`swarmctl volume use {copy.name} {host}` chooses that instead"
             )
 
