@@ -61,6 +61,7 @@ class WorkerNode:
             engine.volumes, self.images.supply, self._clock, engine.new_saver, engine.holds
         )
         self.images.of_standbys = sync.standbys.images
+        engine.volumes.has_standby = sync.standbys.has_volume
         return sync
 
     def _assignment_handlers(self, node_id: str, sources: "SourceLinks") -> list[AssignmentHandler]:

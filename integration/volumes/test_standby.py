@@ -155,6 +155,12 @@ def test_the_image_and_the_standby_survive_a_prune_on_the_target(cluster):
         run_a_pass(cluster, "w2")
 
 
+@pytest.mark.parametrize("command", ["export", "rm"])
+def test_a_command_for_volumes_says_that_the_node_has_only_a_standby(cluster, command):
+    done = cluster["m1"].ctl("volume", command, "--node", "w2", "pgdata", check=False)
+    assert (done.returncode, "has only its standby" in done.stderr) == (1, True)
+
+
 def test_an_idle_volume_is_not_frozen(cluster):
     changed_at = (data(cluster, "w1") / "table").stat().st_ctime
     wait_for("the last change to settle", lambda: time.time() > changed_at + SETTLE_SECONDS)

@@ -73,6 +73,10 @@ class StandbySync:
         """The images that the standbys on this node need."""
         return {image.image for standby in self._kept.values() for image in standby.images}
 
+    def has_volume(self, name: str) -> bool:
+        """Whether a standby on this node is a copy of this volume."""
+        return any(name in standby.volumes for standby in self._kept.values())
+
     async def run(self) -> Never:
         """Follows the assignments until cancelled. A manager must have sent them."""
         changed = self._volumes.changed

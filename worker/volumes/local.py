@@ -39,6 +39,10 @@ __all__ = ["LocalVolumes", "Pruned", "Volume"]
 
 SIZES_AT_A_TIME = 2
 """Volumes whose files are counted at the same time."""
+_ONLY_STANDBY = (
+    "this node has only its standby, which `swarmctl node recover` turns into a volume "
+    "and `swarmctl service update --standby off` removes"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,6 +86,8 @@ class LocalVolumes:
         """Removes a container that does not run."""
         self.has_service: Callable[[str], bool] = lambda _: False
         """Whether this node has a task or a container of the service with this id."""
+        self.has_standby: Callable[[str], bool] = lambda _: False
+        """Whether this node keeps a standby of the volume with this name."""
 
     async def open(self, assignments: Path | None = None) -> None:
         """Reads the volumes and the file of their assignments from disk, and removes leftovers of a crash.
@@ -108,7 +114,8 @@ class LocalVolumes:
             NotFoundError: "get x: no such volume".
         """
         if name not in self._records.by_name:
-            raise NotFoundError(f"get {name}: no such volume")
+            hint = _ONLY_STANDBY if self.has_standby(name) else None
+            raise NotFoundError(f"get {name}: no such volume", hint=hint)
         return self._records.by_name[name]
 
     def find(self, name: str) -> Volume | None:

@@ -23,7 +23,8 @@ class VolumeGuards:
     async def inspect(self, request: web.Request, caller: Caller) -> None:
         """Another stack's volume does not exist: ``docker inspect`` tries the next kind of object only after a 404."""
         name = request.match_info["name"]
-        if not is_own_volume(self._volumes.get(name), caller):
+        volume = self._volumes.find(name)
+        if volume is None or not is_own_volume(volume, caller):
             raise NotFoundError(f"get {name}: no such volume")
 
     async def use(self, request: web.Request, caller: Caller) -> None:

@@ -155,3 +155,12 @@ async def test_an_existing_volume_is_judged_by_its_label_and_options(api):
             assert (await api.send(SHOP, request % name))[0] == 403
     assert (await api.send(SHOP, "POST /volumes/create", {"Name": "shop_lent"}))[0] == 403
     assert (await api.send(SHOP, "DELETE /volumes/shop_data"))[0] == 204
+
+
+@pytest.mark.parametrize(
+    "request_", ["GET /volumes/bank_db", "GET /volumes/bank_db/export", "DELETE /volumes/bank_db"]
+)
+async def test_the_standby_of_another_stack_is_not_revealed(api, request_):
+    without = await api.send(SHOP, request_)
+    api.node.parts.volumes.has_standby = lambda _: True
+    assert await api.send(SHOP, request_) == without
