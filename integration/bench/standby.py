@@ -1,6 +1,7 @@
 """PostgreSQL with its default settings under ``pgbench``, with and without a standby; then the recovery from it.
 
-A sample lasts one interval, and so contains one pass. Series with and without a standby alternate, to even out drift.
+A sample lasts one interval, and so contains one pass. The machine's speed drifts by as much as a standby costs, so
+each sample with one is compared with the samples without one before and after it.
 """
 
 import contextlib
@@ -33,7 +34,6 @@ fi
 exec postgres -c listen_addresses='*' -c unix_socket_directories="""
 SOURCE, TARGET = "w1", "w2"
 CLIENTS = 4
-SERIES = 2
 MEGABYTES_PER_SCALE = 15.7
 MEMORY_POLL_SECONDS = 0.5
 STEP_SECONDS_MAX = 600
@@ -57,23 +57,26 @@ class Sample:
 
 def measure() -> Iterator[Row]:
     """The rows of a standby."""
-    megabytes, interval, count = (16, 5, 1) if os.environ.get(QUICK_VARIABLE) else (1000, 60, 3)
-    without, loaded, states, first_passes, passes = [], [], [], [], 0
+    megabytes, interval, count = (16, 5, 1) if os.environ.get(QUICK_VARIABLE) else (1000, 60, 8)
+    loaded, states, first_passes, passes = [], [], [], 0
     with lab(f"swarmd-sb{os.getpid()}", ("m1", SOURCE, TARGET)) as cluster:
         database = Database(cluster)
         database.deploy(round(megabytes / MEGABYTES_PER_SCALE))
-        database.load(interval // 2)
-        for _ in range(SERIES):
-            database.remove_standby()
-            without += [database.load(interval), database.load(interval)]
-            first_passes.append(database.add_standby(interval))
-            # Each pass then starts a quarter into its sample, and has a whole interval's changes.
-            database.load(max(1, round(0.75 * interval - first_passes[-1])))
+        database.load(interval)
+        without = [database.load(interval)]
+        for _ in range(count):
+            # The next pass then starts in the middle of the sample.
+            with database.under_load(interval // 2):
+                first_passes.append(database.add_standby(interval))
             before = database.standby()
-            for _ in range(count):
-                loaded.append(database.load(interval))
-                states.append(database.standby())
-            passes += len({one["DataAt"] for one in states[-count:]} - {before["DataAt"]})
+            loaded.append(database.load(interval))
+            states.append(database.standby())
+            passes += states[-1]["DataAt"] != before["DataAt"]
+            with database.under_load(interval // 5):
+                database.remove_standby()
+            without.append(database.load(interval))
+        with database.under_load(interval // 2):
+            database.add_standby(interval)
         to_running, to_answer = database.recover()
 
     def compared(name: str, unit: str, field: str) -> Row:
@@ -88,10 +91,15 @@ def measure() -> Iterator[Row]:
         / MIB
         for one in loaded
     ]
+    ratios = [
+        one.rate / ((earlier.rate + later.rate) / 2)
+        for one, (earlier, later) in zip(loaded, itertools.pairwise(without), strict=True)
+    ]
     freezes = [state["FrozenSeconds"] for state in states]
     # There are fewer passes than samples if freezes have extended the interval.
     yield row("standby", f"{title}: passes in {len(loaded)} x {interval} s", "passes", [passes])
     yield compared("pgbench", "transactions/s", "rate")
+    yield row("standby", f"{title}: pgbench, relative to adjacent samples", "times", ratios)
     yield compared("slowest second", "transactions/s", "slowest_rate")
     yield compared("longest pause", "s", "pause_seconds")
     yield compared(f"CPU time of swarmd in {interval} s", "s", "cpu_seconds")
@@ -127,9 +135,14 @@ class Database:
         self._pgbench("--initialize", "--quiet", f"--scale={scale}")
 
     def remove_standby(self) -> None:
-        if self.standby():
-            self._manager.ctl("service", "update", "--detach", "--standby", "off", "db")
-            wait_for("its removal", lambda: not self.standby(), seconds=STEP_SECONDS_MAX)
+        """Waits until its files are gone, because deleting them would slow the next sample down."""
+        [directory] = self._cluster[TARGET].data_root.glob("volumes/.standbys/*/trees")
+        self._manager.ctl("service", "update", "--detach", "--standby", "off", "db")
+        wait_for(
+            "its removal",
+            lambda: not (self.standby() or directory.exists()),
+            seconds=STEP_SECONDS_MAX,
+        )
 
     def add_standby(self, interval: int) -> float:
         """Returns the seconds until it is complete."""
@@ -143,6 +156,13 @@ class Database:
         [found] = self._manager.engine.get("/swarmd/volumes").get("Standbys") or [{}]
         assert not found.get("Note"), found["Note"]
         return found
+
+    @contextlib.contextmanager
+    def under_load(self, seconds: int) -> Iterator[None]:
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(self.load, seconds)
+            yield
+            running.result()
 
     def load(self, seconds: int) -> Sample:
         daemons = [host.daemon_pid() for host in self._workers]
