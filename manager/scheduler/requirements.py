@@ -6,16 +6,15 @@ from dataclasses import dataclass, field, replace
 from typing_extensions import override
 
 from common.cache import BoundedCache
-from common.features import ACCESS, JOBS, ROUTES, VOLUMES
+from common.features import ACCESS, JOBS
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
 from common.model.placement import Placement, Platform
 from common.model.resources import Resources
 from common.model.task import Task, TaskSpec
 from common.network.host_ports import ports_at_of
-from common.routes.labels import LABEL, plain_routes
 from common.services.constraints import Constraint, attribute, parse_constraints
-from common.services.volume_labels import keeps_anonymous_volumes
+from common.services.needed_features import features_to_run
 from manager.data.volumes.location import ANYWHERE, Location
 
 REQUIREMENTS_MAX = 4096
@@ -92,11 +91,8 @@ class Requirements:
             return _needing(self.of(replace(task, volume_guard=None)), ACCESS)
         if task.job_iteration is not None and task.slot:  # older agents would count it from 1
             return _needing(self.of(replace(task, job_iteration=None)), JOBS)
-        if plain_routes(task.service_labels):  # older agents would stop it during its requests
-            labels = {key: text for key, text in task.service_labels.items() if key != LABEL}
-            return _needing(self.of(replace(task, service_labels=labels)), ROUTES)
-        if task.service_labels and keeps_anonymous_volumes(task.service_labels):
-            return _needing(self.of(replace(task, service_labels={})), VOLUMES)
+        if task.service_labels and (features := features_to_run(task.service_labels)):
+            return _needing(self._by_task_spec(task), *features)
         return self._by_task_spec(task)
 
     def _by_task_spec(self, task: Task) -> Requirement:
@@ -122,8 +118,8 @@ class Requirements:
         return requirement
 
 
-def _needing(plain: Requirement, feature: str) -> Requirement:
-    return replace(plain, site=replace(plain.site, features=(*plain.site.features, feature)))
+def _needing(plain: Requirement, *features: str) -> Requirement:
+    return replace(plain, site=replace(plain.site, features=(*plain.site.features, *features)))
 
 
 def located(requirement: Requirement, location: Location) -> Requirement:
@@ -131,7 +127,7 @@ def located(requirement: Requirement, location: Location) -> Requirement:
     site = replace(requirement.site, volumes=location)
     if location.ignores_constraints:
         site = replace(site, constraints=())
-    return replace(requirement, site=site)
+    return _needing(replace(requirement, site=site), *location.features)
 
 
 def requirement_from(

@@ -20,10 +20,11 @@ def target_obstacle(
     state: State, group: VolumeGroup, target: Node, staying: Collection[str] = ()
 ) -> str:
     """Why the target cannot take the group's tasks; "" if it can. Those of ``staying`` services do not count."""
-    if why := unsuitable_target(target):
+    services = [one for one in group.services if one.spec.name not in staying]
+    if why := unsuitable_target(target, services):
         return why
-    for service in group.services:
-        if service.spec.name not in staying and not suits_all((service,), target):
+    for service in services:
+        if not suits_all((service,), target):
             return f"the constraints of service {service.spec.name} exclude it"
     return _lack_of_room(state, group, target, staying)
 

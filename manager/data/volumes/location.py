@@ -8,6 +8,7 @@ from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import MoveCause, MovePhase, VolumeCopy
+from common.services.needed_features import features_to_store
 from common.services.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
 from common.text.wording import and_more
 from manager.data.volumes.affinity import Affinity, Bond, affinity_of_claim, affinity_without_claim
@@ -56,6 +57,8 @@ class Location:
     """Why only these, for users."""
     preferred: frozenset[str] = frozenset()
     excluded: frozenset[str] = frozenset()
+    features: tuple[str, ...] = ()
+    """That the node must support to get new volumes."""
     ignores_constraints: bool = False
     """A failed move has stopped the task: it runs where its data is until the next attempt."""
 
@@ -192,9 +195,12 @@ def _combine(state: State, service: Service, task: Task, affinities: Sequence[Af
     if tied:
         return Located(location=_on_copies(state, task, tied, excluded))
     preferred = frozenset[str]().union(*(affinity.preferred for affinity in free))
+    # A preferred node has data, which matters more than its release.
+    features = () if preferred else features_to_store(service.spec.labels)
     preferred = preferred or _near_neighbours(state, service, task.slot)
     names = and_more([affinity.name for affinity in free if affinity.excluded])
-    return Located(location=Location(preferred=preferred, excluded=excluded, reason=names))
+    location = Location(preferred=preferred, excluded=excluded, features=features, reason=names)
+    return Located(location=location)
 
 
 def _being_moved(state: State, affinity: Affinity) -> str:
@@ -259,7 +265,7 @@ def _gathering_obstacle(state: State, copy: VolumeCopy, target: Node) -> str:
         if node.status.state is NodeState.DOWN:
             return f"node {node_name(node)} is down"
     group = group_of(state, copy)
-    why = unsuitable_target(target) or copy_obstacle(state, group, target)
+    why = unsuitable_target(target, group.services) or copy_obstacle(state, group, target)
     return source_obstacle(state, group) or (
         why and f"node {node_name(target)} cannot take it: {why}"
     )

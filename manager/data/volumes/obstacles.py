@@ -1,9 +1,13 @@
 """What keeps a group of volumes from leaving its node, or from arriving beside the copies of another."""
 
+from collections.abc import Iterable
+
 from common.features import VOLUMES, supports
 from common.model.node import Availability, Node, node_name
+from common.model.service import Service
 from common.model.task import TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeMove
+from common.services.needed_features import features_to_run, features_to_store
 from manager.data.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_data,
@@ -35,12 +39,16 @@ def source_obstacle(state: State, group: VolumeGroup) -> str:
     return _other_user(state, group, node)
 
 
-def unsuitable_target(target: Node) -> str:
-    """Why no volume can move to the node; "" if one can."""
+def unsuitable_target(target: Node, services: Iterable[Service]) -> str:
+    """Why no volume of these services can move to the node; "" if one can."""
     if target.spec.availability is not Availability.ACTIVE:
         return "it is drained" if target.spec.availability is Availability.DRAIN else "it is paused"
     if not supports(target, VOLUMES):
         return "it runs a release that cannot move volumes"
+    for spec in (service.spec for service in services):
+        for feature in (*features_to_run(spec.labels), *features_to_store(spec.labels)):
+            if not supports(target, feature):
+                return f"its release lacks the feature {feature}, which service {spec.name} uses: upgrade it"
     return target.description.disk_fault
 
 
@@ -66,7 +74,7 @@ def occupied_text(state: State, copy: VolumeCopy) -> str:
     if copy.stale and Inventory(state).of(copy.name).is_last_copy(copy):
         return (
             "it has a stale copy with writes that may exist nowhere else: save them with "
-            f"`swarmctl volume export {where}` before `swarmctl volume rm {where}`"
+            f"`swarmctl volume export {where} -o {copy.name}.tar` before `swarmctl volume rm {where}`"
         )
     kind = "a stale" if copy.stale else "its own"
     return f"it has {kind} copy, which `swarmctl volume rm {where}` removes"

@@ -1,0 +1,19 @@
+"""The features that a node's release must have for a service. Pure; the scheduler, moves and recoveries share it."""
+
+from collections.abc import Mapping
+
+from common.features import ROUTES, STANDBY, VOLUMES
+from common.routes.labels import plain_routes
+from common.services.standby_labels import standby_seconds
+from common.services.volume_labels import keeps_anonymous_volumes
+
+
+def features_to_run(labels: Mapping[str, str]) -> tuple[str, ...]:
+    """For a task. An older agent would stop it during its requests, or lose its anonymous volumes."""
+    uses = ((VOLUMES, keeps_anonymous_volumes(labels)), (ROUTES, plain_routes(labels)))
+    return tuple(feature for feature, is_used in uses if is_used)
+
+
+def features_to_store(labels: Mapping[str, str]) -> tuple[str, ...]:
+    """For a node that is to get the volumes. A task whose data is already on an older node still runs there."""
+    return (STANDBY,) if standby_seconds(labels) else ()
