@@ -10,7 +10,7 @@ The agent's lease starts when it sent the last message that a confirmed leader a
 when they saw the node down, which is later. Each side uses its own clock: times of two machines are never compared.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from common.errors import InvalidInputError
@@ -19,6 +19,7 @@ from common.model.container_spec import ContainerSpec, MountType
 from common.model.task import Task, TaskState
 from common.services.volume_labels import keeps_anonymous_volumes
 from common.text.numbers import seconds
+from common.text.spans import exact_span
 
 STOP_AFTER_LABEL: Final = table.DISCONNECT_STOP_AFTER.name
 REPLACE_LABEL: Final = table.DISCONNECT_REPLACE.name
@@ -117,6 +118,13 @@ def silence_seconds_until_stopped(task: Task) -> float | None:
     """After how long without contact to its node the task has certainly stopped; None if never certain."""
     after = stop_after_seconds(task.service_labels)
     return None if after is None else fence_seconds(after, task.spec.container_spec)
+
+
+def lease_wait(tasks: Iterable[Task]) -> str:
+    """Continues a message about waiting for tasks on a node that is down; "" if none has a lease."""
+    longest = max(filter(None, map(silence_seconds_until_stopped, tasks)), default=0.0)
+    when = f"about {exact_span(longest)} after its node was marked down"
+    return f", until its lease has expired ({when})" if longest else ""
 
 
 def fence_seconds(lease: float, container: ContainerSpec | None) -> float:

@@ -6,7 +6,7 @@ from typing import Final
 from common.model.service import Service
 from common.model.standby import FREEZES_KEPT, Standby
 from common.text.spans import exact_span
-from common.text.wording import and_more
+from common.text.wording import and_more, named
 from manager.data.standbys import failover, passes, placement, targets
 from manager.data.volumes.claims import (
     has_options,
@@ -68,7 +68,8 @@ class StandbyCheck:
         host, age = name_of_node(state, best.target_id), self._now - best.data_at
         if age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
             reason = f"its standby on {host} is {exact_span(age)} old"
-            others = map(self._progress, standbys)
+            outdated = targets.outdated_source(state, group.node_id)
+            others = [outdated] if outdated else map(self._progress, standbys)
             yield _problem(group, "standby-late", "standby is late", reason, *others)
         why = targets.takeover_obstacle(state, group, state.nodes[best.target_id])
         if why := why or best.target.image_error:
@@ -126,11 +127,13 @@ class StandbyCheck:
         if not failover.wants_failover(group) or is_being_recovered(state, group.copies[0]):
             return
         if isinstance(why := failover.failover_plan(state, group, self._now), str):
-            yield _problem(group, "failover-waiting", "not failed over", f"no failover: {why}")
+            yield _problem(group, "failover-waiting", "not failed over", why)
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:
-    first = group.copies[0]
+    first, *others = group.copies
+    if others:
+        reasons += (f"this also applies to {named('volume', [one.name for one in others])}",)
     return Problem(
         type=ObjectType.VOLUME,
         id=first.id,

@@ -52,6 +52,7 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
         loss = exact_span(stale.failover.fenced_at - data_at)
         since = rfc3339_seconds(data_at)
         forget = swarmctl("volume forget", copy.name, history_id(copy))
+        export = swarmctl("volume export --node", copy.node_id, copy.name)
         yield Problem(
             type=ObjectType.VOLUME,
             id=copy.id,
@@ -62,7 +63,8 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             command=swarmctl("volume history", copy.name),
             reasons=(
                 f"it gave up at most {loss} of writes: those on {host} after {since}",
-                f"the old copy on {host} has them; once you no longer need them, run `{forget}`",
+                f"the old copy on {host} has them: while that node is up, `{export} >FILE` saves it",
+                f"once you no longer need them, run `{forget}`",
             ),
         )
 

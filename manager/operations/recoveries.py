@@ -12,6 +12,7 @@ from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeMove
 from common.operation import OperationState, Row, Status
+from common.services.disconnect import lease_wait
 from common.services.jobs import pending_run
 from common.text.wording import named
 from manager.data.recovery import switch
@@ -69,6 +70,8 @@ def _volume_rows(state: State, recovery: Recovery, group: RecoveredGroup) -> lis
         return [progress_row(state, move)]
     if group.is_open:
         text = f"waiting for {task.service_name} to stop" if task else "switching"
+        if task and is_node_lost(state, task.node_id):
+            text += lease_wait((task,))
         shown = OperationState.RUNNING
     elif group.error:
         text, shown = "not recovered", OperationState.FAILED

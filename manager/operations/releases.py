@@ -18,7 +18,6 @@ from common.operation import OperationState, Row, Status
 from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import is_rollback
-from manager.data.volumes.warnings import data_warnings
 from manager.operations import runs, services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, is_down, moved_at, tasks_of_last_run
@@ -66,7 +65,7 @@ def status(state: State, query: Query, now: float) -> Status:
     if verdict is not OperationState.RUNNING:  # only now are the images known
         for member in release.members:
             if service := state.services.get(member.service_id):
-                warnings += tuple(data_warnings(state, service))
+                warnings += tuple(services.volume_warnings(state, service))
                 warnings += services.error_rate_warnings(service, release.created_at)
     return Status(
         "release",

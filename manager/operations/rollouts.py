@@ -16,7 +16,7 @@ from common.services.revisions import (
     is_under_way,
 )
 from common.services.scaling import autoscale_of, is_asleep
-from manager.data.volumes.warnings import data_warnings, removed_standby_warnings
+from manager.data.volumes.warnings import removed_standby_warnings
 from manager.operations import services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, judge
@@ -90,7 +90,7 @@ def _about_data(
     state: State, service: Service, revision: int, verdict: OperationState
 ) -> list[str]:
     if verdict is OperationState.SUCCEEDED:
-        return data_warnings(state, service)  # only now is the image known
+        return services.volume_warnings(state, service)
     return [] if revision == current_revision(service).number else removed_standby_warnings(service)
 
 

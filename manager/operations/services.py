@@ -16,6 +16,8 @@ from common.services.revisions import (
     is_under_way,
     revision_numbered,
 )
+from common.services.standby_labels import standby_seconds
+from manager.data.volumes.warnings import data_warnings
 from manager.health.slots import why_unreachable
 from manager.operations.kind import Query
 from manager.orchestrator.convergence import Finding, Goal, Replicas, is_serving
@@ -97,6 +99,16 @@ def _why_replaced(service: Service, number: int) -> str:
     if current.restores and current.outcome is Outcome.FAILED:
         reason += f"; the rollback failed as well: {current.reason}"
     return reason
+
+
+def volume_warnings(state: State, service: Service) -> list[str]:
+    """For the end of a deploy, when the service's image and node are known."""
+    found = data_warnings(state, service)
+    if standby_seconds(service.spec.labels):
+        from manager.data.standbys import warnings  # noqa: PLC0415 - only with standbys
+
+        found += warnings.unplaced_warnings(state, service)
+    return found
 
 
 def error_rate_warnings(service: Service, since: float) -> tuple[str, ...]:

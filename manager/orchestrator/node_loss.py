@@ -9,7 +9,7 @@ from common.model.task import Task, TaskState, TaskStatus
 from common.services.disconnect import is_leased, stays_while_down
 from common.services.rollout_labels import drain_deadline, drain_started_at
 from common.services.service_volumes import volumes_of_task
-from common.text.wording import and_more
+from common.text.wording import named
 from manager.orchestrator.slots import ServiceView, has_ended, is_running, is_wanted, was_assigned
 from manager.orchestrator.tasks import satisfies_placement, update_order
 from manager.store.changes import ObserveTask
@@ -56,7 +56,8 @@ def why_not_replaced(task: Task, node: Node | None) -> str:
     if not is_down or not stays_while_down(task):
         return ""
     local = [one.name for one in volumes_of_task(task) if one.writes and not one.options_digest]
-    where = f": volume {and_more(local)} is on node {node_name(node)}" if local else ""
+    verb = "is" if len(local) == 1 else "are"
+    where = f": {named('volume', local)} {verb} on node {node_name(node)}" if local else ""
     return NOT_REPLACED + where
 
 

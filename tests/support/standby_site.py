@@ -4,6 +4,8 @@ from contextlib import asynccontextmanager
 
 from manager.data.moves import requests
 from manager.health.survey import Survey
+from manager.operations import rollouts
+from manager.operations.kind import Query
 from tests.manager.data.recovery.test_node_recovery import Site
 from tests.support.fake_standbys import with_standbys
 from tests.support.restoring import swarm
@@ -31,6 +33,11 @@ class StandbySite(Site):
         return {
             one.kind: "; ".join(one.reasons) for one in survey.problems() if one.type == "volume"
         }
+
+    def deploy_warnings(self):
+        now, revision = self.made.clock.now(), self.state.services["db"].revisions[-1].number
+        query = Query("db", now - 10, {"revision": str(revision)})
+        return rollouts.status(self.state, query, now).warnings
 
     def on_disk(self, host):
         return {name: one.rows for name, one in self.world.disks.of(self.ids[host]).items()}

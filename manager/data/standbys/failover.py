@@ -14,7 +14,7 @@ from common.model.service import Service
 from common.model.standby import Standby
 from common.model.task import Task, may_run
 from common.model.volume import Failover
-from common.services.disconnect import fence_seconds, is_leased, stop_after_seconds
+from common.services.disconnect import fence_seconds, is_leased, lease_wait, stop_after_seconds
 from common.services.standby_labels import failover_seconds, max_loss_seconds
 from common.text.spans import exact_span
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
@@ -116,7 +116,9 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
 def _obstacle(state: State, group: VolumeGroup, standby: Standby) -> str:
     writers = running_writers(state, group.node_id, group.names)
     if writers or not standby.fenced_at:
-        return _without_lease(writers) or "the old task may run until its lease has expired"
+        return (
+            _without_lease(writers) or f"the failover waits for the old task{lease_wait(writers)}"
+        )
     if standby.data_at <= rolled_back_at(state):
         return "the swarm's state was rolled back, so the node may run tasks that it does not show"
     if standby.fenced_at < standby.data_at:

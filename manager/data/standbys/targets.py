@@ -27,8 +27,8 @@ def source_obstacle(state: State, group: VolumeGroup) -> str:
     """Why the volumes can get no new standby on any node; "" if they can."""
     node = state.nodes[group.node_id]
     host = node_name(node)
-    if not supports(node, STANDBY):
-        return f"node {host} runs a release without standbys: upgrade it"
+    if why := outdated_source(state, node.id):
+        return why
     if len(group.copies) > CLAIMS_PER_TASK_MAX:
         return f"more than {CLAIMS_PER_TASK_MAX} volumes are used together"
     if len(state.standbys_by_source.of(node.id)) >= STANDBYS_PER_NODE_MAX:
@@ -36,6 +36,13 @@ def source_obstacle(state: State, group: VolumeGroup) -> str:
     if any(copy.facts is None for copy in group.copies):
         return f"node {host} has not reported the volume yet"
     return ""
+
+
+def outdated_source(state: State, node_id: str) -> str:
+    """Why the node's release can serve no pass; "" if it can."""
+    if supports(node := state.nodes[node_id], STANDBY):
+        return ""
+    return f"node {node_name(node)} runs a release without standbys: upgrade it"
 
 
 def takeover_obstacle(state: State, group: VolumeGroup, node: Node) -> str:
@@ -76,8 +83,11 @@ def best_target(state: State, group: VolumeGroup, excluded: Collection[str]) -> 
 
 def why_unplaced(state: State, group: VolumeGroup) -> str:
     """Why a group gets no standby; "" if it is about to get one."""
-    if why := source_obstacle(state, group):
-        return why
+    return source_obstacle(state, group) or why_no_target(state, group)
+
+
+def why_no_target(state: State, group: VolumeGroup) -> str:
+    """Why no other node can keep a standby of the group; "" if one can."""
     refusals = []
     for node in _others(state, group):
         if not (why := _obstacle(state, group, node)):

@@ -130,8 +130,9 @@ def removed_standby_warnings(service: Service) -> list[str]:
     *earlier, current = revisions_of(service)
     failed = earlier[-1].spec if earlier and current.restores else None
     before = (service.previous_spec or failed or service.spec).labels
+    cause = "rollback" if current.restores else "last change"
     return [
-        f"service {service.spec.name} no longer has a {what}: the last change has removed its label {label.name}"
+        f"service {service.spec.name} no longer has a {what}: the {cause} has removed its label {label.name}"
         for label, what in ((VOLUME_STANDBY, "standby"), (VOLUME_FAILOVER_MAX_LOSS, "failover"))
         if label.name not in service.spec.labels and label.value_in(before) is not None
     ]

@@ -126,7 +126,9 @@ async def test_a_failover_waits_for_the_lease_reports_its_loss_and_does_not_move
         await one.lose()
         await one.advance(48)
         assert one.rows() == {}
-        assert "until its lease has expired" in one.reasons()["failover-waiting"]
+        assert one.reasons()["failover-waiting"].startswith(
+            "the failover waits for the old task, until its lease has expired (about 51s after"
+        )
         await one.advance(5)
         assert one.rows() == {"1@w2": OLD}
         await one.set_state("w1", NodeState.READY)
@@ -348,8 +350,8 @@ async def test_an_automatic_rollback_warns_of_the_protection_that_it_removes(bef
         await one.world.store.propose([Update(object=back)])
         await one.advance(20)
         warnings = rollouts.status(one.state, query, now + 20).warnings
-        assert [text.partition(":")[0] for text in warnings] == [
-            f"service db no longer has a {what}" for what in removed
+        assert [text.partition(" has removed")[0] for text in warnings] == [
+            f"service db no longer has a {what}: the rollback" for what in removed
         ]
 
 

@@ -82,8 +82,13 @@ async def test_a_late_standby_is_a_problem_and_its_age_a_metric():
 async def test_a_missing_standby_is_a_problem_with_its_cause():
     async with site(others=()) as one:
         assert one.reasons() == {
-            "standby-missing": "no other node can keep one (there is no other node)"
+            "standby-missing": "no other node can keep one (there is no other node); this also applies to volume wal"
         }
+        assert one.deploy_warnings() == (
+            "service db has no standby: no other node can keep one (there is no other node)",
+        )
+        await one.join("w2")
+        assert one.deploy_warnings() == ()
     async with site(on="node.hostname==w1") as one:
         assert "w2: the constraints of service db exclude it" in one.reasons()["standby-missing"]
 
@@ -129,7 +134,9 @@ async def test_the_only_other_node_keeps_it_through_a_drain():
         await one.made.write("b")
         await one.advance(70)
         assert one.standbys() == {"w2": NEW}
-        assert one.reasons()["standby-unusable"].endswith("it is drained")
+        assert one.reasons()["standby-unusable"].endswith(
+            "it is drained; this also applies to volume wal"
+        )
 
 
 @pytest.mark.parametrize("fault", ["full", "unreachable"])
