@@ -44,6 +44,9 @@ class ChangeChecker:
             case wire.SmallFile() | wire.Open() | wire.Special() | wire.HardLink() | wire.Remove():
                 _check_name(operation.name)
                 self._check_entry(operation)
+            case wire.Rename(name, old_name):
+                _check_name(name)
+                _check_name(old_name)
             case _:
                 raise wire.protocol_error(f"unexpected {type(operation).__name__}")
         return operation

@@ -116,7 +116,7 @@ class Index:
 
     def listing(self, parent: int, directory: int) -> Iterator[tuple[bytes, Entry | None]]:
         """Yields each name that is in an open directory or in the index, in order, with its entry."""
-        entries = self._entries(parent)
+        entries = self.entries(parent)
         entry = next(entries, None)
         for name in self.sorted_names(parent, directory):
             while entry is not None and entry.name < name:
@@ -131,7 +131,7 @@ class Index:
             yield entry.name, entry
             entry = next(entries, None)
 
-    def _entries(self, parent: int) -> Iterator[Entry]:
+    def entries(self, parent: int) -> Iterator[Entry]:
         """Reads in pages, so that the caller may change the entries up to the last one that it got."""
         last = b""
         while True:

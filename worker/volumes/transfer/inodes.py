@@ -178,6 +178,11 @@ def stamp_of(status: os.stat_result) -> bytes:
     )
 
 
+def inode_of(stamp: bytes) -> int:
+    """The inode number in a stamp."""
+    return int(stamp.split()[0])
+
+
 def size_of(stamp: bytes) -> int:
     """The size in a stamp."""
     return int(stamp.split()[2])

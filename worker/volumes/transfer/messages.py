@@ -84,6 +84,14 @@ class Remove:
 
 
 @dataclass(slots=True)
+class Rename:
+    """Gives a file a name that is not in use. Only standbys use it: the target of a move may run release 0.2.0."""
+
+    name: bytes
+    old_name: bytes
+
+
+@dataclass(slots=True)
 class SmallFile:
     """Creates a regular file of at most one block."""
 
@@ -162,9 +170,11 @@ class Failure:
     message: str
 
 
-Change = Enter | Leave | Remove | SmallFile | Special | HardLink | Open | Write | Punch | Close
+Change = (
+    Enter | Leave | Remove | Rename | SmallFile | Special | HardLink | Open | Write | Punch | Close
+)
 Operation = Change | Totals | Scanned | End | Confirm | Failure
-tagged(Enter, Leave, Remove, SmallFile, Special, HardLink, Open, Write, Punch, Close)
+tagged(Enter, Leave, Remove, Rename, SmallFile, Special, HardLink, Open, Write, Punch, Close)
 tagged(Totals, Scanned, End, Confirm, Failure)
 
 

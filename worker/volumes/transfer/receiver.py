@@ -83,6 +83,8 @@ class Receiver:
                 case wire.Scanned():
                     check_counts(operation)
                     self._progress(operation)
+                case wire.Rename():
+                    raise wire.protocol_error("unexpected Rename")
                 case _:
                     return operation
 
@@ -103,7 +105,7 @@ class Receiver:
     def _note(self, change: wire.Change) -> None:
         """Records what the verifier has to find because of a change."""
         match change:
-            case wire.Write() | wire.Punch():
+            case wire.Write() | wire.Punch() | wire.Rename():
                 pass
             case wire.SmallFile(name, metadata, _, checksum):
                 self._expect_file(name, inodes.summarize(metadata, checksum))

@@ -31,6 +31,7 @@ from worker.volumes.transfer.content import (
     segments,
 )
 from worker.volumes.transfer.index import TOP, Entry, Index
+from worker.volumes.transfer.renames import find_renames
 
 SETTLE_SECONDS: Final = 2.0
 """A file that changed this shortly before a pass is read again in the next one: timestamps are coarse."""
@@ -87,10 +88,12 @@ class Sender:
         output: Operations,
         index: Index | None = None,
         settling: Settling = Settling.SYNC,
+        *,
+        sends_renames: bool = False,
     ) -> None:
         self._top = _Directory(root, TOP, b"", b"")
         self._output, self._index, self._watch = output, index or Index(), Stopwatch()
-        self._settling = settling
+        self._settling, self._sends_renames = settling, sends_renames
         self._open: list[_Directory] = []
         self._entered = 0
         """How many of the open directories the target has entered."""
@@ -244,14 +247,22 @@ class Sender:
             directory = _Directory(descriptor, number, name, parent.path + name + b"/")
             self._open.append(directory)
             self._tree.update(b"/")
+            stamp = _DIRECTORY_STAMP + inodes.stamp_of(status)
+            if self._sends_renames and old is not None and old.stamp != stamp:
+                self._send_renames(directory)
             for child, entry in self._index.listing(number, descriptor):
                 self._visit(directory, child, entry)
             if self._entered == len(self._open) or not _is_current(old, summary, status):
                 self._send(wire.Leave(metadata), metadata.xattr_bytes)
                 self._entered -= 1
             self._open.pop()
-        stamp = _DIRECTORY_STAMP + inodes.stamp_of(status)
         return Entry(name, number, stamp, is_settled=False, summary=summary)
+
+    def _send_renames(self, directory: _Directory) -> None:
+        for name, entry in find_renames(self._index, directory.id, directory.descriptor).items():
+            self._send(wire.Rename(name, entry.name), len(entry.name))
+            self._index.remove(directory.id, entry.name)
+            self._index.put(directory.id, entry._replace(name=name, is_settled=False))
 
     def _file(
         self, parent: _Directory, name: bytes, status: os.stat_result, old: Entry | None

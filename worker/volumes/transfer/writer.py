@@ -94,6 +94,8 @@ class TreeWriter:
                 self._open_file(current.descriptor, change, _OLD_FILE)
             case wire.Remove(name):
                 self._remove(current.descriptor, name)
+            case wire.Rename():
+                self._rename(current.descriptor, change)
             case _:
                 self._create(current.descriptor, change)
 
@@ -128,6 +130,14 @@ class TreeWriter:
             if not self._is_replay:
                 raise
 
+    def _rename(self, parent: int, change: wire.Rename) -> None:
+        """If the new name exists, a replay has already renamed the file, and another may have the old name.
+
+        If neither exists, the pass has removed the file afterwards.
+        """
+        if not _exists(parent, change.name) and _exists(parent, change.old_name):
+            os.rename(change.old_name, change.name, src_dir_fd=parent, dst_dir_fd=parent)
+
     def _enter(self, parent: int, name: bytes) -> None:
         self._spend(0)
         with suppress(FileExistsError):
@@ -153,6 +163,14 @@ class TreeWriter:
         elif self._unflushed_bytes >= WRITEBACK_BYTES:
             self._unflushed_bytes = 0
             start_writeback(file)
+
+
+def _exists(parent: int, name: bytes) -> bool:
+    try:
+        os.lstat(name, dir_fd=parent)
+    except FileNotFoundError:
+        return False
+    return True
 
 
 def _remove(parent: int, name: bytes) -> None:

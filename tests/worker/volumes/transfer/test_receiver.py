@@ -50,6 +50,7 @@ CASES = {
         "cannot write",
     ),
     "removing a link to a directory": ([TO_DIRECTORY, wire.Remove(b"l")], "incomplete"),
+    "a rename": ([TO_DIRECTORY, wire.Rename(b"m", b"l")], "unexpected Rename"),
     "a block device": ([wire.Special(b"d", metadata(stat.S_IFBLK), b"")], "unsupported file type"),
     "a wrong checksum": ([wire.SmallFile(b"f", metadata(), b"x", b"")], "checksum mismatch"),
     "a write beyond the end": (

@@ -32,7 +32,13 @@ class PassSender:
         self._space = SpaceGuard(self._open(scratch))
         self._output = CompressingOutput(target.write)
         self._senders = {
-            name: Sender(self._open(paths[name]), self._output, index, Settling.WRITE_BACK)
+            name: Sender(
+                self._open(paths[name]),
+                self._output,
+                index,
+                Settling.WRITE_BACK,
+                sends_renames=True,
+            )
             for name, index in self._indexes.items()
         }
         self._digests: dict[str, bytes] = {}
