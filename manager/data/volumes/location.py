@@ -8,7 +8,6 @@ from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import MoveCause, MovePhase, VolumeCopy
-from common.services.needed_features import features_to_store
 from common.services.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
 from common.text.wording import and_more
 from manager.data.volumes.affinity import Affinity, Bond, affinity_of_claim, affinity_without_claim
@@ -34,6 +33,7 @@ from manager.data.volumes.claims import (
 from manager.data.volumes.groups import can_meet, group_of, services_of_groups, suits_all
 from manager.data.volumes.holds import hold_of_move, moving_text
 from manager.data.volumes.lineage import successor_of
+from manager.data.volumes.needed_features import features_to_store
 from manager.data.volumes.obstacles import copy_obstacle, source_obstacle, unsuitable_target
 from manager.data.volumes.standbys import complete_standby
 from manager.store.changes import ClaimVolume

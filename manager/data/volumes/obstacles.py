@@ -7,7 +7,6 @@ from common.model.node import Availability, Node, node_name
 from common.model.service import Service
 from common.model.task import TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeMove
-from common.services.needed_features import features_to_run, features_to_store
 from manager.data.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_data,
@@ -21,6 +20,7 @@ from manager.data.volumes.claims import (
 from manager.data.volumes.groups import VolumeGroup
 from manager.data.volumes.histories import history_id
 from manager.data.volumes.inventory import Inventory
+from manager.data.volumes.needed_features import features_to_run, features_to_store
 from manager.store.state import State
 
 
