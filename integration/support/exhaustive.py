@@ -11,6 +11,7 @@ FILES = (
     "integration/managers/test_replication.py",
     "integration/networks/test_published_ports.py",
     "tests/worker/volumes/standbys/test_helper.py",
+    "tests/worker/volumes/standbys/test_renames.py",
     "tests/simulation/test_error_rates.py",
     "tests/simulation/test_scaling.py",
     # These use the load generator, which slows down in the short form.
