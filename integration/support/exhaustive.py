@@ -10,6 +10,7 @@ FILES = (
     "integration/images/test_images_survive_kill.py",
     "integration/managers/test_replication.py",
     "integration/networks/test_published_ports.py",
+    "integration/upgrades/test_standby_with_0_2_0.py",
     "tests/worker/volumes/standbys/test_helper.py",
     "tests/worker/volumes/standbys/test_renames.py",
     "tests/simulation/test_error_rates.py",

@@ -18,6 +18,7 @@ from manager.data.volumes.histories import history_id
 from manager.data.volumes.warnings import abandonment_warnings, service_warnings
 from manager.operations import rollouts
 from manager.operations.kind import Query
+from manager.operations.recoveries import recovery_status
 from manager.orchestrator import transitions
 from manager.store.changes import Update
 from manager.store.snapshot import unpack_snapshot
@@ -42,6 +43,17 @@ async def test_a_recovery_takes_the_standby_and_repeats_a_later_migration(to, ho
         assert await one.recover(to=to) == ""
         assert (one.rows(), one.runs()) == ({f"1@{host}": OLD}, [Outcome.SUCCEEDED] * 2)
         assert (len(one.standbys()), one.reasons()) == (1, {})
+
+
+async def test_a_recovery_says_that_it_waits_for_the_lease():
+    async with site(STANDBY | LEASE) as one:
+        await one.lose()
+        await one.start()
+        await one.advance(5)
+        query = Query(recovery_of(one.state, one.ids["w1"]).id, 0.0)
+        rows = recovery_status(one.state, query, one.made.clock.now()).rows
+        assert rows[0].text.startswith("waiting for db to stop, until its lease has expired")
+        assert (await one.finish(), one.rows()) == ("", {"1@w2": OLD})
 
 
 async def test_a_newer_backup_is_preferred():
