@@ -7,15 +7,10 @@ import pytest
 from integration.support import former_release
 from integration.support.cluster import Cluster, lab
 from integration.support.former_release import V0_2_0, switch
-from integration.support.host import TODAY, Host, wait_for
+from integration.support.host import TODAY, wait_for
 
 PORT = 8080
-SERVE = "[ -e /data/id ] || hostname >/data/id; exec httpd -f -p 80 -h /data"
-
-
-def page(host: Host) -> str:
-    url = f"http://{host.address}:{PORT}/id"
-    return host.from_client("curl", "-fs", "-m", "2", url, check=False).stdout
+SERVE = "set -e; cd /data; [ -e index.html ] || hostname >index.html; exec httpd -f -p 80"
 
 
 @pytest.mark.exhaustive
@@ -34,12 +29,13 @@ def test_an_old_worker_gets_no_data_until_it_is_upgraded() -> None:
             "--mount", "source=data,target=/data", "hello:1", "sh", "-c", SERVE,
         )  # fmt: skip
         assert "service db has no standby" in created.stderr
-        written = wait_for("the file on the upgraded worker", lambda: page(new))
+        written = wait_for("the file on the upgraded worker", lambda: new.page(PORT, check=False))
+        assert written == (new.data_root / "volumes/data/_data/index.html").read_text().strip()
 
         refused = manager.ctl("volume", "move", "data", "w1", check=False)
         assert refused.returncode == 1
         assert "lacks the feature standby" in refused.stderr
-        assert page(new) == written
+        assert new.page(PORT) == written
 
         switch(old, TODAY)
         wait_for(
@@ -49,4 +45,4 @@ def test_an_old_worker_gets_no_data_until_it_is_upgraded() -> None:
         cluster.power_cut("w2")
         wait_for("w2 to be down", lambda: "w2" not in Cluster.ready(manager))
         manager.ctl("node", "recover", "--yes", "w2")
-        assert wait_for("the recovered file", lambda: page(old)) == written
+        assert wait_for("the recovered file", lambda: old.page(PORT, check=False)) == written
