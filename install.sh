@@ -193,7 +193,7 @@ build_release() {
     find "$directory/share/source" -name __pycache__ -prune -exec rm -r {} +
     build_environment
     mkdir -p "$directory/share/doc/swarmd"
-    cp "$here/README.md" "$here/CHANGELOG.md" "$here/LICENSE" "$here"/docs/*.md "$directory/share/doc/swarmd/"
+    cp -R "$here/README.md" "$here/CHANGELOG.md" "$here/LICENSE" "$here"/docs/* "$directory/share/doc/swarmd/"
     cp "$here"/examples/host/* "$directory/share/"
     "$directory/bin/python" -I -c 'from common.features import SUPPORTED; print(*SUPPORTED, sep="\n")' >"$directory/share/features"
     can_manage "$release" || die "not installed: nothing was changed"
@@ -312,7 +312,7 @@ END_OPENRC
 
 To start it now:            /usr/local/bin/swarmd >>/var/log/swarmd.log 2>&1 &
 To start it at each boot:   have your service manager run /usr/local/bin/swarmd in the foreground, as root, and signal only
-                            this process to stop it, so that containers keep running (docs/install.md, "Without systemd").
+                            this process to stop it, so that containers keep running (docs/guides/install.md, "Without systemd").
 END_OTHER
     fi
 }
@@ -393,7 +393,7 @@ install() {
 
 Next, on the first host:         swarmctl swarm init --advertise-addr ADDRESS
 On every other host:             swarmctl swarm join --token TOKEN --advertise-addr ADDRESS FIRST:2377
-docs/install.md shows three hosts, and how to upgrade them one by one.
+docs/guides/install.md shows three hosts, and how to upgrade them one by one.
 To undo this:                    ./install.sh uninstall --purge
 END_NEXT
 }
@@ -487,7 +487,7 @@ uninstall() {
     say "removing /opt/swarmd, swarmd.service, swarmd and swarmctl"
     remove_sockets
     rm -f "$(unit)" "$root/usr/local/bin/swarmd" "$root/usr/local/bin/swarmctl"
-    [ "$(readlink "$root/usr/local/bin/docker" || true)" != swarmctl ] || rm "$root/usr/local/bin/docker" # as docs/install.md makes it
+    [ "$(readlink "$root/usr/local/bin/docker" || true)" != swarmctl ] || rm "$root/usr/local/bin/docker" # as docs/guides/install.md makes it
     remove_host_settings
     rm -rf "$(opt)"
     if has_systemd; then systemctl daemon-reload; fi

@@ -1,11 +1,11 @@
-"""Rewrites the tables of docs/labels.md from common/labels/table.py. Run it with ``.venv/bin/python``."""
+"""Rewrites the tables of docs/reference/labels.md from common/labels/table.py. Run it with ``.venv/bin/python``."""
 
 import re
 from pathlib import Path
 
 from common.labels.table import LABELS, Label, Target
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "labels.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs/reference/labels.md"
 _TABLE = re.compile(r"(<!-- generated: ([a-z ]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
@@ -33,7 +33,7 @@ def _cells(label: Label, target: Target) -> dict[str, str]:
         "default": label.default,
         "flag": f"`--{label.flag}`" if has_flag else "",
         "compose key": ", ".join(f"`{key}`" for key in label.compose),
-        "effect": label.description + (f" ([details]({label.manual}))" if label.manual else ""),
+        "effect": label.description + (f" ([details](../{label.manual}))" if label.manual else ""),
     }
 
 

@@ -13,8 +13,8 @@ PAGES = sorted(
 )
 _CODE = re.compile(r"^ *```.*?^ *```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 _LINK = re.compile(r"\]\((?!https?:)([^()\s]+)\)")
-_POINTER = re.compile(r'(?:\bdocs|share/doc/swarmd)/([\w-]+\.md)(?:#([\w-]+)|, "([^"\n]+)")?')
-"""``docs/install.md``, optionally followed by ``#an-anchor`` or ``, "A heading"``."""
+_POINTER = re.compile(r'(?:\bdocs|share/doc/swarmd)/([\w/-]+\.md)(?:#([\w-]+)|, "([^"\n]+)")?')
+"""``docs/guides/install.md``, optionally followed by ``#an-anchor`` or ``, "A heading"``."""
 NOT_TEXT = {".pyc", ".png"}
 
 
@@ -49,7 +49,7 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 def test_every_page_is_in_the_readme() -> None:
     linked = set(_LINK.findall((ROOT / "README.md").read_text()))
-    assert {f"docs/{page.name}" for page in (ROOT / "docs").glob("*.md")} <= linked
+    assert {str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")} <= linked
 
 
 def test_pointers_in_the_source_lead_somewhere() -> None:
@@ -65,6 +65,14 @@ def test_pointers_in_the_source_lead_somewhere() -> None:
 
 
 def test_a_pointer_to_a_missing_page_or_heading_is_noticed() -> None:
-    good = ["docs/install.md", "docs/install.md#ports", 'docs/install.md, "Without systemd"']
-    bad = ["docs/none.md", "docs/install.md#none", 'docs/install.md, "No such heading"']
+    good = [
+        "docs/guides/install.md",
+        "docs/guides/install.md#ports",
+        'docs/guides/install.md, "Without systemd"',
+    ]
+    bad = [
+        "docs/none.md",
+        "docs/guides/install.md#none",
+        'docs/guides/install.md, "No such heading"',
+    ]
     assert list(broken_pointers("; ".join(good + bad))) == bad

@@ -40,7 +40,7 @@ def unknown_labels(text):
 
 
 def test_the_source_and_the_manual_mention_only_labels_of_the_table():
-    paths = [*SOURCES, *(ROOT / "docs").glob("*.md")]
+    paths = [*SOURCES, *(ROOT / "docs").rglob("*.md")]
     found = {str(path.relative_to(ROOT)): unknown_labels(path.read_text()) for path in paths}
     assert {path: names for path, names in found.items() if names} == {}
 

@@ -58,7 +58,7 @@ def test_modules_have_names_that_say_something() -> None:
 def test_every_package_with_decisions_explains_itself() -> None:
     packages = ["manager", "manager/api", "manager/raft", "manager/store", "manager/orchestrator"]
     packages += [
-        "manager/ca",
+        "manager/cluster/node_ca",
         "manager/scheduler",
         "manager/dispatcher",
         "worker",
@@ -81,7 +81,7 @@ def test_every_package_with_decisions_explains_itself() -> None:
 def test_images_are_small_and_shown_in_the_manual() -> None:
     manual = "".join(path.read_text() for path in DOCS if path.suffix == ".md")
     for image in (path for path in DOCS if path.suffix in IMAGE_SUFFIXES):
-        assert f"]({image.relative_to(ROOT / 'docs')})" in manual
+        assert f"](../{image.relative_to(ROOT / 'docs')})" in manual
         assert image.stat().st_size <= IMAGE_BYTES_MAX, name(image)
 
 

@@ -146,7 +146,10 @@ def _place_arguments(level: Level) -> Iterator[tuple[Parameter, str]]:
     words, names = level.arguments, level.command.subcommands
     if names:
         if words and words[0] not in names:
-            hint = _suggest(words[0], names) or " docs/limits.md lists what is not supported."
+            hint = (
+                _suggest(words[0], names)
+                or " docs/reference/limits.md lists what is not supported."
+            )
             raise ValueError(f"No such command {words[0]!r}.{hint}")
         return
     for one in (one for one in level.command.parameters if not one.flags):

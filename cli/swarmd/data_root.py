@@ -1,7 +1,8 @@
 """Every kind of file below the data root: whether it survives a power failure, and what happens if it is damaged.
 
-A new kind of file needs a rule here and a row in docs/data-root.md. ``integration/hosts/test_damaged_files.py`` fails
-on a file without a rule, and checks the rules against a running swarmd.
+A new kind of file needs a rule here and a row in docs/reference/data-root.md.
+``integration/hosts/test_damaged_files.py`` fails on a file without a rule, and checks the rules against a running
+swarmd.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""The row type of the routing tables (``manager.api.routing``, ``worker.api.routing``), and lazily loaded handlers."""
+"""The rows of the endpoint tables (``manager.api.endpoints``, ``worker.api.endpoints``), and lazily loaded handlers."""
 
 import re
 from collections.abc import Awaitable, Callable, Iterable

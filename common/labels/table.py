@@ -1,7 +1,8 @@
 """The table of all ``swarmd.*`` labels. Pure.
 
 Validation, what credentials may set, the flags of ``service create`` and ``service update``, compose keys with a single
-value, and docs/labels.md are derived from it. To add a label, add a row and run ``scripts/label_reference.py``.
+value, and docs/reference/labels.md are derived from it. To add a label, add a row and run
+``scripts/label_reference.py``.
 """
 
 from collections.abc import Mapping
@@ -76,7 +77,7 @@ DEPENDS_ON: Final = Label(
     Allowed.OWN_SERVICES,
     "services that must be started, healthy or completed before new tasks start",
     compose=("depends_on",),
-    manual="services.md#dependencies",
+    manual="guides/services.md#dependencies",
 )
 PULL: Final = Label(
     "swarmd.pull",
@@ -87,7 +88,7 @@ PULL: Final = Label(
     default="as Docker",
     flag="pull",
     compose=("pull_policy",),
-    manual="services.md#images",
+    manual="guides/services.md#images",
 )
 DRAIN: Final = Label(
     "swarmd.drain",
@@ -96,7 +97,7 @@ DRAIN: Final = Label(
     Allowed.ANY_VALUE,
     "how long open TCP connections may delay a task's stop signal, at most the stop grace period",
     default="2s",
-    manual="networks.md#tasks-that-come-and-go",
+    manual="guides/networks.md#tasks-that-come-and-go",
 )
 STICKY: Final = Label(
     "swarmd.balance.sticky",
@@ -113,7 +114,7 @@ CLIENT_ADDRESS: Final = Label(
     Allowed.ANY_VALUE,
     "how tasks learn the client's address on published ports, like the fields of `--publish`",
     default="hidden",
-    manual="networks.md#the-address-of-clients",
+    manual="guides/networks.md#the-address-of-clients",
 )
 CLIENT_ADDRESS_OF_PORT: Final = Label(
     "swarmd.publish.PORT.client-address",
@@ -121,7 +122,7 @@ CLIENT_ADDRESS_OF_PORT: Final = Label(
     _CLIENT_ADDRESS,
     Allowed.ANY_VALUE,
     "overrides `swarmd.publish.client-address` for one published or target port",
-    manual="networks.md#the-address-of-clients",
+    manual="guides/networks.md#the-address-of-clients",
 )
 DISCONNECT_STOP_AFTER: Final = Label(
     "swarmd.disconnect.stop-after",
@@ -132,7 +133,7 @@ DISCONNECT_STOP_AFTER: Final = Label(
     "stop tasks whose node has had no manager for this long, and only then replace them",
     default="never",
     flag="disconnect-stop-after",
-    manual="nodes.md#never-two-copies",
+    manual="guides/nodes.md#never-two-copies",
 )
 DISCONNECT_REPLACE: Final = Label(
     "swarmd.disconnect.replace",
@@ -142,7 +143,7 @@ DISCONNECT_REPLACE: Final = Label(
     "whether tasks are replaced while their node is down",
     default="true; false with a volume",
     flag="disconnect-replace",
-    manual="nodes.md#one-writer-for-a-volume",
+    manual="guides/nodes.md#one-writer-for-a-volume",
 )
 
 # -------------------------------------------------------------------------------------------- routes
@@ -153,13 +154,13 @@ ROUTE: Final = Label(
     structured("list of `HOST[/PATH]:PORT`"),
     Allowed.GRANTED_HOSTS,
     "send HTTPS requests for these host names and paths to that port of the tasks, like `--route`",
-    manual="routes.md",
+    manual="guides/routes.md",
 )
 
 
 def _route_option(option: str, syntax: str, description: str, default: str) -> Label:
     """An option of all routes of a service, or with the suffix ``.HOST[/PATH]`` of one."""
-    name, manual = f"{ROUTE.name}.{option}", "routes.md#options"
+    name, manual = f"{ROUTE.name}.{option}", "guides/routes.md#options"
     return Label(
         name, _SERVICE, structured(syntax), Allowed.ANY_VALUE, description, default, manual=manual
     )
@@ -197,7 +198,7 @@ UPDATE_DEADLINE: Final = Label(
     "how long a new task may make no progress before the update or rollback fails",
     default="10m",
     flag="update-deadline",
-    manual="services.md#the-progress-deadline",
+    manual="guides/services.md#the-progress-deadline",
 )
 UPDATE_MESSAGE: Final = Label(
     "swarmd.update.message",
@@ -206,7 +207,7 @@ UPDATE_MESSAGE: Final = Label(
     Allowed.ANY_VALUE,
     "describes the next revision in `service history`; used only when it changes",
     flag="message",
-    manual="services.md#revisions",
+    manual="guides/services.md#revisions",
 )
 CANARY: Final = Label(
     "swarmd.update.canary",
@@ -216,7 +217,7 @@ CANARY: Final = Label(
     "number of new tasks that run beside the old ones until the update is promoted",
     default="0",
     flag="canary",
-    manual="services.md#canaries",
+    manual="guides/services.md#canaries",
 )
 PROMOTE_AFTER: Final = Label(
     "swarmd.update.promote-after",
@@ -226,7 +227,7 @@ PROMOTE_AFTER: Final = Label(
     "promote the update once its canaries have been healthy for this long",
     default="never",
     flag="promote-after",
-    manual="services.md#canaries",
+    manual="guides/services.md#canaries",
 )
 CANARY_WEIGHT: Final = Label(
     "swarmd.update.canary-weight",
@@ -236,7 +237,7 @@ CANARY_WEIGHT: Final = Label(
     "the percentage of routed requests that the canaries get",
     default="off",
     flag="canary-weight",
-    manual="error-rates.md#send-a-share-to-canaries",
+    manual="guides/error-rates.md#send-a-share-to-canaries",
 )
 MAX_ERROR_RATE: Final = Label(
     "swarmd.update.max-error-rate",
@@ -246,7 +247,7 @@ MAX_ERROR_RATE: Final = Label(
     "fail an update that raises the share of 5xx responses by more than this, such as `2%`",
     default="off",
     flag="max-error-rate",
-    manual="error-rates.md",
+    manual="guides/error-rates.md",
 )
 PROMOTE_IDLE: Final = Label(
     "swarmd.update.promote-idle",
@@ -256,7 +257,7 @@ PROMOTE_IDLE: Final = Label(
     "promote canaries on time even if they had too few requests for an error rate",
     default="false",
     flag="promote-idle",
-    manual="error-rates.md#few-requests",
+    manual="guides/error-rates.md#few-requests",
 )
 UPDATE_ACTION: Final = Label(
     "swarmd.update.action",
@@ -264,7 +265,7 @@ UPDATE_ACTION: Final = Label(
     values.ACTION,
     Allowed.ANY_VALUE,
     "runs the swarmctl command of that name, for other clients; the label is not stored",
-    manual="services.md#with-other-clients",
+    manual="guides/services.md#with-other-clients",
 )
 REBALANCE: Final = Label(
     "swarmd.rebalance",
@@ -273,7 +274,7 @@ REBALANCE: Final = Label(
     Allowed.ANY_VALUE,
     "whether tasks move to nodes that have joined or come back",
     default="manual",
-    manual="services.md#rebalancing",
+    manual="guides/services.md#rebalancing",
 )
 DRAIN_DEADLINE: Final = Label(
     "swarmd.drain.deadline",
@@ -284,7 +285,7 @@ DRAIN_DEADLINE: Final = Label(
     default="5m",
     flag="deadline",
     commands=("node drain",),
-    manual="nodes.md#drain-a-node",
+    manual="guides/nodes.md#drain-a-node",
 )
 
 # ------------------------------------------------------------------------------------------- scaling
@@ -297,7 +298,7 @@ AUTOSCALE: Final = Label(
     "scale with the load between these numbers of replicas, such as `2:20`",
     default="off",
     flag="autoscale",
-    manual="scaling.md#autoscaling",
+    manual="guides/scaling.md#autoscaling",
 )
 AUTOSCALE_CPU: Final = Label(
     "swarmd.autoscale.cpu",
@@ -307,7 +308,7 @@ AUTOSCALE_CPU: Final = Label(
     "the autoscaler's target for a task's CPU use, of its reservation, its limit or one core",
     default="70% without another target",
     flag="autoscale-cpu",
-    manual="scaling.md#autoscaling",
+    manual="guides/scaling.md#autoscaling",
 )
 AUTOSCALE_REQUESTS: Final = Label(
     "swarmd.autoscale.requests",
@@ -317,7 +318,7 @@ AUTOSCALE_REQUESTS: Final = Label(
     "the autoscaler's target for a task's concurrent requests",
     default="off",
     flag="autoscale-requests",
-    manual="scaling.md#autoscaling",
+    manual="guides/scaling.md#autoscaling",
 )
 SLEEP_AFTER: Final = Label(
     "swarmd.sleep.after",
@@ -327,7 +328,7 @@ SLEEP_AFTER: Final = Label(
     "stop all tasks after this long without a routed request; the next one starts them",
     default="off",
     flag="sleep-after",
-    manual="scaling.md#sleep",
+    manual="guides/scaling.md#sleep",
 )
 SLEEP_UPTIME_PATH: Final = Label(
     "swarmd.sleep.uptime-path",
@@ -337,7 +338,7 @@ SLEEP_UPTIME_PATH: Final = Label(
     "a path for uptime checks, which the router answers without waking the service",
     default="off",
     flag="sleep-uptime-path",
-    manual="scaling.md#uptime-checks",
+    manual="guides/scaling.md#uptime-checks",
 )
 
 # ---------------------------------------------------------------------------------------------- jobs
@@ -350,7 +351,7 @@ JOB_TIMEOUT: Final = Label(
     "how long a run of a job or a migration may take before it is stopped and fails",
     default="no limit",
     flag="timeout",
-    manual="jobs.md#failures",
+    manual="guides/jobs.md#failures",
 )
 MIGRATION: Final = Label(
     "swarmd.migration",
@@ -360,7 +361,7 @@ MIGRATION: Final = Label(
     "run to completion once per revision, and not again for a rollback",
     default="false",
     compose=("depends_on",),
-    manual="jobs.md#migrations",
+    manual="guides/jobs.md#migrations",
 )
 SCHEDULE: Final = Label(
     "swarmd.schedule",
@@ -369,7 +370,7 @@ SCHEDULE: Final = Label(
     Allowed.ANY_VALUE,
     "when a job runs; deploying it does not run it",
     flag="schedule",
-    manual="jobs.md#schedules",
+    manual="guides/jobs.md#schedules",
 )
 SCHEDULE_TIMEZONE: Final = Label(
     "swarmd.schedule.timezone",
@@ -379,7 +380,7 @@ SCHEDULE_TIMEZONE: Final = Label(
     "the time zone of the schedule",
     default="UTC",
     flag="schedule-timezone",
-    manual="jobs.md#schedules",
+    manual="guides/jobs.md#schedules",
 )
 SCHEDULE_OVERLAP: Final = Label(
     "swarmd.schedule.overlap",
@@ -389,7 +390,7 @@ SCHEDULE_OVERLAP: Final = Label(
     "if the previous run has not ended, whether the next one is skipped or replaces it",
     default="forbid",
     flag="schedule-overlap",
-    manual="jobs.md#schedules",
+    manual="guides/jobs.md#schedules",
 )
 SCHEDULE_SUSPEND: Final = Label(
     "swarmd.schedule.suspend",
@@ -399,7 +400,7 @@ SCHEDULE_SUSPEND: Final = Label(
     "start no scheduled runs; `service trigger` still works",
     default="false",
     flag="schedule-suspend",
-    manual="jobs.md#schedules",
+    manual="guides/jobs.md#schedules",
 )
 
 # ------------------------------------------------------------------------------------------- volumes
@@ -412,7 +413,7 @@ VOLUME_PIN: Final = Label(
     "run tasks on the node that has their named volumes; set it to false for caches",
     default="true",
     flag="volume-pin",
-    manual="volumes.md",
+    manual="guides/volumes.md",
 )
 VOLUME_STANDBY: Final = Label(
     "swarmd.volume.standby",
@@ -422,7 +423,7 @@ VOLUME_STANDBY: Final = Label(
     "keep a copy of the service's volumes on another node, and update it at this interval",
     default="off",
     flag="standby",
-    manual="standby.md",
+    manual="guides/standby.md",
     conflicts_with=((DISCONNECT_REPLACE.name, "true"),),
 )
 VOLUME_FAILOVER_MAX_LOSS: Final = Label(
@@ -434,7 +435,7 @@ VOLUME_FAILOVER_MAX_LOSS: Final = Label(
     "switch to the standby when the node is lost, if that loses at most this period of writes",
     default="off",
     flag="failover-max-loss",
-    manual="standby.md#automatic-failover",
+    manual="guides/standby.md#automatic-failover",
 )
 VOLUME_KEEP_ANONYMOUS: Final = Label(
     "swarmd.volume.keep-anonymous",
@@ -443,7 +444,7 @@ VOLUME_KEEP_ANONYMOUS: Final = Label(
     Allowed.ANY_VALUE,
     "reuse a task's anonymous volumes for the next task of its slot on the same node",
     default="false; true under `compose up`",
-    manual="stacks.md#on-one-host",
+    manual="guides/stacks.md#on-one-host",
 )
 BACKUP: Final = Label(
     "swarmd.backup",
@@ -453,7 +454,7 @@ BACKUP: Final = Label(
     "include the named volumes in backups",
     default="true",
     flag="backup",
-    manual="backup.md#excluding-volumes",
+    manual="guides/backup.md#excluding-volumes",
 )
 BACKUP_MODE: Final = Label(
     "swarmd.backup.mode",
@@ -463,7 +464,7 @@ BACKUP_MODE: Final = Label(
     "how a backup gets a consistent copy of the volumes",
     default="freeze",
     flag="backup-mode",
-    manual="backup.md#consistent-copies",
+    manual="guides/backup.md#consistent-copies",
 )
 BACKUP_DUMP: Final = Label(
     "swarmd.backup.dump",
@@ -472,7 +473,7 @@ BACKUP_DUMP: Final = Label(
     Allowed.ANY_VALUE,
     "shell command that runs in the task during a backup; its output is saved in addition to the files",
     flag="backup-dump",
-    manual="backup.md#dump",
+    manual="guides/backup.md#dump",
     conflicts_with=((BACKUP_MODE.name, "stop"),),
 )
 BACKUP_TIMEOUT: Final = Label(
@@ -483,7 +484,7 @@ BACKUP_TIMEOUT: Final = Label(
     "how long a backup may freeze or stop the service before the backup fails",
     default="1m for a freeze, 10m for a stop",
     flag="backup-timeout",
-    manual="backup.md#timeouts",
+    manual="guides/backup.md#timeouts",
 )
 DRAIN_VOLUMES: Final = Label(
     "swarmd.drain.volumes",
@@ -494,7 +495,7 @@ DRAIN_VOLUMES: Final = Label(
     default="move",
     flag="volumes",
     commands=("node drain",),
-    manual="volumes.md",
+    manual="guides/volumes.md",
 )
 
 # ---------------------------------------------------------------------------------------- containers
@@ -505,7 +506,7 @@ HEALTH_HTTP: Final = Label(
     structured("`PORT[/PATH]`"),
     Allowed.ANY_VALUE,  # the syntax has no host
     "healthcheck by an HTTP request",
-    manual="containers.md#healthchecks-without-a-program-in-the-image",
+    manual="guides/containers.md#healthchecks-without-a-program-in-the-image",
 )
 HEALTH_TCP: Final = Label(
     "swarmd.health.tcp",
@@ -513,7 +514,7 @@ HEALTH_TCP: Final = Label(
     structured("`PORT`"),
     Allowed.ANY_VALUE,  # the syntax has no host
     "healthcheck by a TCP connection",
-    manual="containers.md#healthchecks-without-a-program-in-the-image",
+    manual="guides/containers.md#healthchecks-without-a-program-in-the-image",
 )
 
 

@@ -280,4 +280,4 @@ class Service(Stored):
     sent_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
     """In a stack: when a client last sent its spec, changed or not; 0.0 if that was part of a release."""
     scaling: Scaling | None = field(default=None, metadata=NOT_IN_JSON)
-    """Written by ``manager.load.transitions``."""
+    """Written by ``manager.autoscaling.transitions``."""

@@ -60,3 +60,11 @@ def ip_interface(text: str) -> Interface:
 def _refuse_zone(text: str) -> None:
     if "%" in text:
         raise ValueError(f"{text!r} has a zone")
+
+
+def is_loopback(host: str) -> bool:
+    """Whether the host of a URL is this machine."""
+    try:
+        return ipaddress.ip_address(host.strip("[]")).is_loopback
+    except ValueError:
+        return host == "localhost"

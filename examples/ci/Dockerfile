@@ -1,4 +1,4 @@
-# A web server that answers with its build number (docs/ci.md). Any PORT but 80 makes a release that never gets healthy.
+# A web server that answers with its build number (docs/guides/ci.md). Any PORT but 80 makes a release that never gets healthy.
 FROM busybox
 ARG BUILD
 ARG PORT=80

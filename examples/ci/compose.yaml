@@ -1,4 +1,4 @@
-# Two services that are released together (docs/ci.md).
+# Two services that are released together (docs/guides/ci.md).
 x-deploy: &deploy
   update_config: {order: start-first, monitor: 1s}
   rollback_config: {order: start-first, monitor: 1s}

@@ -1,4 +1,4 @@
-# Settings of swarmd; docs/swarmd.md lists all of them. "systemctl restart swarmd" applies changes; containers go on.
+# Settings of swarmd; docs/reference/swarmd.md lists all of them. "systemctl restart swarmd" applies changes; containers go on.
 # For log-level, label and node-generic-resources "systemctl reload swarmd" is enough.
 #
 # log-level: info

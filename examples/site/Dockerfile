@@ -1,4 +1,4 @@
-# A site that counts its visitors in a database (docs/https-site.md).
+# A site that counts its visitors in a database (docs/guides/https-site.md).
 FROM busybox
 COPY --chmod=755 index.cgi /site/cgi-bin/
 RUN echo ok >/site/health

@@ -14,7 +14,7 @@ from integration.support.cluster import lab
 from integration.support.host import Host, wait_for
 from tests.support.restic_repository import create_repository
 
-MANUAL = Path(__file__).parents[2] / "docs/backup.md"
+MANUAL = Path(__file__).parents[2] / "docs/guides/backup.md"
 PASSWORD = "backup-password"
 COUNT = """
 trap "exit 7" TERM

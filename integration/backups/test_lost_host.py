@@ -1,4 +1,4 @@
-"""The commands of docs/lost-host.md, on PostgreSQL with a migration that is newer than the backup."""
+"""The commands of docs/guides/lost-host.md, on PostgreSQL with a migration that is newer than the backup."""
 
 import base64
 import json
@@ -17,7 +17,7 @@ from integration.support.backed_up import DATABASE, PAGES, VOLUME, Shop, shop
 from integration.support.host import REPOSITORY, Host
 from integration.support.stateful import WAIT_SECONDS_MAX, wait_for
 
-PAGE = (REPOSITORY / "docs/lost-host.md").read_text()
+PAGE = (REPOSITORY / "docs/guides/lost-host.md").read_text()
 BLOCKS = [
     [
         shlex.split(line, comments=True)

@@ -1,4 +1,4 @@
-"""What docs/backup.md promises, with real restic and an S3 server."""
+"""What docs/guides/backup.md promises, with real restic and an S3 server."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from integration.support.cluster import Cluster, lab
 from integration.support.host import wait_for
 from tests.support.restic_programs import S3Server, serve_s3
 
-MANUAL = Path(__file__).parents[2] / "docs/backup.md"
+MANUAL = Path(__file__).parents[2] / "docs/guides/backup.md"
 PASSWORD = "correct horse"
 WRITE = "echo row > /data/table; exec sleep 1000"
 

@@ -58,7 +58,7 @@ from integration.bench.dispatcher_cluster import (
     root_in,
 )
 from integration.bench.told import obey
-from manager.cluster_api import DISPATCH
+from manager.api.cluster_api import DISPATCH
 from worker.agent.session import BACKOFF_FIRST_SECONDS, BACKOFF_LONGEST_SECONDS, OPEN_SECONDS_MAX
 
 PREPARE_SECONDS: Final = 0.1

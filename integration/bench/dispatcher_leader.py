@@ -20,6 +20,7 @@ from typing import Any
 
 import uvloop
 
+from common.cluster_listener import ClusterListener
 from common.errors import StaleVersionError
 from common.ids import container_id_source, id_source
 from common.model.cluster import Cluster, RootCa
@@ -45,8 +46,7 @@ from integration.bench.dispatcher_cluster import (
 )
 from integration.bench.fresh_process import pss_bytes
 from integration.bench.told import obey
-from manager.cluster_api import ManagerRoutes
-from manager.cluster_listener import ClusterListener
+from manager.api.cluster_api import ManagerRoutes
 from manager.node import Manager
 from manager.raft.membership import RaftStatus
 from manager.raft.storage.open_storage import Storage

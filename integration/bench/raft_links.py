@@ -5,12 +5,12 @@ import random
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
+from common.cluster_listener import ClusterListener
 from common.model.node import Role
 from common.pki.authority import new_request, new_root, sign
 from common.pki.files import Credentials, NodeFiles, Tls
 from common.pki.identity import PeerIdentity
 from common.system.clock import Clock, SystemClock
-from manager.cluster_listener import ClusterListener
 from manager.raft.membership import Peer, RaftStatus
 from manager.raft.transport.tls_links import TlsLinks
 

@@ -6,7 +6,7 @@ update policy allows. ``support.releases.observer`` checks that all the time, ag
 step may leave a paused rollout for the next one.
 
 The docker CLI exits by its own reading of the task list. While a node is silent, the rule therefore applies to it only
-once ``UpdateStatus`` is no longer "updating" (docs/ci.md).
+once ``UpdateStatus`` is no longer "updating" (docs/guides/ci.md).
 """
 
 import collections
@@ -267,7 +267,9 @@ def overtake(run: Run, client: Client) -> None:
     run.wait_for_first_replica(slow, overtaken)
     service.deploy(fast)
     assert not service.has_succeeded(slow, overtaken), "an overtaken deploy succeeded"
-    assert overtaken.wait() == {"swarmctl": 1, "docker": 0}[client], "docs/ci.md gives another code"
+    assert overtaken.wait() == {"swarmctl": 1, "docker": 0}[client], (
+        "docs/guides/ci.md gives another code"
+    )
 
 
 def _assert_has_run(run: Run, pipeline: Pipeline, release: pipelines.Release) -> None:

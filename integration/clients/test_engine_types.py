@@ -16,9 +16,9 @@ from integration.support.engine_types import NotOfTypeError, Types, lines_of
 from integration.support.host import Host, wait_for
 from integration.support.links import inside
 from integration.support.registries import PORT, Registry, running
-from manager.api.routing import routes as cluster_routes
+from manager.api.endpoints import routes as cluster_routes
 from tests.support.archives import docker_archive, file, tar
-from worker.api.routing import routes as node_routes
+from worker.api.endpoints import routes as node_routes
 
 TYPES = Types()
 OWN = (

@@ -168,7 +168,7 @@ async def fail(*_):
 patched.{name} = fail
 """
 FAILING_PARTS = {
-    "a loop of the manager": ("manager.control.registry", "run_scheduler"),
+    "a loop of the manager": ("manager.node", "run_scheduler"),
     "the agent": ("worker.agent.agent", "PortTable.run"),
     "the engine": ("worker.containers.lifecycle", "Lifecycle._watch"),
 }

@@ -1,4 +1,4 @@
-"""Runs the recipe of docs/from-docker.md. A second swarmd swarm, driven by the docker CLI, stands in for Docker's."""
+"""Runs the recipe of docs/guides/from-docker.md. A second swarm, driven by the docker CLI, stands in for Docker's."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from integration.support.host import REPOSITORY, TODAY, Host, hello_archive, wai
 from integration.support.links import inside, run
 from integration.support.registries import Registry, User, running
 
-PAGE = REPOSITORY / "docs/from-docker.md"
+PAGE = REPOSITORY / "docs/guides/from-docker.md"
 PASSWORD = bytes(range(256)) + b"\n"
 SITE = b'greeting = "hello"\n\n'
 DATABASE = """

@@ -15,7 +15,7 @@ from integration.support.links import inside
 from integration.support.manual import check_page, follow
 from integration.support.registries import Registry, running
 
-PAGES = ("README.md", "docs/first-service.md", "docs/builds.md", "docs/ci.md")
+PAGES = ("README.md", "docs/guides/first-service.md", "docs/guides/builds.md", "docs/guides/ci.md")
 HOSTNAME = "host1"
 HUB_PORT = 5000
 NGINX = """

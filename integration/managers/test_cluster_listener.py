@@ -24,7 +24,7 @@ SERVER = f"""
 import asyncio, resource, sys
 from aiohttp import web
 from common.pki.files import NodeFiles
-from manager.cluster_listener import Access, ClusterListener, ClusterRoute
+from common.cluster_listener import Access, ClusterListener, ClusterRoute
 from pathlib import Path
 
 resource.setrlimit(resource.RLIMIT_NOFILE, ({DESCRIPTORS_OF_SERVER}, {DESCRIPTORS_OF_SERVER}))

@@ -1,4 +1,4 @@
-"""docs/https-site.md on two hosts, with Pebble as the CA; then the site's requests, and options of its route."""
+"""docs/guides/https-site.md on two hosts, with Pebble as the CA; then the site's requests, and options of its route."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from integration.support.host import REPOSITORY, Host, hello_archive, wait_for
 from integration.support.manual import check_page, follow
 from integration.support.pebble import EAB_HMAC, EAB_KEY_ID, pebble
 
-PAGE, SITE, SERVICE = "docs/https-site.md", "site.example.com", "site_web"
+PAGE, SITE, SERVICE = "docs/guides/https-site.md", "site.example.com", "site_web"
 REDIS = ("WORKDIR /data", r'ENTRYPOINT ["sh", "-c", "exec \"$@\" --protected-mode no", "sh"]')
 """As in the official image."""
 

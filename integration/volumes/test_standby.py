@@ -1,4 +1,4 @@
-"""The promises of docs/standby.md, on one swarm. The tests are steps, in order.
+"""The promises of docs/guides/standby.md, on one swarm. The tests are steps, in order.
 
 The service has no lease and is idle, so that a starved machine neither stops it nor lengthens the interval.
 """
@@ -22,7 +22,7 @@ from worker.volumes.disk import STANDBYS
 from worker.volumes.standby_directory import StandbyDirectory
 from worker.volumes.transfer.sender import SETTLE_SECONDS
 
-PAGE = REPOSITORY / "docs/standby.md"
+PAGE = REPOSITORY / "docs/guides/standby.md"
 TABLE_BYTES, PAGE_BYTES = 16_000_000, 8192
 SHARE_PORT = 7946
 FREEZE_POLL_SECONDS = 0.005

@@ -29,12 +29,12 @@ from manager.allocator.decide import (
     needs_nothing,
 )
 from manager.allocator.ingress import awaits_ingress
+from manager.cluster.subscriptions import Subscriptions
 from manager.store.changes import AllocateTask, Update
 from manager.store.indexes import PortKey
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
-from manager.subscriptions import Subscriptions
 
 NO_SERVICE = ""
 """The key of all attachment tasks, which belong to no service."""

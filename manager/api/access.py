@@ -28,7 +28,7 @@ from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.services import until
 from manager.api.version_check import update_in_sequence
-from manager.ca.roots import ca_cluster, issuing_root, trust_of
+from manager.cluster.node_ca.roots import ca_cluster, issuing_root, trust_of
 from manager.security.access import credentials
 from manager.security.access.settings import checked_settings, client_addresses
 from manager.store.changes import Change, Create, Update

@@ -35,9 +35,9 @@ from manager.data.backups.check import Checked, check_storage
 from manager.data.backups.interfaces import Storage
 from manager.data.backups.records import find_backup, newest_first, saved_by_nodes
 from manager.data.restores.queries import is_restoring
-from manager.data.volumes.anonymous import backup_warnings
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
+from manager.volumes.anonymous import backup_warnings
 
 KEEP_ALIVE_SECONDS: Final = 10.0
 """Between empty messages while a check runs."""

@@ -30,11 +30,11 @@ from common.system.clock import Clock
 from common.text.spans import exact_span
 from manager.api.interfaces import SwarmNode
 from manager.api.service_uses import is_image
-from manager.data.volumes.claims import name_of_node
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import Changed, WatchLaggedError
+from manager.volumes.claims import name_of_node
 
 EVENT_FILTERS = (
     "config",

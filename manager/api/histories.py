@@ -16,8 +16,8 @@ from manager.api.render.recoveries import render_histories
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
 from manager.data.recovery.giving_up import give_up
-from manager.data.volumes.histories import ID_LENGTH
-from manager.data.volumes.inventory import Inventory
+from manager.volumes.histories import ID_LENGTH
+from manager.volumes.inventory import Inventory
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -131,7 +131,7 @@ class LogSelection:
 
 
 class LogReader(Protocol):
-    """Reads the logs of tasks on any node (``manager.logbroker.remote.ClusterLogs``)."""
+    """Reads the logs of tasks on any node (``manager.dispatcher.logbroker.remote.ClusterLogs``)."""
 
     def read(
         self, task_ids: Sequence[str], selection: LogSelection
@@ -146,7 +146,7 @@ class LogReader(Protocol):
 
 
 class Tunnels(Protocol):
-    """Opens connections to the engines of other nodes (``manager.forwarding.node_tunnel``)."""
+    """Opens connections to the engines of other nodes (``manager.cluster.forwarding.node_tunnel``)."""
 
     async def open(self, node_id: str) -> ByteStream:
         """Opens a tunnel to the API of another node.

@@ -25,11 +25,11 @@ from manager.api.failures import deleted_tasks, failure_of, find_task, wants_his
 from manager.api.interfaces import LogReader, LogSelection, RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of
 from manager.api.render.redaction import hides_values
-from manager.ca.removed_nodes import removed_name
-from manager.logbroker.broker import INCOMPLETE, is_warning
-from manager.logbroker.follow import RETRY_SECONDS, TOLD_AFTER_ATTEMPTS
-from manager.logbroker.gone import DELETED, in_place_of_log, node_removed
-from manager.logbroker.positions import Positions
+from manager.cluster.node_ca.removed_nodes import removed_name
+from manager.dispatcher.logbroker.broker import INCOMPLETE, is_warning
+from manager.dispatcher.logbroker.follow import RETRY_SECONDS, TOLD_AFTER_ATTEMPTS
+from manager.dispatcher.logbroker.gone import DELETED, in_place_of_log, node_removed
+from manager.dispatcher.logbroker.positions import Positions
 from manager.store.state import State
 from manager.store.watch import Committed, WatchLaggedError
 

@@ -15,13 +15,17 @@ from common.model.node import node_name
 from common.system.clock import Clock
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of
-from manager.metrics.container_series import container_series, labels_from_report, labels_from_store
-from manager.metrics.discovery import targets
-from manager.metrics.exposition import CONTENT_TYPE
-from manager.metrics.node_reports import NodeReports
-from manager.metrics.node_series import Membership, node_series
-from manager.metrics.request_series import name_from_store, request_series
-from manager.metrics.swarm_series import SwarmSeries
+from manager.status.metrics.container_series import (
+    container_series,
+    labels_from_report,
+    labels_from_store,
+)
+from manager.status.metrics.discovery import targets
+from manager.status.metrics.exposition import CONTENT_TYPE
+from manager.status.metrics.node_reports import NodeReports
+from manager.status.metrics.node_series import Membership, node_series
+from manager.status.metrics.request_series import name_from_store, request_series
+from manager.status.metrics.swarm_series import SwarmSeries
 
 STEPS_PER_TURN: Final = 500
 CONFIRM_SECONDS_MAX: Final = 2.0

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from manager.api.metrics import Metrics
     from manager.api.reports import OwnReports
     from manager.api.usage import Usage
-    from manager.metrics.node_reports import NodeReports
+    from manager.status.metrics.node_reports import NodeReports
 
 
 class Monitoring:
@@ -44,7 +44,7 @@ class Monitoring:
     @cached_property
     def node_reports(self) -> "NodeReports":
         """The reports of all nodes."""
-        from manager.metrics.node_reports import NodeReports  # noqa: PLC0415
+        from manager.status.metrics.node_reports import NodeReports  # noqa: PLC0415
 
         node = self._node
         return NodeReports(

@@ -23,7 +23,7 @@ from common.model.node import Node, NodeState
 from common.system.clock import Clock
 from manager.api.interfaces import ExpectedRecords, LocalEngine, RunningManager, SwarmNode
 from manager.api.manager_access import manager_of
-from manager.forwarding.node_request import get_from_node
+from manager.cluster.forwarding.node_request import get_from_node
 
 AT_A_TIME: Final = 32
 """Nodes that are queried at the same time."""

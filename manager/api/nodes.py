@@ -39,14 +39,14 @@ from manager.api.manager_access import can_lose, manager_of
 from manager.api.parse.raw import body_object, member
 from manager.api.render.objects import render_node
 from manager.api.version_check import check_in_sequence, out_of_sequence, update_in_sequence
-from manager.ca import removed_nodes as ca_removal
+from manager.cluster.features import manager_refusal
+from manager.cluster.node_ca import removed_nodes as ca_removal
 from manager.data.moves.drains import drain_warnings, with_spec
-from manager.data.volumes.warnings import abandonment_warnings
-from manager.features import manager_refusal
 from manager.orchestrator.node_loss import orphaned
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY
+from manager.volumes.warnings import abandonment_warnings
 
 REMOVE_ATTEMPTS_MAX: Final = 10
 """Retries of a removal after conflicting writes."""

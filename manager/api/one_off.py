@@ -24,8 +24,8 @@ from manager.api.rollouts import require_feature
 from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.service_images import ImagePinning, with_registry_facts
 from manager.api.version_check import update_in_sequence
-from manager.one_off.job import Command, one_off_job
 from manager.orchestrator import transitions
+from manager.services.one_off.job import Command, one_off_job
 from manager.store.changes import Change, Create, Update
 
 

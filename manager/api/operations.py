@@ -23,7 +23,7 @@ from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, takes_stale
-from manager.operations.kind import OperationKind, Query, kind_named
+from manager.status.progress.kind import OperationKind, Query, kind_named
 from manager.store.confirmation import MissingImage, Unconfirmed
 from manager.store.verdict import soonest
 from manager.store.watch import Watch, WatchLaggedError
@@ -99,7 +99,7 @@ class Operations:
         services = [one for one in found if one is not None and plain_routes(one.spec.labels)]
         if not services:
             return status
-        from manager.operations.routes import judge_routes  # noqa: PLC0415 - only with routes
+        from manager.status.progress.routes import judge_routes  # noqa: PLC0415 - only with routes
 
         now, state = self._clock.now(), manager.store.state
         routes = judge_routes(

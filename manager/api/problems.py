@@ -1,4 +1,4 @@
-"""``GET /swarmd/problems``: what is wrong in the swarm, as ``manager.health`` computes it."""
+"""``GET /swarmd/problems``: what is wrong in the swarm, as ``manager.status.problems`` computes it."""
 
 import asyncio
 from dataclasses import replace
@@ -13,9 +13,9 @@ from manager.api.client_store import state_of
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, takes_stale
 from manager.api.render.problems import render_problem
-from manager.health.problem import Problem, swarmctl
-from manager.health.survey import Survey
 from manager.raft.log import LogPausedError
+from manager.status.problems.problem import Problem, swarmctl
+from manager.status.problems.survey import Survey
 
 STEPS_PER_TURN: Final = 500
 """Nodes, tasks or slots that are checked before other work runs."""

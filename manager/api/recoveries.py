@@ -36,8 +36,8 @@ from manager.data.recovery.plan import (
     recovery_of,
 )
 from manager.data.recovery.start import start
-from manager.metrics.current_usage import CurrentUsage
-from manager.metrics.node_reports import NodeReports
+from manager.status.metrics.current_usage import CurrentUsage
+from manager.status.metrics.node_reports import NodeReports
 from manager.store.changes import Change, Create
 from manager.store.state import State
 

@@ -28,7 +28,7 @@ from manager.api.version_check import update_in_sequence
 from manager.orchestrator import transitions
 from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, difference
-from manager.rebalance.planner import Move, plan
+from manager.services.rebalance.planner import Move, plan
 from manager.store.changes import Change, Update
 from manager.store.state import State
 

@@ -22,9 +22,9 @@ from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.routes_list import render_certificate
 from manager.api.version_check import update_in_sequence
-from manager.certificates.pem_files import lacks_issuer, read_certificate
 from manager.routes import acme_steps
 from manager.routes.routers import routing_of
+from manager.routes.tls.pem_files import lacks_issuer, read_certificate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.filtered import unfiltered
 from manager.store.state import State

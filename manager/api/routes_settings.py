@@ -23,9 +23,9 @@ from manager.api.interfaces import SwarmNode
 from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
-from manager.certificates.keys import new_key, pem_of, thumbprint_of
-from manager.certificates.pem_files import read_ca_bundle
 from manager.routes.routers import has_routes, routing_of, selected_nodes
+from manager.routes.tls.keys import new_key, pem_of, thumbprint_of
+from manager.routes.tls.pem_files import read_ca_bundle
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 

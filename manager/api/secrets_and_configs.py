@@ -36,7 +36,7 @@ from manager.api.render.objects import render_config, render_secret
 from manager.api.render.redaction import for_client
 from manager.api.stacks import release_id_of
 from manager.api.version_check import out_of_sequence, update_in_sequence
-from manager.stacks import releases
+from manager.services.stacks import releases
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 

@@ -15,7 +15,7 @@ from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.api.parse.references import check_named_exist
 from manager.api.route_checks import check_routes
 from manager.api.standby_checks import check_standby
-from manager.load.checks import check_load_labels
+from manager.autoscaling.checks import check_load_labels
 from manager.orchestrator.dependencies import circle
 from manager.orchestrator.spec_changes import Difference, difference
 from manager.store.state import State

@@ -75,14 +75,14 @@ from manager.api.service_images import (
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
 from manager.api.stacks import release_id_of
 from manager.api.version_check import check_in_sequence, update_in_sequence
-from manager.data.volumes.warnings import service_warnings
 from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
 from manager.orchestrator.tasks import is_allocated, satisfies_placement
-from manager.stacks import releases
+from manager.services.stacks import releases
 from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
 from manager.store.watch import WatchLaggedError
+from manager.volumes.warnings import service_warnings
 
 ALLOCATION_WAIT_SECONDS = 1.0
 """How long a response waits for the allocation; afterwards it is sent without."""

@@ -14,7 +14,7 @@ from common.system.clock import Clock
 from manager.api.interfaces import LocalState, SavedState, SwarmNode
 from manager.api.manager_access import manager_of, swarm_exists
 from manager.api.parse.cluster_spec import parse_init_request
-from manager.features import downgrade_refusal
+from manager.cluster.features import downgrade_refusal
 from manager.store.snapshot import unpack_snapshot
 from manager.store.state import State
 

@@ -22,8 +22,8 @@ from manager.api.interfaces import SwarmNode
 from manager.api.rollouts import require_feature
 from manager.api.version_check import out_of_sequence, update_in_sequence
 from manager.orchestrator.convergence import Finding
-from manager.stacks import history, promotion, releases
-from manager.stacks.outcome import judge_member
+from manager.services.stacks import history, promotion, releases
+from manager.services.stacks.outcome import judge_member
 from manager.store.changes import Change, Update
 from manager.store.state import State
 

@@ -15,7 +15,7 @@ from common.services.disconnect import stop_after_seconds
 from common.services.service_volumes import volumes_of_service
 from common.services.standby_labels import failover_seconds, max_loss_seconds, standby_seconds
 from common.text.spans import exact_span
-from manager.data.volumes.claims import follows_volumes
+from manager.volumes.claims import follows_volumes
 
 
 def check_standby(cluster: Cluster | None, spec: ServiceSpec) -> None:

@@ -36,8 +36,12 @@ from manager.api.parse.raw import body_object, member
 from manager.api.render.cluster import render_cluster_info, render_swarm
 from manager.api.services import until
 from manager.api.version_check import out_of_sequence
-from manager.ca.removed_nodes import longest_life
-from manager.ca.root_request import requests_rotation, rotated_root, without_signing_key
+from manager.cluster.node_ca.removed_nodes import longest_life
+from manager.cluster.node_ca.root_request import (
+    requests_rotation,
+    rotated_root,
+    without_signing_key,
+)
 from manager.security.access.credentials import rotation_warnings
 from manager.store.changes import Update
 from manager.store.state import State

@@ -52,7 +52,7 @@ from manager.api.parse.cluster_spec import parse_init_request
 from manager.api.parse.raw import body_object
 from manager.api.restores import parse_decisions
 from manager.api.snapshots import SAVED_BYTES_MAX, read_saved, saved_state
-from manager.ca.removed_nodes import with_removed_node
+from manager.cluster.node_ca.removed_nodes import with_removed_node
 from manager.data.backups.records import LATEST, record_of
 from manager.data.restores.requests import Decisions
 from manager.data.restores.swarm_state import SwarmSource, restored_objects, swarm_warnings

@@ -34,7 +34,7 @@ from manager.api.manager_access import manager_of
 from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
-from manager.ca.roots import ca_cluster
+from manager.cluster.node_ca.roots import ca_cluster
 from manager.security.access import ci_jobs, trust_rules
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State

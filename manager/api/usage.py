@@ -22,9 +22,15 @@ from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
-from manager.metrics.current_usage import NODES_BURST, CurrentUsage
-from manager.metrics.node_reports import NodeReports, why_unavailable
-from manager.metrics.usage_history import MergedHistory, Window, query_of, render_usage, window_of
+from manager.status.metrics.current_usage import NODES_BURST, CurrentUsage
+from manager.status.metrics.node_reports import NodeReports, why_unavailable
+from manager.status.metrics.usage_history import (
+    MergedHistory,
+    Window,
+    query_of,
+    render_usage,
+    window_of,
+)
 
 SECONDS_MAX: Final = INTERVALS_MAX * INTERVAL_SECONDS
 DEFAULT_POINTS: Final = 120

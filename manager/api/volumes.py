@@ -23,8 +23,10 @@ from manager.api.interfaces import SwarmNode
 from manager.api.parse.raw import body_object
 from manager.api.version_check import update_in_sequence
 from manager.data.moves import requests, transitions
-from manager.data.volumes.anonymous import departure_warnings
-from manager.data.volumes.claims import (
+from manager.store.changes import Change, Delete
+from manager.store.state import State
+from manager.volumes.anonymous import departure_warnings
+from manager.volumes.claims import (
     active_move,
     host_of,
     live_users,
@@ -32,12 +34,10 @@ from manager.data.volumes.claims import (
     tasks_mounting,
     tracks_volumes,
 )
-from manager.data.volumes.histories import history_id, stale_data_at
-from manager.data.volumes.problems import copy_state, services_of
-from manager.data.volumes.standbys import needs_recovery
-from manager.data.volumes.warnings import service_warnings
-from manager.store.changes import Change, Delete
-from manager.store.state import State
+from manager.volumes.histories import history_id, stale_data_at
+from manager.volumes.problems import copy_state, services_of
+from manager.volumes.standbys import needs_recovery
+from manager.volumes.warnings import service_warnings
 
 LISTED_MAX: Final = 100_000
 """Copies in one response."""

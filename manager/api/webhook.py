@@ -19,11 +19,11 @@ from manager.api.interfaces import SwarmNode
 from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
+from manager.status.webhook.delivery import checked_url, deliver, origin_of
+from manager.status.webhook.formats import Message, format_of, message_of
+from manager.status.webhook.releases import cursor_of
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
-from manager.webhook.delivery import checked_url, deliver, origin_of
-from manager.webhook.formats import Message, format_of, message_of
-from manager.webhook.releases import cursor_of
 
 DELAY_SECONDS_MIN: Final = 1
 DELAY_SECONDS_MAX: Final = 3600

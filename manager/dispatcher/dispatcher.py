@@ -29,6 +29,9 @@ from common.protocol.messages import (
     TaskReport,
 )
 from common.system.clock import Clock
+from manager.autoscaling.measurements import Measurements
+from manager.cluster.rate_limit import RegistrationLimits
+from manager.cluster.subscriptions import Subscriptions
 from manager.dispatcher.assignments.exchange import AssignmentKind
 from manager.dispatcher.assignments.network_records import RecordTable, Touched
 from manager.dispatcher.assignments.record_batches import urgency_of
@@ -48,12 +51,9 @@ from manager.dispatcher.status_reports import observations, registration
 from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
 from manager.images.resolver import AskRegistry, ask_no_registry
 from manager.images.sharing import ImageSharing
-from manager.load.measurements import Measurements
-from manager.rate_limit import RegistrationLimits
 from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import Changed, Watch, WatchLaggedError
-from manager.subscriptions import Subscriptions
 
 REGISTER_SECONDS_MAX: Final = 10.0
 """How long an agent may take to register."""

@@ -10,7 +10,7 @@ from common.model.node import node_name
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus, restarts_after_success, shown_slot
 from common.services.task_output import bounded_line, bounded_output
-from manager.rate_limit import TokenBucket
+from manager.cluster.rate_limit import TokenBucket
 from manager.store.state import State
 
 ERROR_BYTES_MAX: Final = 512

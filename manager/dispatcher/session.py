@@ -49,6 +49,7 @@ from common.protocol.messages import (
 from common.protocol.volume_messages import SendVolumes
 from common.system.clock import Clock
 from common.system.lag import bounded_allowance
+from manager.cluster.rate_limit import TokenBucket
 from manager.dispatcher.assignments.assignment_set import AssignmentSet, AssignmentSource
 from manager.dispatcher.assignments.exchange import AssignmentKind, Exchange
 from manager.dispatcher.assignments.network_records import Before
@@ -58,7 +59,6 @@ from manager.dispatcher.log_streams import LogStreams
 from manager.dispatcher.network_attachments import Attachments, is_attachment, refusal
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.images.sharing import ImageSharing
-from manager.rate_limit import TokenBucket
 
 OUTBOX_MAX: Final = 1024
 """Queued messages to an agent that does not read, before its session ends."""

@@ -13,13 +13,13 @@ from common.model.volume import (
 )
 from common.protocol.volume_messages import VolumeInventory
 from common.services.service_volumes import is_volume_name
-from manager.data.volumes.claims import live_users, tasks_mounting, tracks_volumes
-from manager.data.volumes.reported import INHERITED, reported_copy
-from manager.data.volumes.set_aside import set_aside_at
 from manager.dispatcher.status_reports import effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
+from manager.volumes.claims import live_users, tasks_mounting, tracks_volumes
+from manager.volumes.reported import INHERITED, reported_copy
+from manager.volumes.set_aside import set_aside_at
 
 _TOKEN_CHARS_MAX: Final = 64
 

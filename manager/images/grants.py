@@ -4,8 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from common.model.task import TaskState, may_run
-from manager.data.volumes.assignments import is_copied_to
 from manager.store.state import State
+from manager.volumes.assignments import is_copied_to
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -23,7 +23,13 @@ from common.services.revisions import (
 from manager.images.catalog import digests_of
 from manager.orchestrator.slots import is_wanted
 from manager.orchestrator.spec_changes import image_of
-from manager.stacks.history import history_of, last_good, numbered, previous_good, saved_spec
+from manager.services.stacks.history import (
+    history_of,
+    last_good,
+    numbered,
+    previous_good,
+    saved_spec,
+)
 from manager.store.state import State
 
 SERVICES_PER_TURN: Final = 500

@@ -16,7 +16,7 @@ from common.errors import ForbiddenError, InvalidInputError, UnavailableError
 from common.images.reference import is_digest
 from common.protocol.image_messages import SendBlob
 from common.protocol.stream import FramedStream
-from manager.forwarding.node_tunnel import ANSWER_SECONDS_MAX, OPEN_SECONDS_MAX, DialBacks
+from manager.cluster.forwarding.node_tunnel import ANSWER_SECONDS_MAX, OPEN_SECONDS_MAX, DialBacks
 from manager.images.sharing import ImageSharing
 
 BLOB: Final = "/blob"

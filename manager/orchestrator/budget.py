@@ -25,7 +25,6 @@ from common.services.revisions import (
     is_unfinished,
 )
 from common.services.rollout_labels import drain_started_at
-from manager.data.volumes.claims import suits
 from manager.orchestrator.node_loss import is_leaving, will_report_stop
 from manager.orchestrator.restart import start_at
 from manager.orchestrator.slots import (
@@ -57,6 +56,7 @@ from manager.orchestrator.tasks import (
 )
 from manager.orchestrator.trials import Trial, deadline_after, deadline_of, has_completed, reason_of
 from manager.store.verdict import NewId, Verdict, merged, soonest
+from manager.volumes.claims import suits
 
 TAKEN_PER_LOOK_MAX = 500
 """The most replacements started per reconciliation, to keep it short; the next one follows at once."""

@@ -12,12 +12,12 @@ from common.model.resources import GenericResource, Resources
 from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState, may_run
 from common.services.revisions import current_revision
-from manager.data.volumes.claims import suits
 from manager.orchestrator.node_loss import UNSUITABLE
 from manager.orchestrator.slots import age
 from manager.orchestrator.tasks import satisfies_placement
 from manager.store.changes import SetDesiredState
 from manager.store.verdict import Verdict
+from manager.volumes.claims import suits
 
 _NOTHING_RESERVED = Resources()
 

@@ -24,7 +24,6 @@ from common.services.revisions import (
 from common.services.rollout_labels import update_deadline_seconds
 from common.services.scaling import wanted_replicas
 from common.text.wording import and_more
-from manager.data.volumes.placed_tasks import placed_tasks
 from manager.orchestrator.dependencies import waits_for, waits_for_update
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import (
@@ -45,6 +44,7 @@ from manager.orchestrator.tasks import (
 from manager.orchestrator.trials import has_completed
 from manager.store.state import State
 from manager.store.verdict import soonest
+from manager.volumes.placed_tasks import placed_tasks
 
 FAILURES_MAX: Final = 3
 """Failed tasks in one slot after which a service without a rollout counts as failed."""

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 from common.labels.table import MAX_ERROR_RATE, PROMOTE_IDLE
 from common.protocol.load_messages import REPORT_SECONDS
 from common.services.revisions import awaits_promotion, current_revision
-from manager.load.error_rate import BASELINE_RESPONSES, RESPONSES_MIN, Comparison, compare
-from manager.load.view import Load, Responses
+from manager.autoscaling.view import Load, Responses
+from manager.orchestrator.error_rate import BASELINE_RESPONSES, RESPONSES_MIN, Comparison, compare
 from manager.orchestrator.slots import ServiceView, is_running, is_wanted
 from manager.orchestrator.trials import deadline_after
 

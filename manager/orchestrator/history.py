@@ -9,7 +9,7 @@ from common.model.service import Outcome, Revision, Service, ServiceSpec
 from common.model.task import Task, with_registry_auth
 from common.services.revisions import current_revision, last_good_revision, revisions_of
 from common.services.scaling import autoscale_of, wants_no_tasks
-from manager.load.checks import with_autoscale_of
+from manager.autoscaling.checks import with_autoscale_of
 from manager.orchestrator.slots import age, has_failed, is_running, is_wanted
 from manager.orchestrator.spec_changes import auth_of
 from manager.orchestrator.tasks import configured_monitor_seconds, update_config

@@ -24,7 +24,6 @@ from common.services.jobs import (
 )
 from common.services.revisions import current_revision, revision_numbered, spec_of
 from common.services.rollout_labels import drain_deadline
-from manager.data.volumes.claims import suits
 from manager.orchestrator import runs
 from manager.orchestrator.global_services import takes_task
 from manager.orchestrator.job_progress import JobProgress
@@ -55,6 +54,7 @@ from manager.orchestrator.tasks import has_image, new_task, satisfies_placement
 from manager.orchestrator.trials import deadline_after
 from manager.store.changes import Create, SetDesiredState, Update
 from manager.store.verdict import NEVER, NewId, Verdict, merged, soonest
+from manager.volumes.claims import suits
 
 ATTEMPTS_MAX: Final = 3
 """Of a migration or a scheduled run whose restart policy is ``on-failure`` without a limit."""

@@ -10,7 +10,6 @@ from common.model.volume import VolumeCopy
 from common.services.disconnect import is_leased
 from common.services.revisions import is_under_way
 from common.system.clock import Clock
-from manager.data.volumes.placed_tasks import PlacedTasks
 from manager.orchestrator import (
     constraint_enforcer,
     lease_expiry,
@@ -30,6 +29,7 @@ from manager.orchestrator.views import decided
 from manager.store.state import State
 from manager.store.verdict import INLINE_TASKS_MAX, Deferred, NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.placed_tasks import PlacedTasks
 
 HISTORY_SETTLE_SECONDS = 0.25
 """Deleting old tasks is not urgent: changes are collected, so that it does not delay starting and stopping."""

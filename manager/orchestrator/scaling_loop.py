@@ -18,15 +18,15 @@ from common.services.scaling import (
     sleeping_slots,
     wanted_replicas,
 )
-from manager.data.volumes.anonymous import lost_by_sleep
-from manager.load import autoscaler, transitions
-from manager.load.sleep import falls_asleep, has_containers
-from manager.load.view import Load, Loads
+from manager.autoscaling import autoscaler, transitions
+from manager.autoscaling.sleep import falls_asleep, has_containers
+from manager.autoscaling.view import Load, Loads
 from manager.orchestrator.convergence import is_serving
 from manager.store.changes import Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.anonymous import lost_by_sleep
 
 
 @dataclass(slots=True)

@@ -23,9 +23,7 @@ from common.services.jobs import (
     pending_run,
 )
 from common.services.revisions import current_revision, is_under_way
-from manager.data.volumes.holds import HOLD_KINDS, held_services, why_held
-from manager.data.volumes.placed_tasks import affected_users
-from manager.load.view import Load
+from manager.autoscaling.view import Load
 from manager.orchestrator import global_services, jobs, replicated, runs, transitions
 from manager.orchestrator.changed_slots import ChangedSlots, Key
 from manager.orchestrator.dependencies import awaits_completion
@@ -45,6 +43,8 @@ from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.verdict import Deferred, NewId, Verdict, soonest
 from manager.store.watch import Changed
+from manager.volumes.holds import HOLD_KINDS, held_services, why_held
+from manager.volumes.placed_tasks import affected_users
 
 _EMPTY = Replicated(replicas=0)
 

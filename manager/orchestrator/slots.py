@@ -9,9 +9,9 @@ from common.model.service import Revision, Service
 from common.model.task import Task, TaskSpec, TaskState
 from common.services.revisions import last_good_revision, spec_of
 from common.services.rollout_labels import update_deadline_seconds
-from manager.data.volumes.placed_tasks import PlacedTasks
-from manager.load.view import Load
+from manager.autoscaling.view import Load
 from manager.orchestrator.tasks import is_dirty
+from manager.volumes.placed_tasks import PlacedTasks
 
 _OWN_ENDS = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 Standing = tuple[bool, int, str]

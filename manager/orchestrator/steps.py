@@ -17,7 +17,6 @@ from common.services.revisions import (
     spec_of,
 )
 from common.services.volume_labels import keeps_anonymous_volumes
-from manager.data.volumes.claims import suits
 from manager.orchestrator.node_loss import is_leaving, why_stopped
 from manager.orchestrator.restart import should_restart, start_at
 from manager.orchestrator.slots import (
@@ -38,6 +37,7 @@ from manager.orchestrator.tasks import (
 )
 from manager.store.changes import Change, Create, SetDesiredState, Update
 from manager.store.verdict import NEVER, NewId, Verdict, soonest
+from manager.volumes.claims import suits
 
 UPDATE, DRAIN, REBALANCE = ReplaceReason.UPDATE, ReplaceReason.DRAIN, ReplaceReason.REBALANCE
 

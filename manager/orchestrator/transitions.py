@@ -40,8 +40,8 @@ from common.services.revisions import (
 from common.services.rollout_labels import canary_count, promote_after_seconds
 from common.services.scaling import is_asleep
 from common.services.service_volumes import volumes_of_service
-from manager.load.checks import with_error_limit_of
-from manager.load.transitions import scaling_after_update
+from manager.autoscaling.checks import with_error_limit_of
+from manager.autoscaling.transitions import scaling_after_update
 from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
 from manager.orchestrator.schedules import starts_held, with_suspension_of

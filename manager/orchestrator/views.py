@@ -11,8 +11,7 @@ from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.task import TaskSpec
 from common.services.revisions import is_rollback, is_under_way
-from manager.data.volumes.placed_tasks import placed_tasks, work_per_task
-from manager.load.view import Load
+from manager.autoscaling.view import Load
 from manager.orchestrator.dependencies import WaitingServices, waits_for, waits_for_update
 from manager.orchestrator.deploys import hold_of
 from manager.orchestrator.node_loss import takes_no_tasks
@@ -21,6 +20,7 @@ from manager.orchestrator.task_reaper import HistoryView
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.verdict import INLINE_TASKS_MAX, Deferred, Verdict
+from manager.volumes.placed_tasks import placed_tasks, work_per_task
 
 View = TypeVar("View", ServiceView, HistoryView)
 _NETWORK_ID = re.compile(r"[0-9a-z]{25}")

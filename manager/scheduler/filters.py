@@ -15,9 +15,9 @@ from common.model.placement import Platform
 from common.network.host_ports import overlap, port_text
 from common.services.constraints import Constraint, node_satisfies, runs_on
 from common.text.wording import abridged
-from manager.data.volumes.location import Location
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import HostPortKey, Requirement
+from manager.volumes.location import Location
 
 UNLIMITED = 1 << 62
 """More room than there will ever be tasks."""

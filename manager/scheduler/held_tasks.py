@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from common.model.task import Task
-from manager.data.volumes.holds import HOLD_KINDS, changes_holds, may_have_holds, why_held
 from manager.store.kinds import StoredObject
 from manager.store.state import State
+from manager.volumes.holds import HOLD_KINDS, changes_holds, may_have_holds, why_held
 
 
 class HeldTasks:

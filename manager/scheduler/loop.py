@@ -10,13 +10,13 @@ from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.model.node import Node
 from common.model.task import Task
 from common.system.clock import Clock
-from manager.data.volumes.holds import HOLD_KINDS
 from manager.scheduler.scheduler import Decision, Scheduler
 from manager.scheduler.volume_tasks import VOLUME_KINDS
 from manager.store.changes import Change, ExplainTask
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
 from manager.store.watch import Committed, Watch
+from manager.volumes.holds import HOLD_KINDS
 
 SLICE_SECONDS = 0.01
 """How long the scheduler runs before the event loop's other tasks.

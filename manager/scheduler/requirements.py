@@ -14,8 +14,8 @@ from common.model.resources import Resources
 from common.model.task import Task, TaskSpec
 from common.network.host_ports import ports_at_of
 from common.services.constraints import Constraint, attribute, parse_constraints
-from manager.data.volumes.location import ANYWHERE, Location
-from manager.data.volumes.needed_features import features_to_run
+from manager.volumes.location import ANYWHERE, Location
+from manager.volumes.needed_features import features_to_run
 
 REQUIREMENTS_MAX = 4096
 """The cache size."""

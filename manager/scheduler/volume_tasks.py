@@ -9,10 +9,10 @@ from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes, volumes_of_task
-from manager.data.volumes.location import Located, Location, Locator
 from manager.store.indexes import ObjectsByKeys
 from manager.store.kinds import StoredObject
 from manager.store.state import State
+from manager.volumes.location import Located, Location, Locator
 
 VOLUME_KINDS = (Cluster, Service, VolumeCopy, VolumeMove, Standby)
 """What locations depend on, besides nodes and tasks."""

@@ -46,7 +46,7 @@ CHANGES = {
     "a conftest": ("tests/app/web/conftest.py", {"test_server": 1}),
     "data of a package": ("app/web/page/index.html", {"test_server": 4}),
     "data of a test": ("tests/stories/jobs/first.txt", {"test_stories": 1}),
-    "a page that a pattern matches": ("docs/stacks.md", {"test_links": 1}),
+    "a page that a pattern matches": ("docs/guides/stacks.md", {"test_links": 1}),
     "a file in a named directory": ("examples/pipelines/ci.yml", {"test_examples": 1}),
     "a script that another one includes": ("scripts/needs.sh", {"test_install": 2}),
     "a file that no test reads": ("LICENSE", {}),

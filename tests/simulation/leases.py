@@ -22,8 +22,8 @@ from common.model.cluster import Cluster, ClusterSpec, DispatcherConfig
 from common.model.node import Node, NodeDescription
 from common.protocol.channel import Channel, ChannelClosedError, LocalChannel, local_channel
 from common.protocol.messages import Message
-from manager.control.registry import run_loops
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.node import run_loops
 from manager.store.changes import Create
 from manager.store.store import Store, memory_store
 from manager.store.watch import Watch

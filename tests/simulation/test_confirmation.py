@@ -13,9 +13,9 @@ from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Outcome, ServiceSpec, UpdateState, UpdateStatus
 from common.protocol.network_records import EndpointRecord
 from manager.dispatcher.confirmations import OVERDUE_SECONDS_MIN
-from manager.stacks.history import history_of
+from manager.services.stacks.history import history_of
 from manager.store.changes import Update
-from tests.manager.stacks.test_releases import Shop, spec
+from tests.manager.services.stacks.test_releases import Shop, spec
 from tests.simulation.dispatch_fleet import STEP_SECONDS, Agent
 from tests.simulation.test_dispatch import DOWN_SECONDS_MAX, Stage, stage
 

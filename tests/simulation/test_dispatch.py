@@ -19,9 +19,9 @@ from common.model.node import Node, NodeState
 from common.model.service import Replicated
 from common.model.task import Task, TaskState
 from common.protocol.channel import Channel
-from manager.control.registry import run_loops
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.liveness import GRACE_PERIODS, JITTER
+from manager.node import run_loops
 from manager.store.changes import Create, Update
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store, memory_store
 from tests.simulation.dispatch_fleet import AGAIN_SECONDS_MAX, STEP_SECONDS, Agent, Fleet

@@ -9,11 +9,11 @@ from common.model.policies import FailureAction
 from common.model.service import Outcome, UpdateState
 from common.protocol.network_records import Canaries
 from common.services.revisions import awaits_promotion
-from manager.health.survey import Survey
-from manager.operations import rollouts
-from manager.operations.kind import Query
 from manager.orchestrator.evidence import FOR_RESPONSES
 from manager.routes.canaries import canaries_of
+from manager.status.problems.survey import Survey
+from manager.status.progress import rollouts
+from manager.status.progress.kind import Query
 from tests.simulation.traffic import labelled, template, traffic
 from tests.support.world import container_of
 

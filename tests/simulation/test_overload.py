@@ -11,7 +11,7 @@ from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS as PERIOD
 from common.model.node import NodeState
 from manager.dispatcher.liveness import ALLOWANCES, MESSAGE_PACED
 from manager.dispatcher.pacing import HOLD_PERIODS_MAX, STEP_PERIODS
-from manager.health.survey import Survey
+from manager.status.problems.survey import Survey
 from manager.store.changes import Create
 from tests.simulation.dispatch_fleet import AGAIN_SECONDS_MAX, Agent
 from tests.simulation.test_dispatch import (

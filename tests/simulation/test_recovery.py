@@ -20,7 +20,7 @@ from common.model.recovery import Recovery
 from common.model.service import Replicated, ReplicatedJob, ServiceSpec
 from common.model.stack import STACK_LABEL
 from common.model.task import TaskSpec, TaskState
-from manager.control.loop import run_together
+from manager.cluster.control_loop import run_together
 from manager.data.backups import retention
 from manager.data.backups.catalog import later_backups
 from manager.data.backups.records import LATEST
@@ -28,12 +28,12 @@ from manager.data.moves import requests
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import Wanted, plan
 from manager.data.recovery.start import start
-from manager.data.volumes.claims import has_disappeared, is_missing
-from manager.data.volumes.inventory import Inventory
-from manager.data.volumes.losses import Loss, loss_of
-from manager.data.volumes.upkeep import STALE_SECONDS
 from manager.store.changes import Create, Delete
 from manager.store.snapshot import unpack_snapshot
+from manager.volumes.claims import has_disappeared, is_missing
+from manager.volumes.inventory import Inventory
+from manager.volumes.losses import Loss, loss_of
+from manager.volumes.upkeep import STALE_SECONDS
 from tests.simulation.data_model import DataModel
 from tests.simulation.test_seeds import seeds
 from tests.stories.volume_commands import mount_of

@@ -21,7 +21,7 @@ from common.model.service import Outcome, Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskState
 from common.services.revisions import awaits_promotion, current_revision, is_under_way
 from common.services.rollout_labels import drain_deadline
-from manager.rebalance.planner import plan
+from manager.services.rebalance.planner import plan
 from tests.simulation.invariants import check_settled
 from tests.simulation.test_seeds import SlowAgents, seeds
 from tests.support.builders import template

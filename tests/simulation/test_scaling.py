@@ -10,10 +10,10 @@ from common.model.node import NodeState
 from common.model.service import Outcome, Replicated
 from common.protocol.load_messages import REPORT_SECONDS, RequestsHeld
 from common.services.scaling import is_asleep, wanted_replicas
+from manager.autoscaling.autoscaler import TOLERANCE
 from manager.data.backups.dumps import planned_dumps
-from manager.health.services import ServiceCheck
-from manager.load.autoscaler import TOLERANCE
 from manager.orchestrator.convergence import Goal, judge
+from manager.status.problems.services import ServiceCheck
 from tests.simulation.traffic import IDLE_CORES, Traffic, labelled, traffic
 from tests.support.builders import service, template
 

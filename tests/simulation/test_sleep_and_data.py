@@ -16,16 +16,16 @@ from common.protocol.load_messages import RequestsHeld
 from common.protocol.volume_messages import Sleeper
 from common.services.scaling import is_asleep
 from manager.api.events import events_of
-from manager.control.loop import run_together
+from manager.cluster.control_loop import run_together
 from manager.data.moves.drains import drain_warnings
 from manager.data.recovery.plan import Wanted, plan
 from manager.data.recovery.start import start
-from manager.data.volumes.assignments import affected_nodes, volume_assignments
-from manager.data.volumes.warnings import service_warnings
-from manager.health.services import ServiceCheck
-from manager.operations.backups import backup_status
-from manager.operations.kind import Query
+from manager.status.problems.services import ServiceCheck
+from manager.status.progress.backups import backup_status
+from manager.status.progress.kind import Query
 from manager.store.watch import Changed
+from manager.volumes.assignments import affected_nodes, volume_assignments
+from manager.volumes.warnings import service_warnings
 from tests.simulation.traffic import NODES, Traffic, labelled, traffic
 from tests.stories.volume_commands import VolumeCommands, mount_of
 from tests.support.builders import service

@@ -26,10 +26,10 @@ from common.services.depends_on import LABEL as DEPENDS_ON
 from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.services.revisions import revisions_of, spec_of
 from common.services.volume_labels import PIN
-from manager.health.jobs import job_problems
 from manager.orchestrator import runs
 from manager.orchestrator.spec_changes import image_of
-from manager.rebalance.planner import plan
+from manager.services.rebalance.planner import plan
+from manager.status.problems.jobs import job_problems
 from manager.store.changes import Delete, Update
 from tests.stories.volume_commands import VolumeCommands, mount_of
 from tests.support.builders import template

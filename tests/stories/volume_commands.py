@@ -7,8 +7,8 @@ from common.model.task import TaskState
 from common.model.volume import MovePhase
 from common.services.volume_labels import DRAIN_VOLUMES, PIN, WAIT
 from manager.data.moves import requests, transitions
-from manager.data.volumes.problems import copy_state, services_of, volume_problems
-from manager.data.volumes.warnings import abandonment_warnings, service_warnings
+from manager.volumes.problems import copy_state, services_of, volume_problems
+from manager.volumes.warnings import abandonment_warnings, service_warnings
 from tests.support.fake_disks import FakeVolume
 from tests.support.world import World
 

@@ -18,9 +18,9 @@ from common.model.routes import (
     Source,
     UserCertificate,
 )
-from manager.certificates.errors import AcmeError
-from manager.certificates.loop import run_certificates
 from manager.routes.acme_steps import Check, Reach, RenewalInfo
+from manager.routes.tls.errors import AcmeError
+from manager.routes.tls.loop import run_certificates
 from manager.store.changes import Create, Update
 from manager.store.store import memory_store
 from tests.support.builders import node

@@ -22,7 +22,7 @@ from common.model.task import (
 from common.protocol.channel import Channel, ChannelClosedError, LocalChannel, local_channel
 from common.protocol.network_records import Record
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.logbroker.broker import LogBroker
+from manager.dispatcher.logbroker.broker import LogBroker
 from manager.store.changes import AllocateTask, AssignTask, Create, SetDesiredState
 from manager.store.store import memory_store
 from tests.support.fake_clock import FakeBootClock, FakeClock, settle

@@ -23,17 +23,17 @@ from common.model.node import Node, NodeState
 from common.model.secret import Secret, SecretSpec
 from common.model.task import may_run
 from common.restic.manifest import backup_tag
-from manager.control.loop import run_together
+from manager.cluster.control_loop import run_together
 from manager.data.backups import schedule, settings
 from manager.data.backups.driver import drive_backups
 from manager.data.backups.interfaces import ImageUnavailableError
 from manager.data.backups.runner import Runner
-from manager.data.volumes.claims import tasks_mounting
 from manager.dispatcher.backup_reports import part_updates
 from manager.store.changes import Create, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.claims import tasks_mounting
 from tests.support.fake_storage import FakeStorage
 from tests.support.world import World
 

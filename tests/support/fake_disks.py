@@ -20,13 +20,13 @@ from common.model.volume import (
 )
 from common.protocol.volume_messages import AssignedMove, VolumeInventory
 from common.services.service_volumes import volumes_on_node
-from manager.data.volumes.assignments import affected_nodes, volume_assignments
-from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.progress_reports import move_updates
 from manager.dispatcher.volume_reports import inventory_updates
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.assignments import affected_nodes, volume_assignments
+from manager.volumes.claims import tracks_volumes
 from worker.volumes.assigned import AssignedVolumes
 from worker.volumes.volume import Volume
 

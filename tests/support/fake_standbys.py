@@ -9,11 +9,11 @@ from common.ids import id_source
 from common.model.node import Node, NodeState
 from common.model.recovery import Recovery
 from common.model.standby import Standby, StandbyProgress
-from manager.control.loop import run_together
+from manager.cluster.control_loop import run_together
 from manager.data.standbys.assignments import standby_assignments
-from manager.data.volumes.assignments import affected_nodes
 from manager.dispatcher.progress_reports import standby_updates
 from manager.store.verdict import Verdict
+from manager.volumes.assignments import affected_nodes
 from tests.support.fake_disks import FakeVolume
 from tests.support.world import World
 from worker.volumes.standbys.removal import kept_suffix

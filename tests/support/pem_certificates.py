@@ -7,7 +7,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from manager.certificates.keys import new_key, pem_of
+from manager.routes.tls.keys import new_key, pem_of
 from tests.support.api_swarm import NOW
 
 

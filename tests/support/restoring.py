@@ -22,7 +22,7 @@ from common.model.service import Mode, Replicated, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
 from common.restic.manifest import Manifest
 from common.services.service_volumes import volumes_on_node
-from manager.control.loop import run_together
+from manager.cluster.control_loop import run_together
 from manager.data.restores import requests
 from manager.data.restores.assignments import restore_assignments
 from manager.data.restores.queries import swarm_restore

@@ -3,9 +3,9 @@
 from contextlib import asynccontextmanager
 
 from manager.data.moves import requests
-from manager.health.survey import Survey
-from manager.operations import rollouts
-from manager.operations.kind import Query
+from manager.status.problems.survey import Survey
+from manager.status.progress import rollouts
+from manager.status.progress.kind import Query
 from tests.manager.data.recovery.test_node_recovery import Site
 from tests.support.fake_standbys import with_standbys
 from tests.support.restoring import swarm

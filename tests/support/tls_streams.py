@@ -7,13 +7,13 @@ from pathlib import Path
 
 from aiohttp import web
 
+from common.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
 from common.model.node import Role
 from common.pki.authority import Root
 from common.pki.identity import PeerIdentity
 from common.pki.tls_contexts import client_context
 from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.upgrade import StreamTarget, accept, dial, serve
-from manager.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
 from tests.support.pki import CLUSTER_ID, files_of, identity, root_of
 
 MANAGER = identity("manager1")

@@ -19,12 +19,11 @@ from common.model.service import Outcome, PinnedImage, Replicated, Service, Serv
 from common.model.task import Task, TaskState, TaskStatus
 from common.services.revisions import current_revision, is_under_way, is_unfinished
 from manager.api.rollouts import acted, changes_of
-from manager.control.loop import run_together
-from manager.control.registry import run_loops
+from manager.autoscaling.measurements import Measurements
+from manager.cluster.control_loop import run_together
 from manager.data.moves.drains import with_spec
 from manager.data.restores.rolled_back_state import rolled_back_objects
-from manager.data.volumes.lineage import rolled_back
-from manager.load.measurements import Measurements
+from manager.node import run_loops
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import image_of
 from manager.store.changes import Create, Delete, ObserveTask, Update
@@ -33,6 +32,7 @@ from manager.store.state import State
 from manager.store.store import Store, memory_store
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.lineage import rolled_back
 from tests.support.builders import node
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_disks import FakeDisks

@@ -1,5 +1,5 @@
 """The local half of the Docker Engine API."""
 
-from worker.api.routing import NodeParts, routes
+from worker.api.endpoints import NodeParts, routes
 
 __all__ = ["NodeParts", "routes"]

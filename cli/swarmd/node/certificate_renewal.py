@@ -19,7 +19,7 @@ from common.pki.identity import PeerIdentity
 from common.pki.renewal import CertificateFacts, must_renew, renew_at
 from common.protocol.messages import NodeTold
 from common.system.clock import Clock
-from manager.ca.renewals import RENEW, Renewals
+from manager.cluster.node_ca.renewals import RENEW, Renewals
 
 CHECK_SECONDS: Final = 60.0
 """How often the expiry is checked: the system clock may jump."""

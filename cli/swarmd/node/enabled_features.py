@@ -9,7 +9,7 @@ from cli.swarmd.node.state_directory import NodePaths
 from common.errors import SystemFailureError
 from common.model.cluster import Cluster
 from common.system.clock import Clock
-from manager.features import downgrade_refusal
+from manager.cluster.features import downgrade_refusal
 from manager.store.store import Store
 from manager.store.watch import WatchLaggedError
 

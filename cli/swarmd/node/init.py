@@ -35,11 +35,11 @@ from common.pki.identity import PeerIdentity
 from common.pki.lock import Lock
 from manager.allocator.ingress import ingress_network
 from manager.api.interfaces import InitRequest, SavedState
-from manager.data.volumes.lineage import rolled_back
 from manager.node import Manager
 from manager.raft.replicated_log import ReplicatedLog
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
+from manager.volumes.lineage import rolled_back
 
 FIRST_ATTEMPTS_MAX = 10
 NODES_PER_ENTRY_MAX = 100

@@ -1,7 +1,7 @@
 """Connects this node to the leader: within the process, directly over TLS, or relayed by another manager.
 
 A manager that is not the leader answers with the leader's address. If the leader cannot be reached from this node, the
-manager that answered relays the session (``manager/forwarding/session_relay.py``).
+manager that answered relays the session (``manager/cluster/forwarding/session_relay.py``).
 """
 
 import asyncio
@@ -29,11 +29,11 @@ from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.tls_channel import AGENT_END, PROTOCOL, agent_end
 from common.protocol.upgrade import StreamTarget, UpgradeRefusedError, dial
 from common.system.clock import Clock
-from manager.cluster_api import DISPATCH
-from manager.forwarding.node_tunnel import CALL, OPEN_SECONDS_MAX, REACHED, TO
-from manager.forwarding.node_tunnel import PROTOCOL as BYTES
-from manager.forwarding.session_relay import PASS_ON
-from manager.forwarding.volume_relay import MOVE, VOLUMES
+from manager.api.cluster_api import DISPATCH
+from manager.cluster.forwarding.node_tunnel import CALL, OPEN_SECONDS_MAX, REACHED, TO
+from manager.cluster.forwarding.node_tunnel import PROTOCOL as BYTES
+from manager.cluster.forwarding.session_relay import PASS_ON
+from manager.cluster.forwarding.volume_relay import MOVE, VOLUMES
 from manager.images.relay import BLOB, DIGEST, OFFSET
 from manager.raft.membership import Peer
 

@@ -36,6 +36,7 @@ from cli.swarmd.node.state_directory import Membership, NodePaths
 from cli.swarmd.node.webhook import follow_webhook
 from common.aio.doorbell import Doorbell
 from common.aio.write_retry import WriteRetry
+from common.cluster_listener import ClusterListener
 from common.errors import (
     NotLeaderError,
     SwarmdError,
@@ -51,10 +52,9 @@ from common.protocol.channel import Channel, local_channel
 from common.restic.cache import CACHE_DIRECTORY
 from common.system.clock import Clock
 from manager.api import tell_swarm_events
-from manager.ca.renewals import Renewals
-from manager.ca.server import CaServer
-from manager.cluster_api import ManagerRoutes
-from manager.cluster_listener import ClusterListener
+from manager.api.cluster_api import ManagerRoutes
+from manager.cluster.node_ca.renewals import Renewals
+from manager.cluster.node_ca.server import CaServer
 from manager.node import Manager
 from manager.raft.membership import Peer, RaftStatus
 from manager.raft.replicated_log import ReplicatedLog

@@ -14,7 +14,7 @@ from common.features import SUPPORTED
 from common.model.node import Node, NodeState, Role, share_address
 from common.pki.files import Tls
 from common.system.clock import Clock
-from manager.cluster_api import JOIN
+from manager.api.cluster_api import JOIN
 from manager.node import Manager
 from manager.raft.membership import Peer
 

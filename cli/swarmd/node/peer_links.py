@@ -11,6 +11,14 @@ from typing import Final, Never
 from aiohttp import web
 
 from cli.swarmd.node.addresses import with_port
+from common.cluster_listener import (
+    Access,
+    Caller,
+    ClusterListener,
+    ClusterRoute,
+    closed_when_expired,
+    read_json_body,
+)
 from common.engine_api.http import json_response
 from common.errors import ForbiddenError, SwarmdError, SystemFailureError
 from common.model.engine_json import parse
@@ -21,16 +29,8 @@ from common.protocol.image_messages import SendBlob
 from common.protocol.upgrade import StreamTarget, accept, dial, host_and_port, serve
 from common.protocol.volume_messages import SendVolumes
 from common.system.clock import Clock
-from manager.cluster_listener import (
-    Access,
-    Caller,
-    ClusterListener,
-    ClusterRoute,
-    closed_when_expired,
-    read_json_body,
-)
-from manager.forwarding.node_tunnel import PROTOCOL
-from manager.forwarding.volume_relay import VOLUMES
+from manager.cluster.forwarding.node_tunnel import PROTOCOL
+from manager.cluster.forwarding.volume_relay import VOLUMES
 from worker.images.sharing.client import PATH
 from worker.node import WorkerNode
 

@@ -15,12 +15,12 @@ from common.errors import ConflictError, InvalidInputError
 from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster
 from common.model.node import Availability
 from common.pki.lock import Lock
+from manager.cluster.features import downgrade_refusal
 from manager.data.restores.rolled_back_state import rolled_back_objects
-from manager.data.volumes.lineage import rolled_back
-from manager.features import downgrade_refusal
 from manager.raft.replicated_log import ReplicatedLog
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State
+from manager.volumes.lineage import rolled_back
 
 INTERRUPTED = "a snapshot rollback was interrupted: run `swarmctl swarm snapshot rollback` again"
 """Stored as ``Membership.removed`` until the new log is complete, so that a restart does not use half of it."""

@@ -25,7 +25,7 @@ from manager.api.interfaces import (
     LocalState,
     SavedState,
 )
-from manager.features import downgrade_refusal
+from manager.cluster.features import downgrade_refusal
 from manager.node import Manager
 
 NOT_IN_SWARM = "This node is not part of a swarm"

@@ -18,8 +18,8 @@ async def follow_webhook(manager: Manager, node_id: str, clock: Clock, rng: rand
             while not manager.store.state.webhooks:
                 with suppress(WatchLaggedError):
                     await watch.take()
-        from manager.webhook.delivery import deliver  # noqa: PLC0415 - only with a webhook
-        from manager.webhook.notifier import Notifier, NotifierDependencies  # noqa: PLC0415
+        from manager.status.webhook.delivery import deliver  # noqa: PLC0415 - only with a webhook
+        from manager.status.webhook.notifier import Notifier, NotifierDependencies  # noqa: PLC0415
 
         deps = NotifierDependencies(
             store=manager.store,

@@ -149,7 +149,7 @@ class Pipeline(abc.ABC):
         self.settle_failed(release)
 
     def has_succeeded(self, release: Release, command: Command) -> bool:
-        """Waits for a deploy. After docker, whose exit code is not enough, it runs the check of docs/ci.md."""
+        """Waits for a deploy. After docker, whose exit code is not enough, it runs the check of docs/guides/ci.md."""
         if command.wait() != 0:
             assert command.stderr.strip(), f"`{command.title}` failed without a reason"
             return False
@@ -405,7 +405,7 @@ class ServicePipeline(Pipeline):
         )
 
     def _changes_only_settings(self, release: Release) -> bool:
-        """Whether docker needs ``--force`` (docs/ci.md): its request would be that of an update without ``--image``."""
+        """Whether docker needs ``--force`` (docs/guides/ci.md): its request equals an update without ``--image``."""
         plan, spec = release.plan, self.swarm.get(f"/services/{SERVICE}")["Spec"]
         template, update = spec["TaskTemplate"], spec["UpdateConfig"]
         if template["ContainerSpec"]["Image"] != release.images[SERVICE]:

@@ -16,14 +16,14 @@ from common.services.scaling import autoscale_of, is_asleep, wants_no_tasks
 from manager.api.render.jobs import render_job
 from manager.api.render.scaling import render_scaling
 from manager.api.services import service_status
-from manager.health.services import STARTING_KINDS
-from manager.health.slots import why_unreachable
 from manager.orchestrator.convergence import is_down
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
 from manager.orchestrator.spec_changes import image_of
 from manager.security.policy.ownership import stack_of
-from manager.stacks import summary
+from manager.services.stacks import summary
+from manager.status.problems.services import STARTING_KINDS
+from manager.status.problems.slots import why_unreachable
 from manager.store.state import State
 
 RECENT_REVISIONS: Final = 3

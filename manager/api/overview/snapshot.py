@@ -12,14 +12,14 @@ from typing import Final
 from common.model.task import Task, shown_slot
 from manager.api.overview import records
 from manager.api.render.problems import render_problem
-from manager.health.nodes import Managers
-from manager.health.problem import ObjectType
-from manager.health.survey import Survey
 from manager.orchestrator.convergence import is_down, is_serving
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.slots import age
 from manager.security.policy.ownership import stack_of
-from manager.stacks import summary
+from manager.services.stacks import summary
+from manager.status.problems.nodes import Managers
+from manager.status.problems.problem import ObjectType
+from manager.status.problems.survey import Survey
 from manager.store.state import State
 
 TASKS_MAX: Final = 20_000

@@ -12,7 +12,7 @@ from common.model.engine_json import parse, render
 from common.model.node import Availability
 from manager.api.interfaces import AddressRequest, InitRequest, JoinRequest
 from manager.api.parse.raw import body_object, member
-from manager.ca.root_request import check_ca_config
+from manager.cluster.node_ca.root_request import check_ca_config
 
 CLUSTER_NAME = "default"
 NODE_CERT_EXPIRY_MIN_SECONDS = 3600.0

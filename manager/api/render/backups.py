@@ -18,8 +18,8 @@ from manager.data.backups.exclusions import excluded_mounts
 from manager.data.backups.last_good import last_good
 from manager.data.backups.records import failures_of, newest_first, saved_by_nodes, size_of
 from manager.data.backups.transitions import volume_results
-from manager.data.volumes.claims import name_of_node
 from manager.store.state import State
+from manager.volumes.claims import name_of_node
 
 Json = dict[str, Any]
 

@@ -24,8 +24,8 @@ from manager.api.filters import desired_state_of
 from manager.api.parse.service_spec import CONTAINER_RUNTIME
 from manager.api.render.jobs import render_job, update_status_of_job
 from manager.api.render.scaling import render_scaling
-from manager.health.slots import why_unreachable
 from manager.orchestrator.node_loss import why_not_replaced
+from manager.status.problems.slots import why_unreachable
 from manager.store.state import State
 
 Json = dict[str, Any]

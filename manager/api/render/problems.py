@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from manager.health.problem import Problem
+from manager.status.problems.problem import Problem
 
 
 def render_problem(problem: Problem) -> dict[str, Any]:

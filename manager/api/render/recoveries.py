@@ -6,9 +6,9 @@ from typing import Any
 from common.model.engine_json import rfc3339
 from common.model.recovery import RecoveredGroup, RecoveredVolume, SourceKind
 from manager.data.recovery.plan import Plan, migrations_to_repeat
-from manager.data.volumes.claims import host_of, name_of_node
-from manager.data.volumes.inventory import HistoryData, OnNode, VolumeData
 from manager.store.state import State
+from manager.volumes.claims import host_of, name_of_node
+from manager.volumes.inventory import HistoryData, OnNode, VolumeData
 
 Json = dict[str, Any]
 

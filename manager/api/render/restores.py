@@ -7,8 +7,8 @@ from common.model.restore import Restore, VolumeRestore
 from common.restic.storage import public_location
 from manager.data.restores.missing_images import missing_images
 from manager.data.restores.queries import may_have_changed, restarted_services, shown_phase
-from manager.data.volumes.claims import name_of_node
 from manager.store.state import State
+from manager.volumes.claims import name_of_node
 
 
 def render_restore(state: State, restore: Restore) -> dict[str, Any]:

@@ -7,9 +7,9 @@ from common.model.service import Service
 from common.restic.layout import series_name
 from common.services.backup_labels import is_backed_up
 from common.services.service_volumes import NamedVolume
-from manager.data.volumes.claims import has_options, host_of, name_of_node
-from manager.data.volumes.inventory import Place, needed_volumes
 from manager.store.state import State
+from manager.volumes.claims import has_options, host_of, name_of_node
+from manager.volumes.inventory import Place, needed_volumes
 
 VOLUMES_MAX: Final = 2_000
 """In one backup, so that its record fits into a Raft entry."""

@@ -13,9 +13,9 @@ from common.model.backup import Backup, BackupPart, DumpBackup, PartDump, PartPh
 from common.model.node import Node, NodeState, node_name
 from common.model.task import slot_name
 from manager.data.backups import parts
-from manager.data.volumes.claims import name_of_node
 from manager.store.state import State
 from manager.store.verdict import NewId
+from manager.volumes.claims import name_of_node
 
 ERROR_CHARS_MAX: Final = 700
 """So that the record of a backup has room for the errors of all its dumps."""

@@ -13,8 +13,8 @@ from common.services.backup_labels import dump_command
 from common.services.scaling import is_asleep, wanted_replicas
 from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.records import newest_first
-from manager.data.volumes.claims import is_node_lost
 from manager.store.state import State
+from manager.volumes.claims import is_node_lost
 
 DUMPS_MAX: Final = 2_000
 """In one backup, so that its record fits into a Raft entry."""

@@ -12,9 +12,9 @@ from common.services.service_volumes import depends_on_task
 from common.text.plain_text import one_line
 from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.dumps import why_not_dumped
-from manager.data.volumes.anonymous import current_anonymous_volumes
-from manager.data.volumes.claims import has_data, has_options, host_of
 from manager.store.state import State
+from manager.volumes.anonymous import current_anonymous_volumes
+from manager.volumes.claims import has_data, has_options, host_of
 
 RECORDED_MAX: Final = 500
 PATH_CHARS_MAX: Final = 256

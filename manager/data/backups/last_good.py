@@ -6,9 +6,9 @@ from common.model.backup import BackupOutcome
 from common.model.fields import Timestamp
 from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.records import newest_first
-from manager.data.volumes.histories import history_id
-from manager.data.volumes.inventory import Inventory
 from manager.store.state import State
+from manager.volumes.histories import history_id
+from manager.volumes.inventory import Inventory
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -28,13 +28,13 @@ from common.services.disconnect import stop_grace_seconds
 from common.services.revisions import revision_of_task
 from common.services.service_volumes import volumes_on_node
 from manager.data.backups.dumps import dump_series
-from manager.data.volumes.claims import is_missing, tasks_mounting
-from manager.data.volumes.histories import history_of, records_histories
-from manager.data.volumes.holds import is_held
 from manager.orchestrator.tasks import is_dirty
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
+from manager.volumes.claims import is_missing, tasks_mounting
+from manager.volumes.histories import history_of, records_histories
+from manager.volumes.holds import is_held
 
 ATTEMPTS_MAX: Final = 2
 RETRY_SECONDS: Final = 3.0

@@ -10,9 +10,9 @@ from common.restic.manifest import backup_tag
 from common.services.schedule import time_zone
 from manager.data.backups.dumps import last_of_dumps
 from manager.data.backups.records import newest_first, saved_by_nodes, snapshots_of
-from manager.data.volumes.histories import history_of_saved, records_histories
-from manager.data.volumes.inventory import Inventory
 from manager.store.state import State
+from manager.volumes.histories import history_of_saved, records_histories
+from manager.volumes.inventory import Inventory
 
 BACKUPS_MAX: Final = 1_000
 """Restorable backups of a swarm. Each has a record in the store."""

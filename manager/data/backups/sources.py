@@ -17,9 +17,9 @@ from common.model.node import Role
 from common.protocol.byte_stream import ByteStream
 from common.protocol.image_messages import SendBlob
 from common.system.clock import Clock
+from manager.cluster.forwarding.node_tunnel import DialBacks
 from manager.data.backups.images import local_images
 from manager.data.backups.interfaces import ImageUnavailableError
-from manager.forwarding.node_tunnel import DialBacks
 from manager.images.resolver import Resolved
 from manager.images.sharing import ImageSharing
 from manager.store.store import Store

@@ -8,12 +8,12 @@ from common.model.service import Service
 from common.model.task import TaskState, may_run
 from common.network.host_ports import ports_at_of
 from common.services.scaling import awake_replicas
-from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
-from manager.data.volumes.obstacles import unsuitable_target
 from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import Requirement, requirement_from
 from manager.store.state import State
+from manager.volumes.groups import VolumeGroup, group_of, suits_all
+from manager.volumes.obstacles import unsuitable_target
 
 
 def target_obstacle(

@@ -9,12 +9,12 @@ from common.model.volume import MoveCause
 from common.services.volume_labels import DRAIN_VOLUMES, leaves_volumes
 from common.text.wording import and_more
 from manager.data.moves.planner import can_use_other_copies, plan
-from manager.data.volumes.anonymous import departure_warnings
-from manager.data.volumes.claims import is_evacuated
-from manager.data.volumes.groups import groups_on
-from manager.data.volumes.warnings import WARNINGS_MAX, abandonment_warnings
 from manager.orchestrator.waking import has_node_to_wake_on
 from manager.store.state import State
+from manager.volumes.anonymous import departure_warnings
+from manager.volumes.claims import is_evacuated
+from manager.volumes.groups import groups_on
+from manager.volumes.warnings import WARNINGS_MAX, abandonment_warnings
 
 _OF_ONE_DRAIN = (DRAIN_VOLUMES, DRAIN_DEADLINE.name)
 """Labels that are removed when the drain ends."""

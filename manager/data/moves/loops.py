@@ -8,10 +8,10 @@ from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes
 from manager.data.moves import planner, transitions
-from manager.data.volumes.assignments import copies_of_changed_service
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.assignments import copies_of_changed_service
 
 GATHER_SETTLE_SECONDS = 0.25
 """Most tasks have been assigned by then."""

@@ -10,7 +10,10 @@ from common.model.task import TaskState, may_run
 from common.model.volume import MoveCause, MovePhase, VolumeMove
 from manager.data.moves import transitions
 from manager.data.moves.checks import target_obstacle, why_not_ready
-from manager.data.volumes.claims import (
+from manager.store.changes import Change, Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict, soonest
+from manager.volumes.claims import (
     has_data,
     is_evacuated,
     is_missing,
@@ -19,13 +22,10 @@ from manager.data.volumes.claims import (
     suits,
     why_unusable,
 )
-from manager.data.volumes.groups import VolumeGroup, group_of, groups_on, suits_all
-from manager.data.volumes.location import Locator
-from manager.data.volumes.obstacles import copy_obstacle, source_obstacle
-from manager.data.volumes.standbys import base_for_move
-from manager.store.changes import Change, Update
-from manager.store.state import State
-from manager.store.verdict import NewId, Verdict, soonest
+from manager.volumes.groups import VolumeGroup, group_of, groups_on, suits_all
+from manager.volumes.location import Locator
+from manager.volumes.obstacles import copy_obstacle, source_obstacle
+from manager.volumes.standbys import base_for_move
 
 MOVES_PER_NODE_MAX = 2
 """Automatic moves from one node at a time."""

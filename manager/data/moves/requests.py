@@ -11,7 +11,9 @@ from common.services.service_volumes import volumes_of_service
 from common.text.wording import and_more
 from manager.data.moves import transitions
 from manager.data.moves.planner import obstacle_to_move
-from manager.data.volumes.claims import (
+from manager.store.changes import Change, Create, Update
+from manager.store.state import State
+from manager.volumes.claims import (
     has_data,
     has_disappeared,
     has_options,
@@ -22,11 +24,9 @@ from manager.data.volumes.claims import (
     suits,
     tasks_mounting,
 )
-from manager.data.volumes.groups import group_of
-from manager.data.volumes.histories import made_current
-from manager.data.volumes.holds import refuse_during_recovery
-from manager.store.changes import Change, Create, Update
-from manager.store.state import State
+from manager.volumes.groups import group_of
+from manager.volumes.histories import made_current
+from manager.volumes.holds import refuse_during_recovery
 
 
 def source_of_move(state: State, name: str, source: Node | None) -> VolumeCopy:

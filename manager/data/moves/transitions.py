@@ -22,15 +22,15 @@ from common.model.volume import (
 )
 from common.services.disconnect import stop_grace_seconds
 from manager.data.moves.checks import target_obstacle
-from manager.data.volumes.claims import is_evacuated, name_of_node, tasks_mounting
-from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
-from manager.data.volumes.histories import branched, history_of, records_histories
-from manager.data.volumes.holds import running_users
-from manager.data.volumes.obstacles import copy_obstacle, source_obstacle
-from manager.data.volumes.standbys import base_for_move
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
+from manager.volumes.claims import is_evacuated, name_of_node, tasks_mounting
+from manager.volumes.groups import VolumeGroup, group_of, suits_all
+from manager.volumes.histories import branched, history_of, records_histories
+from manager.volumes.holds import running_users
+from manager.volumes.obstacles import copy_obstacle, source_obstacle
+from manager.volumes.standbys import base_for_move
 
 STALL_SECONDS = 3600.0
 """How long a move may copy without reporting progress."""

@@ -8,14 +8,14 @@ from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.volume import StaleReason, VolumeCopy
 from common.text.wording import and_more
 from manager.data.recovery.retirement import release
-from manager.data.volumes.claims import host_of, is_node_lost, name_of_node
-from manager.data.volumes.holds import refuse_during_recovery
-from manager.data.volumes.inventory import HistoryData, InBackup, Inventory
-from manager.data.volumes.losses import loss_of, recovery_command
-from manager.data.volumes.standbys import source_copies
-from manager.data.volumes.warnings import WARNINGS_MAX
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
+from manager.volumes.claims import host_of, is_node_lost, name_of_node
+from manager.volumes.holds import refuse_during_recovery
+from manager.volumes.inventory import HistoryData, InBackup, Inventory
+from manager.volumes.losses import loss_of, recovery_command
+from manager.volumes.standbys import source_copies
+from manager.volumes.warnings import WARNINGS_MAX
 
 
 def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list[str]]:

@@ -22,7 +22,8 @@ from manager.data.recovery.sources import (
     standby_among,
 )
 from manager.data.recovery.targets import Targets
-from manager.data.volumes.claims import (
+from manager.store.state import State
+from manager.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_data,
     has_disappeared,
@@ -33,15 +34,14 @@ from manager.data.volumes.claims import (
     name_of_node,
     same_directory,
 )
-from manager.data.volumes.histories import derived_id, stale_data_at
-from manager.data.volumes.holds import refuse_during_recovery
-from manager.data.volumes.inventory import InBackup, InStandby, Inventory, Source
-from manager.data.volumes.location import missing_text
-from manager.data.volumes.losses import Loss, loss_of, unavailable_standby, unrecovered
-from manager.data.volumes.migrations import lacks_migration, migrations_of
-from manager.data.volumes.needs import needs_of_copy
-from manager.data.volumes.standbys import complete_standby
-from manager.store.state import State
+from manager.volumes.histories import derived_id, stale_data_at
+from manager.volumes.holds import refuse_during_recovery
+from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
+from manager.volumes.location import missing_text
+from manager.volumes.losses import Loss, loss_of, unavailable_standby, unrecovered
+from manager.volumes.migrations import lacks_migration, migrations_of
+from manager.volumes.needs import needs_of_copy
+from manager.volumes.standbys import complete_standby
 
 VOLUMES_MAX: Final = CLAIMS_PER_TASK_MAX
 """In one recovery, so that it starts in one entry."""

@@ -8,12 +8,12 @@ from common.model.recovery import RecoveredGroup, SourceKind
 from common.model.standby import Promotion, Standby
 from manager.data.recovery.replaced import replaced_data
 from manager.data.recovery.retirement import discard, release, written_until
-from manager.data.volumes.claims import name_of_node
-from manager.data.volumes.histories import history_id, promoted
-from manager.data.volumes.inventory import Inventory
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
+from manager.volumes.claims import name_of_node
+from manager.volumes.histories import history_id, promoted
+from manager.volumes.inventory import Inventory
 
 PROMOTION_SECONDS_MAX: Final = 600.0
 """It renames directories, but may have to apply the last pass first."""

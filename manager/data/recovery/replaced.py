@@ -1,12 +1,12 @@
 """What becomes of the data that the target of a recovery already has under the name of a volume."""
 
 from common.model.standby import ReplacedData, Standby
-from manager.data.volumes.claims import is_decided_against, is_left_by_move
-from manager.data.volumes.histories import history_id, history_of, stale_data_at
-from manager.data.volumes.inventory import Inventory
-from manager.data.volumes.lineage import rolled_back_at
-from manager.data.volumes.set_aside import set_aside_name
 from manager.store.state import State
+from manager.volumes.claims import is_decided_against, is_left_by_move
+from manager.volumes.histories import history_id, history_of, stale_data_at
+from manager.volumes.inventory import Inventory
+from manager.volumes.lineage import rolled_back_at
+from manager.volumes.set_aside import set_aside_name
 
 
 def replaced_data(

@@ -4,10 +4,10 @@ import math
 from dataclasses import replace
 
 from common.model.standby import Standby
-from manager.data.volumes.inventory import Inventory
-from manager.data.volumes.lineage import rolled_back_at
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
+from manager.volumes.inventory import Inventory
+from manager.volumes.lineage import rolled_back_at
 
 
 def retire(state: State, standby: Standby) -> Change:

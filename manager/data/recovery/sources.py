@@ -7,11 +7,11 @@ from common.model.backup import Backup
 from common.model.standby import Standby
 from common.model.volume import VolumeUser
 from common.text.wording import and_more, named
-from manager.data.volumes.claims import CLAIMS_PER_TASK_MAX
-from manager.data.volumes.histories import history_of, is_same_copy
-from manager.data.volumes.inventory import InBackup, InStandby, Inventory, Source
-from manager.data.volumes.losses import Loss, unavailable_standby
 from manager.store.state import State
+from manager.volumes.claims import CLAIMS_PER_TASK_MAX
+from manager.volumes.histories import history_of, is_same_copy
+from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
+from manager.volumes.losses import Loss, unavailable_standby
 
 Sources = Mapping[str, Source]
 """By the name of the volume; one that starts empty has no entry."""

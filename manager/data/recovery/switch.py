@@ -8,18 +8,18 @@ from common.model.task import Task
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
 from common.services.disconnect import is_leased
 from manager.data.recovery.promotion import superseded_standbys
-from manager.data.volumes.claims import (
+from manager.store.changes import Change, Create, Update
+from manager.store.state import State
+from manager.volumes.claims import (
     is_missing,
     is_node_lost,
     is_outdated,
     live_users,
     name_of_node,
 )
-from manager.data.volumes.histories import history_id, made_current, restored, stale_data_at
-from manager.data.volumes.holds import held_for_recovery, running_users, running_writers
-from manager.data.volumes.location import missing_text
-from manager.store.changes import Change, Create, Update
-from manager.store.state import State
+from manager.volumes.histories import history_id, made_current, restored, stale_data_at
+from manager.volumes.holds import held_for_recovery, running_users, running_writers
+from manager.volumes.location import missing_text
 
 
 def node_of_switch(group: RecoveredGroup) -> str:

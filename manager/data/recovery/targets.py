@@ -17,7 +17,8 @@ from common.text.wording import and_more, named
 from manager.data.moves.checks import target_obstacle, why_not_ready
 from manager.data.moves.planner import Refusal, can_use_other_copies, refusals_text
 from manager.data.recovery.sources import Sources, standby_among
-from manager.data.volumes.claims import (
+from manager.store.state import State
+from manager.volumes.claims import (
     LiveUser,
     has_data,
     has_options,
@@ -25,12 +26,11 @@ from manager.data.volumes.claims import (
     live_users,
     suits,
 )
-from manager.data.volumes.groups import VolumeGroup
-from manager.data.volumes.inventory import InBackup, OnNode, Source
-from manager.data.volumes.losses import Loss, slots_of
-from manager.data.volumes.needs import needs_of_copy
-from manager.data.volumes.obstacles import copy_obstacle, occupied_text
-from manager.store.state import State
+from manager.volumes.groups import VolumeGroup
+from manager.volumes.inventory import InBackup, OnNode, Source
+from manager.volumes.losses import Loss, slots_of
+from manager.volumes.needs import needs_of_copy
+from manager.volumes.obstacles import copy_obstacle, occupied_text
 
 
 class Targets:

@@ -19,16 +19,16 @@ from manager.data.recovery import switch
 from manager.data.recovery.plan import services_of
 from manager.data.recovery.promotion import promote
 from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
-from manager.data.volumes.claims import is_node_lost, live_users
-from manager.data.volumes.migrations import is_undone, migrations_of, undone_marks, with_dependents
-from manager.data.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
-from manager.data.volumes.placed_tasks import placed_tasks
 from manager.orchestrator import runs
 from manager.orchestrator.convergence import PENDING, SUCCEEDED, Finding, Goal, judge, worst
 from manager.orchestrator.slots import is_wanted
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict, soonest
+from manager.volumes.claims import is_node_lost, live_users
+from manager.volumes.migrations import is_undone, migrations_of, undone_marks, with_dependents
+from manager.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
+from manager.volumes.placed_tasks import placed_tasks
 
 STABLE_SECONDS: Final = 5.0
 """How long the tasks must have run, as after a deploy."""

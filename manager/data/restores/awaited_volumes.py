@@ -15,7 +15,9 @@ from common.services.service_volumes import slot_of_volume, volumes_of_service
 from common.services.volume_labels import is_pinned
 from manager.data.restores.requests import source_of
 from manager.data.restores.spare_copies import spare_copies
-from manager.data.volumes.claims import (
+from manager.store.state import State
+from manager.store.verdict import NewId
+from manager.volumes.claims import (
     has_data,
     has_options,
     is_missing,
@@ -23,10 +25,8 @@ from manager.data.volumes.claims import (
     suits,
     tasks_mounting,
 )
-from manager.data.volumes.histories import is_same_copy
-from manager.data.volumes.node_volumes import NodeVolume, node_volumes
-from manager.store.state import State
-from manager.store.verdict import NewId
+from manager.volumes.histories import is_same_copy
+from manager.volumes.node_volumes import NodeVolume, node_volumes
 
 _NOT_INCLUDED: Final = "the backup does not include it"
 

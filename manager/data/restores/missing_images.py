@@ -4,9 +4,9 @@ from common.model.backup import ImageBackup
 from common.model.restore import Restore
 from common.model.service import Service
 from common.services.revisions import current_revision
-from manager.data.volumes.claims import has_had_container
 from manager.orchestrator.spec_changes import image_of
 from manager.store.state import State
+from manager.volumes.claims import has_had_container
 
 
 def missing_images(state: State, restore: Restore) -> list[ImageBackup]:

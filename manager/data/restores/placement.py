@@ -17,9 +17,9 @@ from common.model.service import Service
 from common.services.service_volumes import name_on_node
 from common.text.wording import and_more
 from manager.data.restores.spare_copies import is_empty, spare_copies
-from manager.data.volumes.claims import suits
 from manager.store.changes import Change, Update
 from manager.store.state import State
+from manager.volumes.claims import suits
 
 SUCCESSORS_PER_ENTRY_MAX = 100
 SKIPS_PER_ENTRY_MAX = 100

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from manager.data.volumes.holds import is_held
-from manager.data.volumes.problems import VolumeProblem
 from manager.store.state import State
+from manager.volumes.holds import is_held
+from manager.volumes.problems import VolumeProblem
 
 
 def restore_problems(state: State) -> Iterator[VolumeProblem]:

@@ -1,8 +1,8 @@
 """Questions about restores that other parts of the manager ask."""
 
 from common.model.restore import Restore, RestorePhase, RestoreStage, VolumeRestore
-from manager.data.volumes.needs import needs_of_copy
 from manager.store.state import State
+from manager.volumes.needs import needs_of_copy
 
 
 def is_restoring(state: State) -> bool:

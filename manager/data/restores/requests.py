@@ -25,7 +25,10 @@ from common.services.service_volumes import is_volume_name
 from common.text.wording import and_more
 from manager.data.restores import transitions
 from manager.data.restores.placement import can_restore
-from manager.data.volumes.claims import (
+from manager.store.changes import Change, Create, Update
+from manager.store.state import State
+from manager.store.verdict import NewId
+from manager.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_options,
     host_of,
@@ -33,21 +36,18 @@ from manager.data.volumes.claims import (
     name_of_node,
     tasks_mounting,
 )
-from manager.data.volumes.groups import group_of, suits_all
-from manager.data.volumes.histories import (
+from manager.volumes.groups import group_of, suits_all
+from manager.volumes.histories import (
     history_id,
     history_of_saved,
     is_same_copy,
     records_histories,
     saved_at,
 )
-from manager.data.volumes.holds import refuse_during_recovery
-from manager.data.volumes.inventory import Inventory
-from manager.data.volumes.migrations import lacks_migration, migrations_of
-from manager.data.volumes.node_volumes import node_volumes
-from manager.store.changes import Change, Create, Update
-from manager.store.state import State
-from manager.store.verdict import NewId
+from manager.volumes.holds import refuse_during_recovery
+from manager.volumes.inventory import Inventory
+from manager.volumes.migrations import lacks_migration, migrations_of
+from manager.volumes.node_volumes import node_volumes
 
 VOLUMES_MAX: Final = CLAIMS_PER_TASK_MAX
 """In one request."""

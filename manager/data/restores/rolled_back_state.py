@@ -8,10 +8,10 @@ from common.model.backup import Backup, BackupPhase
 from common.model.restore import Restore
 from common.model.volume import VolumeCopy, VolumeFacts
 from manager.data.restores.swarm_state import rescheduled
-from manager.data.volumes.claims import is_outdated
 from manager.store.kinds import KINDS, StoredObject, check_computed
 from manager.store.state import State
 from manager.store.tables import InRollback
+from manager.volumes.claims import is_outdated
 
 
 def rolled_back_objects(

@@ -32,12 +32,12 @@ from manager.data.restores.placement import (
     skip_spare_copies,
 )
 from manager.data.restores.resumed_tasks import resumed_tasks
-from manager.data.volumes.claims import is_missing
-from manager.data.volumes.histories import history_id, records_histories, restored
-from manager.data.volumes.holds import running_users
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict, soonest
+from manager.volumes.claims import is_missing
+from manager.volumes.histories import history_id, records_histories, restored
+from manager.volumes.holds import running_users
 
 FETCHES_PER_NODE_MAX: Final = 2
 CHANGES_PER_LOOK_MAX: Final = 100

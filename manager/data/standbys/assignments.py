@@ -4,9 +4,9 @@ from common.model.node import share_address
 from common.model.standby import Standby
 from common.protocol.volume_messages import AssignedPromotion, AssignedStandby
 from manager.data.recovery.retirement import is_superseded
-from manager.data.volumes.assignments import images_of, tasks_of_standby
-from manager.data.volumes.standbys import is_used_by_recovery
 from manager.store.state import State
+from manager.volumes.assignments import images_of, tasks_of_standby
+from manager.volumes.standbys import is_used_by_recovery
 
 
 def standby_assignments(state: State, node_id: str) -> tuple[AssignedStandby, ...]:

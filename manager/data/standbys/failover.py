@@ -19,14 +19,14 @@ from common.services.standby_labels import failover_seconds, max_loss_seconds
 from common.text.spans import exact_span
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
-from manager.data.volumes.claims import name_of_node
-from manager.data.volumes.groups import VolumeGroup, groups_on
-from manager.data.volumes.holds import running_writers
-from manager.data.volumes.lineage import rolled_back_at
-from manager.data.volumes.standbys import complete_standby, is_available, unprepared_writer
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
+from manager.volumes.claims import name_of_node
+from manager.volumes.groups import VolumeGroup, groups_on
+from manager.volumes.holds import running_writers
+from manager.volumes.lineage import rolled_back_at
+from manager.volumes.standbys import complete_standby, is_available, unprepared_writer
 
 RECHECK_SECONDS: Final = 2.0
 """How often a failover that waits is planned again."""

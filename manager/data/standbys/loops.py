@@ -10,11 +10,11 @@ from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes
-from manager.data.volumes.assignments import copies_of_changed_service
-from manager.data.volumes.standbys import wants_standby
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.assignments import copies_of_changed_service
+from manager.volumes.standbys import wants_standby
 
 
 class StandbyPlacementLoop:

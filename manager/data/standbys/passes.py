@@ -7,19 +7,19 @@ from common.aio.backoff import backoff_seconds
 from common.model.node import NodeState
 from common.model.standby import FREEZES_KEPT, Standby
 from manager.data.standbys.targets import FAILURES_MAX
-from manager.data.volumes.claims import is_missing, is_node_lost, name_of_node
-from manager.data.volumes.groups import VolumeGroup
-from manager.data.volumes.holds import hold_of_move
-from manager.data.volumes.standbys import (
+from manager.store.changes import Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.volumes.claims import is_missing, is_node_lost, name_of_node
+from manager.volumes.groups import VolumeGroup
+from manager.volumes.holds import hold_of_move
+from manager.volumes.standbys import (
     copied_group,
     is_used_by_move,
     is_used_by_recovery,
     standbys_of,
     wanted_interval,
 )
-from manager.store.changes import Update
-from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 
 FROZEN_SHARE_MAX: Final = 0.01
 """The share of the time for which passes may freeze a service."""

@@ -9,10 +9,13 @@ from common.model.standby import Standby, StandbyProgress, StandbyVolume
 from common.model.volume import StaleReason
 from manager.data.recovery.retirement import is_superseded, release, retire
 from manager.data.standbys import targets
-from manager.data.volumes.claims import is_missing, is_node_lost
-from manager.data.volumes.groups import VolumeGroup, groups_on, suits_all
-from manager.data.volumes.histories import history_id, history_of
-from manager.data.volumes.standbys import (
+from manager.store.changes import Change, Create, Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.volumes.claims import is_missing, is_node_lost
+from manager.volumes.groups import VolumeGroup, groups_on, suits_all
+from manager.volumes.histories import history_id, history_of
+from manager.volumes.standbys import (
     copied_group,
     has_lost_source,
     is_used_by_move,
@@ -21,9 +24,6 @@ from manager.data.volumes.standbys import (
     standbys_of,
     wanted_interval,
 )
-from manager.store.changes import Change, Create, Update
-from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 
 RECHECK_SECONDS: Final = 10.0
 """How often the other nodes are looked at: one may have joined, or have room again."""

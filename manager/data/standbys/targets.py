@@ -12,10 +12,10 @@ from common.services.constraints import attribute
 from manager.data.moves.checks import target_obstacle, why_not_ready
 from manager.data.moves.planner import Refusal, refusals_text
 from manager.data.recovery.targets import promotion_obstacle
-from manager.data.volumes.claims import CLAIMS_PER_TASK_MAX, is_left_by_move
-from manager.data.volumes.groups import VolumeGroup
 from manager.scheduler.requirements import requirement_from
 from manager.store.state import State
+from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_left_by_move
+from manager.volumes.groups import VolumeGroup
 
 STANDBYS_PER_NODE_MAX: Final = 100
 """As a source and as a target, each. Together they fit into one report."""

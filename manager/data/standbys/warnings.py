@@ -4,11 +4,11 @@ from itertools import islice
 
 from common.model.service import Service
 from manager.data.standbys import targets
-from manager.data.volumes.claims import has_options, is_node_lost
-from manager.data.volumes.groups import group_of
-from manager.data.volumes.standbys import standbys_of, wanted_interval
-from manager.data.volumes.warnings import WARNINGS_MAX
 from manager.store.state import State
+from manager.volumes.claims import has_options, is_node_lost
+from manager.volumes.groups import group_of
+from manager.volumes.standbys import standbys_of, wanted_interval
+from manager.volumes.warnings import WARNINGS_MAX
 
 
 def unplaced_warnings(state: State, service: Service) -> list[str]:

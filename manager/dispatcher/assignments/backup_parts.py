@@ -10,8 +10,8 @@ from common.protocol.volume_messages import AssignedPart
 from common.restic.layout import derive_root_key, parse_password, volume_key, volume_repository
 from common.restic.storage import parse_environment
 from common.services.backup_labels import FREEZE_SECONDS, freeze_seconds
-from manager.data.volumes.claims import tasks_mounting
 from manager.store.state import State
+from manager.volumes.claims import tasks_mounting
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)

@@ -10,8 +10,8 @@ from typing import Any, Final, Generic, Never, TypeVar
 
 from common.protocol.messages import KindAssignment
 from common.system.clock import Clock
+from manager.cluster.rate_limit import TokenBucket
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.rate_limit import TokenBucket
 from manager.store.state import State
 from manager.store.watch import Changed
 

@@ -14,10 +14,10 @@ from common.protocol.load_messages import (
 from common.services.measures import Measure, measures_of
 from common.services.scaling import is_asleep
 from common.system.clock import Clock
+from manager.autoscaling.measurements import Measurements
+from manager.autoscaling.transitions import woken
 from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.load.measurements import Measurements
-from manager.load.transitions import woken
 from manager.routes.routers import is_router
 from manager.store.changes import Update
 from manager.store.state import State

@@ -1,10 +1,10 @@
 """The assignment kinds that the dispatcher sends besides tasks."""
 
 from common.system.clock import Clock
+from manager.autoscaling.measurements import Measurements
 from manager.dispatcher.assignments import volumes
 from manager.dispatcher.assignments.exchange import AssignmentKind
 from manager.dispatcher.assignments.load import load_kind
-from manager.load.measurements import Measurements
 
 
 def assignment_kinds(measurements: Measurements, clock: Clock) -> tuple[AssignmentKind, ...]:

@@ -14,14 +14,14 @@ from common.protocol.volume_messages import (
 )
 from manager.data.restores.assignments import restore_assignments
 from manager.data.standbys.assignments import standby_assignments
-from manager.data.volumes.assignments import affected_nodes, volume_assignments
-from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
 from manager.dispatcher.backup_reports import part_updates
 from manager.dispatcher.progress_reports import move_updates, restore_updates, standby_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.dispatcher.volume_reports import inventory_updates
 from manager.store.state import State
+from manager.volumes.assignments import affected_nodes, volume_assignments
+from manager.volumes.claims import tracks_volumes
 
 if TYPE_CHECKING:
     from manager.dispatcher.assignments.backup_parts import PartAssigner

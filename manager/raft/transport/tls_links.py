@@ -19,6 +19,7 @@ from typing import Final, Never
 from aiohttp import web
 
 from common.aio.backoff import delays
+from common.cluster_listener import Access, Caller, ClusterRoute
 from common.encoding.codec import CodecError
 from common.errors import (
     ConflictError,
@@ -33,7 +34,6 @@ from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.upgrade import StreamTarget, UpgradeRefusedError, accept, dial, serve
 from common.system.clock import Clock
 from common.text.connection_errors import reason_of
-from manager.cluster_listener import Access, Caller, ClusterRoute
 from manager.raft.membership import MEMBER_ID_DIGITS, Peer, RaftStatus
 from manager.raft.transport.links import LINK_BUFFER_BYTES_MAX
 from manager.raft.transport.messages import FRAME_BYTES_MAX, Message, Removed, pack, unpack

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from common.cache import BoundedCache
 from common.pki.identity import credential_id_in
-from manager.rate_limit import TokenBucket
+from manager.cluster.rate_limit import TokenBucket
 
 CONNECTIONS_PER_CREDENTIAL_MAX: Final = 64
 CONNECTIONS_PER_ADDRESS_MAX: Final = 16

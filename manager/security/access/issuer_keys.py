@@ -17,10 +17,10 @@ from yarl import URL
 
 from common.errors import InvalidInputError, UnauthorizedError, UnavailableError
 from common.model.access import TrustSpec
+from common.network.http_proxy import proxy_for
 from common.pki.web_tls import client_context
 from common.system.clock import Clock
 from manager.security.access.identity_token import ALGORITHM
-from manager.security.access.proxy import proxy_for
 
 FETCH_SECONDS_MAX: Final = 8.0
 """For both documents. The API port closes an anonymous connection after 20 s."""

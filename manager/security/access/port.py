@@ -18,7 +18,7 @@ from common.model.cluster import Cluster
 from common.pki.api_certificates import api_server_context
 from common.protocol.acceptor import AcceptBounds, Acceptor, bound_tcp, start_listening
 from common.system.clock import Clock
-from manager.ca.roots import issuing_root, trust_of
+from manager.cluster.node_ca.roots import issuing_root, trust_of
 from manager.security.access.gate import Gate
 from manager.store.changes import Update
 from manager.store.store import Store

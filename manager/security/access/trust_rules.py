@@ -1,6 +1,5 @@
 """Trust rules: their validation, and the changes for a login and for their removal. Pure."""
 
-import ipaddress
 import re
 from dataclasses import replace
 from typing import Final
@@ -14,6 +13,7 @@ from common.errors import (
     TooManyRequestsError,
 )
 from common.model.access import AccessRole, Credential, TrustRule, TrustSpec
+from common.network.addresses import is_loopback
 from manager.security.access import credentials
 from manager.security.access.ci_jobs import PROVIDERS, printable
 from manager.store.changes import Change, Create, Delete, Update
@@ -104,14 +104,6 @@ def _check_issuer(spec: TrustSpec) -> None:
         raise InvalidInputError(
             "the issuer's CA must be at most 32 KiB of certificates, and no key"
         )
-
-
-def is_loopback(host: str) -> bool:
-    """Whether the host of a URL is this machine."""
-    try:
-        return ipaddress.ip_address(host.strip("[]")).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def warnings_for(spec: TrustSpec) -> list[str]:

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from common.cache import BoundedCache
-from manager.rate_limit import TokenBucket
+from manager.cluster.rate_limit import TokenBucket
 from manager.security.audit.record import Record, Result, line_of
 from manager.security.audit.segments import Partition
 

@@ -25,7 +25,7 @@ from manager.security.policy.ownership import GRANT_OF, Ownership
 from manager.security.policy.rules import Subject, subject_of
 from manager.security.policy.scope import controls
 from manager.security.policy.specs import check_spec, is_allowed
-from manager.stacks.history import history_of, numbered, saved_spec, services_of
+from manager.services.stacks.history import history_of, numbered, saved_spec, services_of
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.kinds import KINDS, StoredObject
 from manager.store.state import State

@@ -92,4 +92,6 @@ def test_the_manual_names_what_swarmctl_needs_on_alpine() -> None:
         for one in declared
         if (name := re.split("[<>=]", one)[0]) not in DAEMON_ONLY
     ]
-    assert f"pip install {' '.join(expected)}\n" in (ROOT / "docs/swarmctl.md").read_text()
+    assert (
+        f"pip install {' '.join(expected)}\n" in (ROOT / "docs/reference/swarmctl.md").read_text()
+    )

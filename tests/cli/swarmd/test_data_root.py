@@ -7,7 +7,7 @@ import pytest
 
 from cli.swarmd.data_root import RULES, rule_of
 
-MANUAL = Path(__file__).parents[3] / "docs" / "data-root.md"
+MANUAL = Path(__file__).parents[3] / "docs/reference/data-root.md"
 
 
 @pytest.mark.parametrize(

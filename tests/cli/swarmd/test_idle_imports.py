@@ -43,8 +43,9 @@ print(json.dumps({
 LOADED_ON_FIRST_USE = {
     "manager.api.overview", "manager.api.audit", "manager.security.audit.reading",
     "manager.api.restores", "manager.api.swarm_restore", "manager.api.webhook", "manager.api.usage",
-    "prometheus_client", "manager.metrics", "common.metrics.reports", "worker.metrics.monitor",
-    "manager.api.backups", "manager.data.backups.runner", "manager.data.backups.transitions", "manager.health.backups",
+    "prometheus_client", "manager.status.metrics", "common.metrics.reports", "worker.metrics.monitor",
+    "manager.api.backups", "manager.data.backups.runner", "manager.data.backups.transitions",
+    "manager.status.problems.backups",
     "jwt", "manager.security.access.identity_token", "manager.security.access.issuer_keys",
     "google.protobuf", "grpclib", "h2", "worker.api.buildkit.control", "worker.api.buildkit.session",
     "worker.volumes.moves.source", "worker.volumes.moves.target", "worker.volumes.transfer.session", "xxhash",
@@ -53,8 +54,8 @@ LOADED_ON_FIRST_USE = {
     "worker.api.access", "worker.images.confined", "worker.images.registry.address_filter",
     "worker.build.pipeline", "worker.build.solve", "worker.build.dockerfile", "worker.build.context.git",
     "worker.api.build", "worker.api.attach", "worker.api.lifecycle", "worker.api.parse.wire", "worker.api.stats",
-    "acme", "requests", "manager.certificates.loop", "manager.routes.certificates", "manager.api.routes_list",
-    "manager.api.services", "manager.api.logs", "manager.api.trust", "manager.health.survey", "difflib",
+    "acme", "requests", "manager.routes.tls.loop", "manager.routes.certificates", "manager.api.routes_list",
+    "manager.api.services", "manager.api.logs", "manager.api.trust", "manager.status.problems.survey", "difflib",
 }  # fmt: skip
 NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click"}
 OWN_PACKAGES = ("cli.", "common.", "manager.", "worker.")
@@ -75,7 +76,7 @@ def idle(tmp_path_factory):
 
 
 def test_an_idle_daemon_has_not_imported_unused_features(idle):
-    assert {"worker.api.routing", "manager.api.routing"} <= idle["modules"].keys()
+    assert {"worker.api.endpoints", "manager.api.endpoints"} <= idle["modules"].keys()
     assert idle["modules"].keys() & (LOADED_ON_FIRST_USE | NEVER_LOADED) == set()
 
 

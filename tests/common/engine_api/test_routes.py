@@ -9,13 +9,13 @@ from aiohttp import web
 from common.access.audit import quiet
 from common.access.rulings import ANY_ROLE
 from common.engine_api.routes import LOCAL, Route, lazily
-from manager.api import routing as manager_routing
+from manager.api import endpoints as manager_routing
 from tests.support.api_client import api_client
 from tests.support.api_swarm import api_swarm
 from tests.support.confined_node import confined_node
 from tests.support.fake_registries import transfers
 from tests.support.local_node import local_node
-from worker.api import routing as worker_routing
+from worker.api import endpoints as worker_routing
 
 
 class Greeter:

@@ -14,7 +14,7 @@ from common.model.task import ContainerStatus, OutputLine, TaskOutput, TaskState
 from common.model.task_errors import CONTAINER_REMOVED
 from common.protocol.messages import LogLine
 from manager.api import services
-from manager.logbroker.gone import DELETED, node_removed
+from manager.dispatcher.logbroker.gone import DELETED, node_removed
 from manager.store.changes import Update
 from tests.support.api_swarm import NOW, ApiSwarm, task_of
 from tests.support.builders import service

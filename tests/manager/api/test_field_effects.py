@@ -29,12 +29,12 @@ from common.pki.identity import PeerIdentity
 from common.protocol.messages import PROTOCOL_VERSION, AttachNetwork, Register
 from common.protocol.network_records import NetworkRecord, NodeRecord, ServiceRecord
 from common.services.template import facts_of
-from manager.ca.roots import sign_certificate
-from manager.control.loop import run_together
-from manager.control.registry import run_loops
+from manager.cluster.control_loop import run_together
+from manager.cluster.node_ca.roots import sign_certificate
 from manager.dispatcher.assignments.assignment_set import AssignmentSet
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.network_attachments import attachment_task
+from manager.node import run_loops
 from tests.manager.api.test_every_field import (
     CONTAINER,
     EFFECT,

@@ -14,7 +14,7 @@ from common.model.task import ContainerStatus, TaskState, TaskStatus
 from common.services.depends_on import LABEL as DEPENDS_ON
 from manager.api.jobs import QUERIES_MAX
 from manager.orchestrator.service_loop import ServiceLoop
-from manager.stacks.loop import ReleaseLoop
+from manager.services.stacks.loop import ReleaseLoop
 from manager.store.changes import ObserveTask, Update
 from tests.support.api_swarm import service_body
 

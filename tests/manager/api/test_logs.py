@@ -14,8 +14,8 @@ from common.model.service import Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
 from common.protocol.messages import LogLine
 from manager.api.interfaces import LogSelection
-from manager.logbroker.broker import INCOMPLETE
-from manager.logbroker.follow import RETRY_SECONDS, TOLD_AFTER_ATTEMPTS
+from manager.dispatcher.logbroker.broker import INCOMPLETE
+from manager.dispatcher.logbroker.follow import RETRY_SECONDS, TOLD_AFTER_ATTEMPTS
 from manager.store.changes import Create, Delete
 from tests.support.api_swarm import NOW, ApiSwarm, task_of
 from tests.support.fake_clock import settle

@@ -9,9 +9,9 @@ import pytest
 
 from common.features import SUPPORTED
 from common.model.service import OneOff
-from manager.control.registry import run_loops
-from manager.one_off.loop import LEASE_SECONDS
+from manager.node import run_loops
 from manager.orchestrator.spec_changes import auth_of, image_of
+from manager.services.one_off.loop import LEASE_SECONDS
 from manager.store.changes import Update
 from tests.support.api_swarm import ApiSwarm, service_body
 

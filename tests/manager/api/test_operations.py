@@ -9,8 +9,8 @@ from common.errors import NoLeaderError
 from common.model.service import Replicated
 from common.operation import BYTES, OperationState, Row, Status, from_json, to_json
 from manager.api import operations, services
-from manager.operations import rollouts
-from manager.operations.kind import MODULES, kind_named
+from manager.status.progress import rollouts
+from manager.status.progress.kind import MODULES, kind_named
 from manager.store.changes import Update
 from manager.store.confirmation import MissingImage, Unconfirmed
 from tests.support.api_swarm import NOW, task_of

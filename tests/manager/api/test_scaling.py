@@ -8,8 +8,8 @@ from common.features import REQUESTS, SUPPORTED
 from common.labels import table
 from common.services.scaling import wanted_replicas
 from manager.api.overview.records import service_record
-from manager.load.transitions import put_to_sleep, scaled
-from manager.metrics.swarm_series import SwarmSeries
+from manager.autoscaling.transitions import put_to_sleep, scaled
+from manager.status.metrics.swarm_series import SwarmSeries
 from manager.store.changes import Update
 from tests.support.api_swarm import api_swarm, service_body
 

@@ -6,8 +6,8 @@ import pytest
 
 from common.model.node import NodeState
 from common.model.standby import Standby, StandbyProgress, StandbyVolume
-from manager.data.volumes.histories import history_of
 from manager.store.changes import Update
+from manager.volumes.histories import history_of
 from tests.support.standby_site import FAILOVER, LEASE, STANDBY
 from tests.support.two_stacks import spec, two_stacks, volume
 from tests.support.volume_builders import new_node

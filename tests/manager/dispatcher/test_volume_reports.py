@@ -14,9 +14,9 @@ from common.model.volume import (
     VolumeMove,
 )
 from common.protocol.volume_messages import VolumeInventory
-from manager.data.volumes.assignments import is_copied_to, volume_assignments
 from manager.dispatcher.progress_reports import move_updates
 from manager.dispatcher.volume_reports import inventory_updates
+from manager.volumes.assignments import is_copied_to, volume_assignments
 from tests.support.builders import applied, node, state_of, task
 from tests.support.volume_builders import DB, copy, mounting, tracking
 

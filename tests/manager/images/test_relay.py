@@ -11,7 +11,7 @@ from common.errors import ForbiddenError, InvalidInputError, UnavailableError
 from common.protocol.byte_stream import BOUNDS
 from common.protocol.image_messages import SendBlob
 from common.protocol.stream import FramedStream
-from manager.forwarding.node_tunnel import DialBacks
+from manager.cluster.forwarding.node_tunnel import DialBacks
 from manager.images.relay import (
     RELAYED_MAX,
     RELAYED_PER_READER_MAX,

@@ -10,6 +10,7 @@ import pytest
 from common.events import EventLog
 from common.model.node import Node, NodeState
 from common.protocol.messages import PROTOCOL_VERSION, KindAssignment, KindReport
+from manager.autoscaling.measurements import Measurements
 from manager.dispatcher.assignments.exchange import (
     ENTRIES_PER_UPDATE,
     UPDATES_BURST,
@@ -18,7 +19,6 @@ from manager.dispatcher.assignments.exchange import (
 )
 from manager.dispatcher.assignments.registry import assignment_kinds
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.load.measurements import Measurements
 from manager.store.changes import Create, Update
 from tests.support.agent_world import NODE, World
 from tests.support.fake_clock import FakeClock, settle

@@ -21,8 +21,8 @@ from common.model.node import Engine, Node, NodeDescription, Plugin
 from common.model.task import Task, TaskState
 from common.protocol.channel import Channel, ChannelClosedError, LocalChannel, local_channel
 from common.protocol.network_records import EndpointRecord, Record
-from manager.control.registry import run_loops
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.node import run_loops
 from manager.store.changes import Create
 from manager.store.store import memory_store
 from tests.support.fake_clock import FakeBootClock, FakeClock, settle

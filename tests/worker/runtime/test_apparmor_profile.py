@@ -1,4 +1,4 @@
-"""The AppArmor profile of containers, with a parser of a few lines; the kernel's word is in docs/confinement.md."""
+"""The AppArmor profile of containers, with a small parser; for real kernels see docs/reference/confinement.md."""
 
 import re
 from pathlib import Path

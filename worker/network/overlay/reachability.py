@@ -2,7 +2,7 @@
 
 Probes are Ethernet frames that swarmd answers. They take the path of container traffic, but no rule about ICMP
 affects them. Peers are chosen symmetrically, so that the managers can require both ends to report a broken path
-(``manager/health/addresses.py``).
+(``manager/status/problems/addresses.py``).
 """
 
 import logging

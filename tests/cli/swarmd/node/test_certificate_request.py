@@ -11,7 +11,7 @@ from common.model.cluster import Cluster, RootCa
 from common.model.node import Node, NodeSpec, Role
 from common.pki.authority import new_request
 from common.pki.certificate import facts_of
-from manager.ca.renewals import Renewals
+from manager.cluster.node_ca.renewals import Renewals
 from manager.raft.log import Log
 from manager.store.changes import Create
 from manager.store.replica import Replica

@@ -23,7 +23,7 @@ from common.protocol.messages import (
     SessionRefused,
 )
 from common.protocol.upgrade import UpgradeRefusedError
-from manager.forwarding.session_relay import PASS_ON
+from manager.cluster.forwarding.session_relay import PASS_ON
 from manager.raft.membership import Peer
 from tests.support.fake_clock import FakeClock
 

@@ -16,8 +16,8 @@ from manager.api.render import backups as render
 from manager.data.backups import dumps
 from manager.data.backups.check import check_storage
 from manager.data.backups.records import failures_of
-from manager.operations.backups import backup_status
-from manager.operations.kind import Query
+from manager.status.progress.backups import backup_status
+from manager.status.progress.kind import Query
 from manager.store.changes import Delete, Update
 from tests.manager.data.backups.test_runs import DUMP, assert_only_needed_snapshots, create, swarm
 from tests.support.fake_backups import FakeBackups

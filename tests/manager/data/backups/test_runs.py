@@ -30,7 +30,7 @@ from manager.data.backups.records import failures_of, snapshots_of
 from manager.data.moves import requests
 from manager.data.recovery.giving_up import give_up
 from manager.data.restores.rolled_back_state import rolled_back_objects
-from manager.health.survey import Survey
+from manager.status.problems.survey import Survey
 from manager.store.changes import Delete, Update
 from manager.store.snapshot import unpack_snapshot
 from tests.stories.volume_commands import mount_of

@@ -21,7 +21,7 @@ from common.services.volume_labels import DRAIN_VOLUMES
 from manager.data.moves import requests, transitions
 from manager.data.moves.drains import with_spec
 from manager.data.moves.planner import Plan, plan
-from manager.data.volumes.groups import group_of
+from manager.volumes.groups import group_of
 from tests.support.builders import NOW, applied, node, task
 from tests.support.volume_builders import DB, copy, mounting, new_node, tracking
 

@@ -8,8 +8,8 @@ from common.errors import ConflictError
 from common.model.node import Availability, NodeState
 from common.model.service import Outcome
 from common.model.stack import STACK_LABEL
-from manager.data.volumes.inventory import Inventory
 from manager.store.changes import Delete, Update
+from manager.volumes.inventory import Inventory
 from tests.manager.data.recovery.test_node_recovery import OLD, site
 
 SHOP = {STACK_LABEL: "shop"}

@@ -22,12 +22,12 @@ from manager.data.recovery.plan import (
 from manager.data.recovery.start import start
 from manager.data.restores.assignments import restore_assignments
 from manager.data.restores.rolled_back_state import rolled_back_objects
-from manager.data.volumes.histories import history_of
-from manager.data.volumes.warnings import service_warnings
-from manager.health.survey import Survey
-from manager.operations.kind import Query
-from manager.operations.recoveries import recovery_status
+from manager.status.problems.survey import Survey
+from manager.status.progress.kind import Query
+from manager.status.progress.recoveries import recovery_status
 from manager.store.changes import Create
+from manager.volumes.histories import history_of
+from manager.volumes.warnings import service_warnings
 from tests.support.restoring import is_running, swarm
 
 OLD = ["a data 1", "a wal 1"]

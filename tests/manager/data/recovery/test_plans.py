@@ -8,7 +8,7 @@ from common.errors import ConflictError
 from common.model.node import NodeState
 from common.model.volume import Staleness, StaleReason
 from manager.data.recovery.plan import Wanted, plan
-from tests.manager.data.volumes.test_data_inventory import EMPTY, FIRST, backup
+from tests.manager.volumes.test_data_inventory import EMPTY, FIRST, backup
 from tests.support.volume_builders import DB, copy, mounting, new_node, tracking
 
 LOST = new_node("n1", state=NodeState.DOWN), copy("n1", DB, history=FIRST), backup(10, FIRST)

@@ -9,8 +9,8 @@ from common.model.node import Role
 from common.model.service import Replicated
 from manager.data.moves import requests as moves
 from manager.data.restores.rolled_back_state import rolled_back_objects
-from manager.data.volumes.claims import is_outdated
-from manager.data.volumes.problems import volume_problems
+from manager.volumes.claims import is_outdated
+from manager.volumes.problems import volume_problems
 from tests.support.restoring import Swarm, swarm
 
 

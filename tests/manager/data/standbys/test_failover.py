@@ -14,14 +14,14 @@ from manager.api.events import tell_swarm_events
 from manager.data.moves import requests
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import plan_in_progress, recovery_of
-from manager.data.volumes.histories import history_id
-from manager.data.volumes.warnings import abandonment_warnings, service_warnings
-from manager.operations import rollouts
-from manager.operations.kind import Query
-from manager.operations.recoveries import recovery_status
 from manager.orchestrator import transitions
+from manager.status.progress import rollouts
+from manager.status.progress.kind import Query
+from manager.status.progress.recoveries import recovery_status
 from manager.store.changes import Update
 from manager.store.snapshot import unpack_snapshot
+from manager.volumes.histories import history_id
+from manager.volumes.warnings import abandonment_warnings, service_warnings
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.support.standby_site import FAILOVER, LEASE, STANDBY, site
 

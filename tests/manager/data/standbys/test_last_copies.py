@@ -11,12 +11,12 @@ from common.model.volume import StaleReason
 from manager.api.volumes import forget_on_removed_node
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import recovery_of
-from manager.data.volumes.histories import history_id
-from manager.data.volumes.warnings import abandonment_warnings
-from manager.operations.kind import Query
-from manager.operations.recoveries import recovery_status
+from manager.status.progress.kind import Query
+from manager.status.progress.recoveries import recovery_status
 from manager.store.changes import Delete
 from manager.store.snapshot import unpack_snapshot
+from manager.volumes.histories import history_id
+from manager.volumes.warnings import abandonment_warnings
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.support.fake_disks import FakeVolume
 from tests.support.standby_site import FAILOVER, STANDBY, site

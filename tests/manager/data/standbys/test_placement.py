@@ -12,7 +12,7 @@ from common.model.standby import StandbyProgress
 from manager.data.standbys.assignments import standby_assignments
 from manager.dispatcher.progress_reports import standby_updates
 from manager.images.grants import needs_image
-from manager.metrics.swarm_series import SwarmSeries
+from manager.status.metrics.swarm_series import SwarmSeries
 from manager.store.changes import Delete, Update
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.stories.volume_commands import mount_of

@@ -14,6 +14,7 @@ import pytest
 from typing_extensions import override
 
 import manager.raft.transport.tls_links as module
+from common.cluster_listener import ClusterListener
 from common.errors import SwarmdError
 from common.model.node import Role
 from common.pki.files import Tls
@@ -21,7 +22,6 @@ from common.pki.identity import PeerIdentity
 from common.protocol.stream import FramedStream
 from common.protocol.upgrade import StreamTarget, UpgradeRefusedError, dial
 from common.system.clock import SystemClock
-from manager.cluster_listener import ClusterListener
 from manager.raft.membership import Peer, RaftStatus
 from manager.raft.transport.links import LINK_BUFFER_BYTES_MAX, Links
 from manager.raft.transport.messages import (

@@ -23,7 +23,7 @@ from manager.security.policy.admission import admit
 from manager.security.policy.events import is_visible
 from manager.security.policy.scope import on_node
 from manager.security.policy.specs import REFUSALS_MAX
-from manager.stacks import history, releases, restore
+from manager.services.stacks import history, releases, restore
 from manager.store.changes import Delete, SetDesiredState, Update
 from tests.support.api_swarm import NOW, task_of
 from tests.support.fake_swarm import NODE_ID

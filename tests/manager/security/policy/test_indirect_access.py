@@ -11,7 +11,7 @@ from common.services.template import Facts, expand_spec
 from manager.orchestrator import transitions
 from manager.orchestrator.convergence import Finding
 from manager.orchestrator.tasks import new_task, with_revision_of
-from manager.stacks import releases
+from manager.services.stacks import releases
 from manager.store.changes import Update
 from tests.support.api_swarm import NOW
 from tests.support.two_stacks import deployer, spec

@@ -10,7 +10,7 @@ import pytest
 from common.access.rulings import ADMIN_ONLY
 from common.model.routes import ROUTING_ID, Routing
 from common.protocol.image_messages import HeldImage, HeldImages
-from manager.certificates.local_ca import new_ca
+from manager.routes.tls.local_ca import new_ca
 from tests.support.acme_world import PRIVATE, own
 from tests.support.api_swarm import NOW
 from tests.support.fake_swarm import NODE_ID

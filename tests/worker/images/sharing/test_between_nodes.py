@@ -12,12 +12,12 @@ from aiohttp import web
 
 import worker.images.sharing.client as client_module
 import worker.images.sharing.server as server_module
+from common.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
 from common.errors import UnavailableError
 from common.model.node import Role
 from common.protocol.byte_stream import BOUNDS, ByteStream
 from common.protocol.image_messages import BlobSource
 from common.system.clock import SystemClock
-from manager.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
 from tests.support.archives import digest
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_nodes import FakeManagers, FakeNodes

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
+from common.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
 from common.errors import UnavailableError
 from common.events import EventLog
 from common.images.oci import ImageManifest, parse_manifest
@@ -16,7 +17,6 @@ from common.images.reference import parse_reference
 from common.model.node import Role
 from common.protocol.image_messages import BlobFound, BlobSource, ImageFound
 from common.system.clock import SystemClock
-from manager.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
 from tests.support.archives import digest, file, tar
 from tests.support.fake_nodes import FakeManagers, FakeNodes
 from tests.support.fake_registries import FakeRegistries

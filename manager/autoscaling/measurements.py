@@ -1,0 +1,193 @@
+"""The nodes' latest reports on the load of services. They are only in the leader's memory."""
+
+import math
+from collections import defaultdict, deque
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from common.model.service import Outcome, Service
+from common.model.task import Task, TaskState
+from common.protocol.load_messages import REPORT_SECONDS, LoadReport, ServiceTraffic, TaskResponses
+from common.services.measures import Measure, measures_of
+from common.services.revisions import (
+    current_revision,
+    is_under_way,
+    last_good_revision,
+    revision_of_task,
+)
+from manager.autoscaling.view import SAMPLES_AVERAGED, Interval, Load, Responses
+from manager.routes.routers import is_router, is_serving, selected_nodes
+from manager.store.state import State
+
+FRESH_SECONDS: Final = 3 * REPORT_SECONDS
+"""After this time without a report, data is missing."""
+BASELINE_INTERVALS_MAX, ROLLOUT_INTERVALS_MAX = 150, 900
+"""The intervals with responses that are kept between rollouts, and during one."""
+BASELINE_SECONDS_MAX: Final = BASELINE_INTERVALS_MAX * REPORT_SECONDS
+"""At the start of a rollout, older responses are dropped: their errors may be of an outage that has long ended."""
+VALUE_MAX: Final = 10_000_000
+"""A report's entry with a larger number is ignored."""
+
+
+class _Gauge:
+    """The last samples of one source."""
+
+    def __init__(self) -> None:
+        self._samples: deque[float] = deque(maxlen=SAMPLES_AVERAGED)
+        self.since = self.at = -math.inf
+
+    def add(self, value: float, now: float) -> None:
+        if not self.is_fresh(now):
+            self._samples.clear()
+            self.since = now
+        self._samples.append(value)
+        self.at = now
+
+    def is_fresh(self, now: float) -> bool:
+        return now - self.at <= FRESH_SECONDS
+
+    @property
+    def mean(self) -> float:
+        return sum(self._samples) / len(self._samples)
+
+
+class _ResponseLog:
+    """The responses of the current attempt at a rollout, and of the release that it replaces."""
+
+    def __init__(self) -> None:
+        self._intervals: list[tuple[float, Interval]] = []
+        """Each with its start."""
+        self._interval_ends_at = -math.inf
+        self._attempt = 0
+        """The version of the revision that is new in the intervals."""
+        self._baseline = 0
+        """The number of the revision that is old in them."""
+
+    def add(self, service: Service, task: Task, found: Responses, now: float) -> None:
+        self._follow(service, now)
+        revision = revision_of_task(service, task)
+        is_replaced = task.revision < self._baseline and task.desired_state > TaskState.RUNNING
+        if is_replaced or (revision is not None and revision.outcome is Outcome.FAILED):
+            return
+        if not self._intervals or now >= self._interval_ends_at:
+            self._intervals.append((now, Interval()))
+            self._interval_ends_at = now + REPORT_SECONDS
+            kept = ROLLOUT_INTERVALS_MAX if is_under_way(service) else BASELINE_INTERVALS_MAX
+            del self._intervals[:-kept]
+        at, (old, new) = self._intervals[-1]
+        is_new = is_under_way(service) and task.revision == current_revision(service).number
+        added = Interval(old, new.plus(found)) if is_new else Interval(old.plus(found), new)
+        self._intervals[-1] = at, added
+
+    def intervals(self, service: Service, now: float) -> tuple[Interval, ...]:
+        self._follow(service, now)
+        return tuple(one for _, one in self._intervals)
+
+    def _follow(self, service: Service, now: float) -> None:
+        """The errors of a release that was rolled back or fixed must not excuse a later one."""
+        current = current_revision(service)
+        good = None if current.outcome is Outcome.SUCCEEDED else last_good_revision(service)
+        if (baseline := (good or current).number) != self._baseline:
+            self._baseline, self._intervals = baseline, []
+        if current.version != self._attempt:
+            self._intervals = [
+                (at, Interval(one.old))
+                for at, one in self._intervals
+                if one.old.total and now - at <= BASELINE_SECONDS_MAX
+            ]
+            self._attempt, self._interval_ends_at = current.version, -math.inf
+
+
+class _ServiceLoad:
+    """The reports on one service."""
+
+    def __init__(self) -> None:
+        self._routers: defaultdict[str, _Gauge] = defaultdict(_Gauge)
+        self._used_at = -math.inf
+        """The last time at which it had a request, or may have had one."""
+        self.cores: defaultdict[str, _Gauge] = defaultdict(_Gauge)
+        self.responses = _ResponseLog()
+
+    def add_traffic(self, node_id: str, traffic: ServiceTraffic, now: float) -> None:
+        self._routers[node_id].add(traffic.concurrency, now)
+        self._used_at = max(self._used_at, now - traffic.idle_seconds)
+
+    def load(self, service: Service, routers: Sequence[str], now: float) -> Load:
+        for gauges in (self._routers, self.cores):
+            for key in [key for key, gauge in gauges.items() if not gauge.is_fresh(now)]:
+                del gauges[key]
+        reporting = [self._routers[one] for one in routers if one in self._routers]
+        covered, idle = None, 0.0
+        if reporting and len(reporting) == len(routers):
+            until = min(one.at for one in reporting)
+            covered = max(until - max(one.since for one in reporting), 0.0)
+            idle = max(until - self._used_at, 0.0)
+        else:
+            self._used_at = now
+        return Load(
+            covered_seconds=covered,
+            idle_seconds=idle,
+            concurrency=sum(one.mean for one in reporting),
+            cores={task_id: gauge.mean for task_id, gauge in self.cores.items()},
+            intervals=self.responses.intervals(service, now),
+        )
+
+
+class Measurements:
+    """Implements ``Loads``. The dispatcher writes them, and the control loops read them."""
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self._services: defaultdict[str, _ServiceLoad] = defaultdict(_ServiceLoad)
+
+    def clear(self) -> None:
+        """Forgets all services."""
+        self._services.clear()
+
+    def forget(self, service_id: str) -> None:
+        """The service is no longer measured."""
+        self._services.pop(service_id, None)
+
+    def take(self, state: State, node_id: str, report: LoadReport) -> None:
+        """A node counts only for the CPU of its own tasks, and for requests only if it is a router."""
+        now = self._monotonic()
+        for use in report.cpu:
+            task = state.tasks.get(use.task_id)
+            if task is None or task.node_id != node_id or not _are_plausible(use.cores):
+                continue
+            if _is_measured(state, task.service_id, Measure.CPU):
+                self._services[task.service_id].cores[task.id].add(use.cores, now)
+        if not is_router(state, node_id):
+            return
+        for one in report.traffic:
+            is_plausible = _are_plausible(one.concurrency) and one.idle_seconds >= 0
+            if is_plausible and _is_measured(state, one.service_id, Measure.TRAFFIC):
+                self._services[one.service_id].add_traffic(node_id, one, now)
+        for responses in report.responses:
+            self._take_responses(state, responses, now)
+
+    def _take_responses(self, state: State, one: TaskResponses, now: float) -> None:
+        task = state.tasks.get(one.task_id)
+        if task is None or not _are_plausible(one.errors, one.total - one.errors):
+            return
+        if _is_measured(state, task.service_id, Measure.RESPONSES):
+            service, found = state.services[task.service_id], Responses(one.total, one.errors)
+            self._services[service.id].responses.add(service, task, found, now)
+
+    def load_of(self, state: State, service: Service) -> Load:
+        """A copy. A router counts until its node is down."""
+        if service.id not in self._services:
+            return Load()
+        nodes = selected_nodes(state) if Measure.TRAFFIC in measures_of(service) else ()
+        routers = [node.id for node in nodes if is_serving(state, node)]
+        return self._services[service.id].load(service, routers, self._monotonic())
+
+
+def _is_measured(state: State, service_id: str, measure: Measure) -> bool:
+    service = state.services.get(service_id)
+    return service is not None and measure in measures_of(service)
+
+
+def _are_plausible(*values: float) -> bool:
+    """False for NaN, too."""
+    return all(0 <= value <= VALUE_MAX for value in values)

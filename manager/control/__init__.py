@@ -1,1 +1,0 @@
-"""The control loop that the orchestrator and the allocator run in."""

@@ -1,0 +1,118 @@
+"""The control loops of certificates: each host gets the one to serve, and old orders are forgotten."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Any, Final, Never
+
+from common.model.routes import AcmeOrder, RouteHost, Routing, UserCertificate
+from common.routes.hosts import patterns_of
+from common.system.clock import Clock
+from manager.cluster.control_loop import Loop, run_together
+from manager.routes.acme_limits import kept_until
+from manager.routes.certificates import plan, usable_ca
+from manager.routes.routers import routing_of
+from manager.routes.tls.jobs import Jobs, Network
+from manager.routes.tls.local_ca import issue, new_ca
+from manager.store.changes import Create, Delete, Update
+from manager.store.state import State
+from manager.store.store import Store
+from manager.store.verdict import NewId, Verdict, soonest
+from manager.store.watch import Changed
+
+QUEUED_SECONDS: Final = 60.0
+"""When a host with a queued job is reconciled again: the job may end without a change."""
+CA_SECONDS: Final = 1.0
+"""How long other hosts wait for the CA that one of them has proposed."""
+
+
+async def run_certificates(
+    store: Store, clock: Clock, new_id: NewId, network: Network | None = None
+) -> Never:
+    """Runs while this manager leads."""
+    jobs = Jobs(store, clock, new_id, network or Network())
+    loops: Iterable[Loop[Any]] = (CertificateLoop(jobs.queue), OrderExpiryLoop())
+    async with asyncio.TaskGroup() as group:
+        group.create_task(run_together(loops, store, clock, new_id))
+        group.create_task(jobs.run())
+    raise AssertionError("they run until they are cancelled")
+
+
+class CertificateLoop:
+    """Carries out ``plan``, by host name."""
+
+    name = "certificates"
+    settle_seconds = 0.0
+    kinds = (RouteHost, Routing, UserCertificate)
+
+    def __init__(self, queue_job: Callable[[str], None]) -> None:
+        self._queue_job = queue_job
+        self._ca_proposed_at = -CA_SECONDS
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All stored names."""
+        return list(state.route_hosts)
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The host itself, those that a user's certificate covers, or all after a change of a CA."""
+        old, new = changed.old, changed.new
+        if isinstance(new, RouteHost):
+            return (new.id,)
+        if isinstance(new, Routing):
+            before = (old.acme, old.local_ca) if isinstance(old, Routing) else None
+            return () if before == (new.acme, new.local_ca) else self.keys(state)
+        own = [one for one in (old, new) if isinstance(one, UserCertificate)]
+        patterns = {pattern for one in own for pattern in one.hosts}
+        names = state.route_hosts if patterns else ()
+        return [name for name in names if not patterns.isdisjoint(patterns_of(name))]
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+        """Stores the certificate and the thumbprint of one host, or queues its job."""
+        host = state.route_hosts.get(key)
+        if host is None or host.released_at:
+            return Verdict()
+        wanted = plan(state, host, now)
+        certificate = wanted.certificate
+        if certificate is None:
+            if (ca := usable_ca(state, now)) is None:
+                return self._create_ca(state, now, new_id)
+            certificate = issue(ca, key, now)
+        new = replace(host, certificate=certificate, acme_thumbprint=wanted.thumbprint)
+        if new != host:
+            return Verdict(changes=(Update(object=new),))
+        if wanted.job is None:
+            return Verdict(look_again_at=wanted.look_again_at)
+        self._queue_job(key)
+        return Verdict(look_again_at=soonest(wanted.look_again_at, now + QUEUED_SECONDS))
+
+    def _create_ca(self, state: State, now: float, new_id: NewId) -> Verdict:
+        if 0 <= now - self._ca_proposed_at < CA_SECONDS:
+            return Verdict(look_again_at=now + CA_SECONDS)
+        self._ca_proposed_at = now
+        routing = replace(routing_of(state), local_ca=new_ca(new_id(), now))
+        change = Update(object=routing) if routing.version else Create(object=routing)
+        return Verdict(changes=(change,))
+
+
+class OrderExpiryLoop:
+    """Deletes each order once it no longer counts against a rate limit."""
+
+    name = "ACME orders"
+    settle_seconds = 0.0
+    kinds = (AcmeOrder,)
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All orders."""
+        return list(state.acme_orders)
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:  # noqa: ARG002 - a Loop's
+        """The order itself."""
+        return (changed.new.id,) if changed.new else ()
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+        """Decides about one order."""
+        if (order := state.acme_orders.get(key)) is None:
+            return Verdict()
+        if now < kept_until(order):
+            return Verdict(look_again_at=kept_until(order))
+        return Verdict(changes=(Delete(table="acme_order", id=key),))

@@ -1,0 +1,1 @@
+"""What is built on the orchestrator: stack releases, one-off commands and rebalancing."""

@@ -1,0 +1,97 @@
+"""The controller of stack releases: records their outcome, carries out rollbacks, and forgets removed stacks."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from common.model.node import Node
+from common.model.service import Outcome, Service
+from common.model.stack import STACK_LABEL, Release
+from common.model.task import Task
+from manager.orchestrator.convergence import Finding
+from manager.services.stacks import releases, restore
+from manager.services.stacks.history import history_of, services_of
+from manager.services.stacks.outcome import judge
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict, soonest
+from manager.store.watch import Changed
+
+LEASE_SECONDS: Final = 30.0
+"""How long the client of a release that is not submitted yet may be silent."""
+EMPTY_STACK_SECONDS: Final = 60.0
+"""How long the last release of a stack without services is kept, so that its client can read the outcome."""
+_ABANDONED: Final = Finding(
+    Outcome.FAILED, "the client stopped responding before it submitted all services"
+)
+
+
+class ReleaseLoop:
+    """Its key is the name of a stack."""
+
+    name = "stack releases"
+    kinds = (Node, Release, Service, Task)
+    settle_seconds = 0.05
+
+    def __init__(self) -> None:
+        self._pending: dict[str, tuple[int, float]] = {}
+        """By stack: the version of its pending release, and when this leader first saw it.
+
+        So leases need no synchronized clocks. A new leader grants a full one: no client can renew during an election.
+        """
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All stacks."""
+        return list(state.stacks)
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The stack of a release or of a service; of tasks and nodes only while it has a pending release."""
+        if not state.stacks and not self._pending:
+            return ()
+        match changed.new or changed.old:
+            case Task(service_id=service_id):
+                service = state.services.get(service_id) if self._pending else None
+                name = service.spec.labels.get(STACK_LABEL, "") if service else ""
+                return (name,) if name in self._pending else ()
+            case Release(stack=name):
+                return (name,)
+            case Service():
+                both = (one for one in (changed.old, changed.new) if isinstance(one, Service))
+                names = (one.spec.labels.get(STACK_LABEL, "") for one in both)
+                return [name for name in names if name in state.stacks]
+            case _:
+                return list(self._pending)
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+        """Decides about the latest release of one stack."""
+        history = history_of(state, key)
+        if not history or history[-1].outcome is not Outcome.PENDING:
+            self._pending.pop(key, None)
+            return _forget_if_empty(state, history[-1], now) if history else Verdict()
+        release = history[-1]
+        if self._pending.get(key, (0, 0.0))[0] != release.version:
+            self._pending[key] = release.version, now
+        if release.is_rollback and not release.is_submitted:
+            return restore.advance(state, history, now, new_id)
+        finding = _verdict(state, release, self._pending[key][1] + LEASE_SECONDS, now)
+        if finding.outcome is Outcome.PENDING:
+            return Verdict(look_again_at=finding.look_again_at)
+        return Verdict(changes=tuple(releases.ended(state, release, finding, new_id)))
+
+
+def _verdict(state: State, release: Release, lease_ends_at: float, now: float) -> Finding:
+    """Unless it is atomic, a failed service does not keep the client from submitting the others."""
+    finding = judge(state, release, now)
+    has_failed = finding.outcome is Outcome.FAILED
+    if release.is_submitted or (has_failed and release.is_atomic):
+        return finding
+    if now < lease_ends_at:
+        return Finding(Outcome.PENDING, look_again_at=soonest(finding.look_again_at, lease_ends_at))
+    return finding if has_failed or finding.outcome is Outcome.SUPERSEDED else _ABANDONED
+
+
+def _forget_if_empty(state: State, latest: Release, now: float) -> Verdict:
+    if services_of(state, latest.stack):
+        return Verdict()
+    due = latest.updated_at + EMPTY_STACK_SECONDS
+    if now < due:
+        return Verdict(look_again_at=due)
+    return Verdict(changes=tuple(releases.removed(state, latest.stack)))

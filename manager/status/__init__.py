@@ -1,0 +1,1 @@
+"""What managers report: problems, the progress of operations, metrics and the webhook."""

@@ -1,0 +1,95 @@
+"""A problem of the swarm, and the wording that all checks share."""
+
+import re
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from common.model.node import Node, node_name
+from common.text.wording import abridged
+
+NAMED_MAX: Final = 3
+"""The most tasks that a reason names."""
+COMMAND_CHARACTERS_MAX: Final = 250
+
+
+class ObjectType(StrEnum):
+    """What has the problem, in the order of the list."""
+
+    NODE = "node"
+    SWARM = "swarm"
+    STACK = "stack"
+    SERVICE = "service"
+    VOLUME = "volume"
+    CREDENTIAL = "credential"
+
+
+class Severity(StrEnum):
+    """How urgent a problem is."""
+
+    CRITICAL = "critical"
+    """A service, its data or the swarm is unavailable or damaged now."""
+    WARNING = "warning"
+    """It still works, but needs attention."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Problem:
+    """One condition of one object. ``type``, ``id`` and ``kind`` identify it for as long as it lasts."""
+
+    type: ObjectType
+    id: str
+    name: str
+    kind: str
+    """For programs; docs/reference/api.md lists the values."""
+    state: str
+    severity: Severity
+    command: str
+    """What to run next, from ``swarmctl()``. It has no placeholder, and deletes no data."""
+    reasons: tuple[str, ...] = ()
+    """For people. The tasks of a service can have different reasons."""
+
+
+def swarmctl(words: str, *names: str) -> str:
+    """A command line that is safe to paste into a shell: fixed ``words``, then quoted ``names``.
+
+    Pass a node's ID: the node chooses its hostname, which need not be unique.
+    """
+    separator = ["--"] if any(name.startswith("-") for name in names) else []
+    line = shlex.join(["swarmctl", *words.split(), *separator, *names])
+    # A terminal or a chat would alter such a line, and could break its quoting.
+    is_intact = line.isprintable() and len(line) <= COMMAND_CHARACTERS_MAX
+    return line if is_intact else "swarmctl status"
+
+
+def listed(first: Sequence[str], count: int) -> str:
+    """The first names of ``count``, and how many more there are."""
+    return abridged(first[:NAMED_MAX], count, ", ")
+
+
+def natural(text: str) -> list[tuple[int, str]]:
+    """A key that sorts w2 before w10, and 1.9 before 1.10."""
+    return [(len(part) if part.isdecimal() else 0, part) for part in re.split(r"(\d+)", text)]
+
+
+def node_problem(
+    node: Node,
+    kind: str,
+    state: str,
+    *reasons: str,
+    command: str = "",
+    severity: Severity = Severity.WARNING,
+) -> Problem:
+    """A problem of a node; empty reasons are left out. The default command inspects the node."""
+    return Problem(
+        type=ObjectType.NODE,
+        id=node.id,
+        name=node_name(node),
+        kind=kind,
+        state=state,
+        severity=severity,
+        command=command or swarmctl("node inspect --pretty", node.id),
+        reasons=tuple(filter(None, reasons)),
+    )

@@ -1,0 +1,156 @@
+"""The problems of routers, routes and their certificates. Loaded once a route exists."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from common.model.engine_json import rfc3339
+from common.model.routes import ROUTING_ID, Certificate, RouteHost, Source, UserCertificate
+from common.model.service import Service
+from common.routes.labels import plain_routes
+from manager.routes import acme_steps
+from manager.routes.certificates import covering
+from manager.routes.routers import routing_of, selected_nodes
+from manager.routes.view import RouteView
+from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem, swarmctl
+from manager.store.state import State
+
+EXPIRY_WARNING_SECONDS: Final = 14 * 24 * 3600.0
+REASONS_MAX: Final = 10
+
+
+class _Finding(NamedTuple):
+    kind: str
+    reason: str
+    command: str
+    is_critical: bool = False
+
+
+_STATES: Final = {
+    "route-conflict": "route not served",
+    "certificate-order": "no certificate",
+    "certificate-renewal": "certificate not renewed",
+}
+
+
+class RouteCheck:
+    """The checks of one survey."""
+
+    def __init__(self, visible: State, now: float) -> None:
+        self._view, self._now = RouteView(visible), now
+        self._state = self._view.state
+        self._reported: set[str] = set()
+        """The users' certificates that have a problem already."""
+
+    def router_problems(self) -> Iterator[Problem]:
+        """Selected nodes that cannot serve routes; or that there is no such node."""
+        nodes = selected_nodes(self._state)
+        faults = [(node, fault) for node in nodes if (fault := self._view.fault_of(node))]
+        severity = Severity.CRITICAL if len(faults) == len(nodes) else Severity.WARNING
+        for node, fault in faults:
+            yield node_problem(node, "router", "serves no routes", fault, severity=severity)
+        if not nodes and (constraints := routing_of(self._state).constraints):
+            which = "" if self._view.is_confined else f": {', '.join(constraints)}"
+            yield Problem(
+                type=ObjectType.SWARM,
+                id=ROUTING_ID,
+                name="routes",
+                kind="no-router",
+                state="not served",
+                severity=Severity.CRITICAL,
+                command=swarmctl("node ls"),
+                reasons=(f"no node that is up satisfies the constraints for routers{which}",),
+            )
+
+    def service_problems(self, service: Service) -> Iterator[Problem]:
+        """Its routes that are not served, and the certificates of the hosts whose first route it has."""
+        findings: list[_Finding] = []
+        for route in plain_routes(service.spec.labels):
+            if conflict := self._view.conflict_of(service, route):
+                command = swarmctl("route ls")
+                findings.append(_Finding("route-conflict", conflict, command, is_critical=True))
+            elif (host := self._view.host_of(service, route)) and self._view.is_first(
+                service, route
+            ):
+                findings += self._acme_findings(host)
+                yield from self._user_problems(host)
+        for kind in _STATES:
+            if of_kind := [one for one in findings if one.kind == kind]:
+                yield _problem(service, of_kind)
+
+    def _acme_findings(self, host: RouteHost) -> Iterator[_Finding]:
+        settings, last = routing_of(self._state).acme, host.acme_certificate
+        served = host.certificate.source if host.certificate else None
+        is_late = last is not None and self._now >= last.not_after - last.lifetime_seconds / 12
+        backoff, command = acme_steps.backoff_of(host, settings), swarmctl("route ls")
+        if not host.acme_thumbprint:
+            if not is_late or served is not Source.ACME:
+                return
+            cause = "ACME is off" if not settings.email else "the CA cannot issue for this name"
+        elif acme_steps.is_failing(backoff):
+            at = acme_steps.order_at(host, settings)
+            cause = f"{backoff.error}; next attempt at {_moment(at)}"
+            command = command if self._view.is_confined else swarmctl("route retry", host.id)
+        elif is_late and served is not Source.USER:
+            cause = backoff.error or "its renewal is late"
+        else:
+            return
+        if last is None or served is Source.USER:
+            yield _Finding("certificate-order", f"{host.id}: {cause}", command)
+        else:
+            reason = f"{host.id}: {cause}; the certificate {self._expiry(last)}"
+            yield _Finding("certificate-renewal", reason, command, self._now >= last.not_after)
+
+    def _user_problems(self, host: RouteHost) -> Iterator[Problem]:
+        """A certificate that another one outlasts needs no attention."""
+        own = max(covering(self._state, host.id), key=_end_of, default=None)
+        if own is None or own.id in self._reported:
+            return
+        end, ordered = _end_of(own), host.acme_certificate
+        warning = min(EXPIRY_WARNING_SECONDS, own.certificate.lifetime_seconds / 4)
+        if self._now < end - warning or (ordered is not None and ordered.not_after > end):
+            return
+        self._reported.add(own.id)
+        is_expired = self._now >= end
+        yield Problem(
+            type=ObjectType.SWARM,
+            id=own.id,
+            name=f"certificate {own.id}",
+            kind="certificate-expiring",
+            state="expired" if is_expired else "expiring",
+            severity=Severity.CRITICAL if is_expired else Severity.WARNING,
+            command=swarmctl("route ls") if self._view.is_confined else swarmctl("route cert ls"),
+            reasons=(
+                f"it {self._expiry(own.certificate)}, and {host.id} has no other",
+                "replace it with `swarmctl route cert add`",
+            ),
+        )
+
+    def _expiry(self, certificate: Certificate) -> str:
+        verb = "expired" if self._now >= certificate.not_after else "expires"
+        return f"{verb} at {_moment(certificate.not_after)}"
+
+
+def _problem(service: Service, findings: Sequence[_Finding]) -> Problem:
+    first = min(findings, key=lambda one: not one.is_critical)
+    problem = Problem(
+        type=ObjectType.SERVICE,
+        id=service.id,
+        name=service.spec.name,
+        kind=first.kind,
+        state=_STATES[first.kind],
+        severity=Severity.CRITICAL if first.is_critical else Severity.WARNING,
+        command=first.command,
+        reasons=tuple(dict.fromkeys(one.reason for one in findings)),
+    )
+    if (more := len(problem.reasons) - REASONS_MAX) > 0:
+        return replace(problem, reasons=(*problem.reasons[:REASONS_MAX], f"and {more} more"))
+    return problem
+
+
+def _end_of(own: UserCertificate) -> float:
+    return own.certificate.not_after
+
+
+def _moment(seconds: float) -> str:
+    return f"{rfc3339(seconds)[:16].replace('T', ' ')} UTC"

@@ -1,0 +1,200 @@
+"""Problems of a service: slots without a healthy task, paused updates, and an autoscaler at its maximum."""
+
+from bisect import insort
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Final
+
+from common.model.node import Availability, node_name
+from common.model.service import Replicated, Service, UpdateState
+from common.model.task import Task, TaskState
+from common.services.revisions import awaits_promotion, current_revision
+from common.services.scaling import autoscale_of, is_asleep, wanted_replicas
+from manager.orchestrator.convergence import is_down, is_serving
+from manager.orchestrator.dependencies import waits_for
+from manager.orchestrator.slots import age, is_running, is_wanted
+from manager.orchestrator.tasks import satisfies_placement
+from manager.orchestrator.waking import has_node_to_wake_on
+from manager.status.problems.jobs import job_problems
+from manager.status.problems.problem import (
+    NAMED_MAX,
+    ObjectType,
+    Problem,
+    Severity,
+    listed,
+    swarmctl,
+)
+from manager.status.problems.restarts import RestartLoops, SlotKey
+from manager.status.problems.slots import Finding, check_slot
+from manager.store.state import State
+
+REASONS_MAX: Final = 10
+"""Different reasons per problem; further slots share one line."""
+AT_MAXIMUM_MINUTES: Final = 10
+"""Longer than an autoscaler takes to scale down after a spike."""
+_OTHER_REASONS: Final = "other reasons"
+_PAUSED: Final = {
+    UpdateState.PAUSED: ("update-paused", "update paused"),
+    UpdateState.ROLLBACK_PAUSED: ("rollback-paused", "rollback paused"),
+}
+STARTING_KINDS: Final = ("starting", "no-tasks")
+"""The kinds of problem that a service has before anything has gone wrong."""
+_COMMANDS: Final = {
+    "crash-loop": "service ps --failed",
+    "failed": "service ps --failed",
+    "at-maximum": "service stats",
+    "cannot-wake": "service inspect --pretty",
+    "exited": "service logs --tail 50",
+}
+
+
+@dataclass(slots=True)
+class _Affected:
+    """The slots that have one reason."""
+
+    count: int = 0
+    first: list[tuple[int, str]] = field(default_factory=list)
+    """The lowest ones, as number and hostname."""
+
+
+class ServiceCheck:
+    """Checks one service in small steps, since it may have 100,000 tasks."""
+
+    def __init__(self, service: Service, state: State, now: float) -> None:
+        self._service, self._state, self._now = service, state, now
+        self._waits_for = cache(lambda: waits_for(service, state, now=now))
+        self._affected: dict[str, dict[str, _Affected]] = {}
+        """By kind and reason."""
+        self._slots = 0
+        self._stable = 0
+        """Slots that serve, and are not in a restart loop."""
+        self.running = 0
+        """Tasks that run on nodes that are up, as in ``service ls``."""
+
+    def steps(self) -> Iterator[None]:
+        """Runs the check; yields after each task and each slot that needs a closer look."""
+        nodes = self._state.nodes
+        serving: dict[SlotKey, Task] = {}
+        others: dict[SlotKey, list[Task]] = {}
+        for task in list(self._state.tasks_of_service(self._service.id)):
+            key = task.slot or task.node_id
+            self.running += is_running(task) and not is_down(nodes.get(task.node_id))
+            if key not in serving and is_serving(task, nodes):
+                serving[key] = task
+            elif task.desired_state < TaskState.REMOVE:
+                others.setdefault(key, []).append(task)
+            yield
+        self._slots = self._stable = len(serving)
+        if self._service.job_status is not None:
+            return
+        history = self._state.failure_histories.get(self._service.id)
+        failures, total = (history.failures, history.total) if history else ((), 0)
+        loops = RestartLoops(failures, total, len(serving.keys() | others.keys()))
+        for key in loops.recorded.keys() & serving.keys():
+            others.setdefault(key, [])  # the task history may have no ended task
+        while others:
+            key, tasks = others.popitem()
+            if key in serving:
+                self._stable -= self._check([*tasks, serving[key]], loops) == "crash-loop"
+            elif self._should_run(tasks):
+                self._slots += 1
+                self._check(tasks, loops)
+            yield
+
+    @property
+    def desired(self) -> int:
+        """The number of tasks that should run, after all steps."""
+        mode = self._service.spec.mode
+        return wanted_replicas(self._service) if isinstance(mode, Replicated) else self._slots
+
+    def problems(self) -> Iterator[Problem]:
+        """The result, after all steps."""
+        update, desired = self._service.update_status, self.desired
+        if self._service.job_status is not None:
+            yield from job_problems(self._service, self._service.job_status, self._state)
+            return
+        if update is not None and update.state in _PAUSED:
+            yield self._problem(*_PAUSED[update.state], (update.message, *self._still_serving()))
+        state = f"{self.running}/{desired} running"
+        for kind, reasons in sorted(self._affected.items()):
+            ordered = sorted(reasons.items(), key=lambda item: item[1].first)
+            lines = tuple(f"{self._names(slots)}: {reason}" for reason, slots in ordered)
+            yield self._problem(kind, state, lines)
+        if self._stays_at_maximum():
+            reason = (
+                f"the autoscaler has been at its maximum for over {AT_MAXIMUM_MINUTES} minutes: "
+                f"raise it with `swarmctl service update --autoscale MIN:MAX {self._service.spec.name}`"
+            )
+            yield self._problem("at-maximum", state, (reason,))
+        if is_asleep(self._service) and not has_node_to_wake_on(self._service, self._state.nodes):
+            reason = "no active node satisfies its constraints, so requests to it fail"
+            yield self._problem("cannot-wake", "cannot wake", (reason,))
+        if self._slots < desired:
+            missing = f"{desired - self._slots} of its tasks do not exist yet"
+            yield self._problem(
+                "no-tasks", state, (missing if self._slots else "it has no tasks yet",)
+            )
+
+    def _still_serving(self) -> Iterator[str]:
+        """Tasks that fail requests stay healthy, so a pause does not take them out."""
+        service = self._service
+        if current_revision(service).must_pass and not awaits_promotion(service):
+            rollback = swarmctl("service rollback", service.spec.name)
+            yield f"the new tasks still get requests until you run `{rollback}`"
+
+    def _stays_at_maximum(self) -> bool:
+        service, policy = self._service, autoscale_of(self._service.spec)
+        if policy is None or not policy.replicas_min < policy.replicas_max == self.desired:
+            return False
+        decisions = service.scaling.decisions if service.scaling else ()
+        since = decisions[-1].at if decisions else service.updated_at
+        return self._now - since >= 60 * AT_MAXIMUM_MINUTES
+
+    def _should_run(self, tasks: list[Task]) -> bool:
+        """A global service also has old tasks on nodes that it no longer covers."""
+        if tasks[0].slot or any(map(is_wanted, tasks)):
+            return True
+        node = self._state.nodes.get(tasks[0].node_id)
+        return (
+            node is not None
+            and node.spec.availability is Availability.ACTIVE
+            and satisfies_placement(self._service, node)
+        )
+
+    def _check(self, tasks: list[Task], loops: RestartLoops) -> str:
+        """Returns the kind of the slot's problem, or ""."""
+        tasks.sort(key=age, reverse=True)
+        finding = check_slot(tasks, self._state.nodes, loops, self._waits_for, self._now)
+        if finding is None:
+            return ""
+        self._note(finding, tasks[0])
+        return finding.kind
+
+    def _note(self, finding: Finding, task: Task) -> None:
+        reasons = self._affected.setdefault(finding.kind, {})
+        has_room = finding.reason in reasons or len(reasons) < REASONS_MAX
+        slots = reasons.setdefault(finding.reason if has_room else _OTHER_REASONS, _Affected())
+        node = self._state.nodes.get(task.node_id)
+        slots.count += 1
+        insort(slots.first, (task.slot, node_name(node) if node else task.node_id))
+        del slots.first[NAMED_MAX:]
+
+    def _names(self, slots: _Affected) -> str:
+        names = [f"{self._service.spec.name}.{number or node}" for number, node in slots.first]
+        return listed(names, slots.count)
+
+    def _problem(self, kind: str, state: str, reasons: tuple[str, ...]) -> Problem:
+        is_wanted_up = self.desired > 0 or kind == "cannot-wake"
+        is_out = is_wanted_up and not self._stable and kind not in STARTING_KINDS
+        words = _COMMANDS.get(kind, "service ps --no-trunc")
+        return Problem(
+            type=ObjectType.SERVICE,
+            id=self._service.id,
+            name=self._service.spec.name,
+            kind=kind,
+            state=state,
+            severity=Severity.CRITICAL if is_out else Severity.WARNING,
+            command=swarmctl(words, self._service.spec.name),
+            reasons=reasons,
+        )

@@ -1,0 +1,146 @@
+"""Standbys that are missing, late or slow, and failovers that cannot happen."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from common.model.service import Service
+from common.model.standby import FREEZES_KEPT, Standby
+from common.text.spans import exact_span
+from common.text.wording import and_more, named
+from manager.data.standbys import failover, passes, placement, targets
+from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.store.state import State
+from manager.volumes.claims import (
+    has_options,
+    is_missing,
+    is_node_lost,
+    name_of_node,
+)
+from manager.volumes.groups import VolumeGroup, group_of
+from manager.volumes.holds import is_being_recovered
+from manager.volumes.standbys import (
+    complete_standby,
+    copied_group,
+    is_available,
+    standbys_of,
+    wanted_interval,
+)
+
+LATE_INTERVALS: Final = 2
+LATE_SLACK_SECONDS: Final = 30.0
+"""A standby is late once it is older than ``LATE_INTERVALS`` and this."""
+SLOW_FACTOR: Final = 1.25
+"""A smaller growth of the interval is not reported: freezes vary from pass to pass."""
+
+
+class StandbyCheck:
+    """Checks each group of volumes once, however many services use it."""
+
+    def __init__(self, state: State, now: float) -> None:
+        self._state, self._now = state, now
+        self._seen: set[str] = set()
+
+    def service_problems(self, service: Service) -> Iterator[Problem]:
+        """The problems of the standbys that a service has asked for."""
+        state = self._state
+        for copy in state.volumes.of_service(service.spec.name):
+            if copy.id in self._seen or not copy.is_created or has_options(copy):
+                continue
+            group = group_of(state, copy)
+            self._seen.update(one.id for one in group.copies)
+            interval = wanted_interval(group)
+            if is_node_lost(state, group.node_id):
+                yield from self._waiting_failover(group)
+            elif interval is not None and not any(map(is_missing, group.copies)):
+                actual = max(interval, passes.shortest_interval(state, group))
+                yield from self._of_standby(group, actual)
+                yield from self._slow(group, interval, actual)
+                yield from self._impossible_failover(group, actual)
+
+    def _of_standby(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:
+        state = self._state
+        standbys = [one for one in standbys_of(state, group.copies[0]) if copied_group(state, one)]
+        if not standbys or not is_available(state, best := standbys[0]):
+            reasons = [*map(self._progress, standbys), targets.why_unplaced(state, group)]
+            reasons += self._avoided(standbys)
+            yield _problem(group, "standby-missing", "no standby", *reasons)
+            return
+        host, age = name_of_node(state, best.target_id), self._now - best.data_at
+        if age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
+            reason = f"its standby on {host} is {exact_span(age)} old"
+            outdated = targets.outdated_source(state, group.node_id)
+            others = [outdated] if outdated else map(self._progress, standbys)
+            yield _problem(group, "standby-late", "standby is late", reason, *others)
+        why = targets.takeover_obstacle(state, group, state.nodes[best.target_id])
+        if why := why or best.target.image_error:
+            reason = f"node {host} has its standby, but could not start its services: {why}"
+            yield _problem(group, "standby-unusable", f"standby unusable on {host}", reason)
+
+    def _avoided(self, standbys: Sequence[Standby]) -> list[str]:
+        avoided = placement.avoided_nodes(standbys, self._now).keys()
+        ids = avoided - {one.target_id for one in standbys}
+        hosts = and_more(sorted(name_of_node(self._state, one) for one in ids))
+        pause = exact_span(placement.AVOID_SECONDS)
+        return [f"passes to {hosts} have failed, and are tried again after {pause}"] if ids else []
+
+    def _progress(self, standby: Standby) -> str:
+        host = name_of_node(self._state, standby.target_id)
+        if is_node_lost(self._state, standby.target_id):
+            return f"its standby is on node {host}, which is down"
+        if standby.error:
+            return f"the last pass to {host} failed and will be retried: {standby.error}"
+        if not standby.is_complete:
+            return f"the first copy to {host} is in progress"
+        if not standby.pass_id:
+            return ""
+        return f"a pass to {host} has been running for {exact_span(self._now - standby.started_at)}"
+
+    def _slow(self, group: VolumeGroup, interval: float, shortest: float) -> Iterator[Problem]:
+        if shortest > SLOW_FACTOR * interval:
+            usual = passes.usual_freeze_seconds(self._state, group)
+            suitable = usual / passes.FROZEN_SHARE_MAX
+            advice = (
+                f"set --standby {exact_span(max(suitable, shortest))} or more, "
+                "or use the database's own replication"
+                if suitable > interval
+                else f"it shrinks again within {FREEZES_KEPT} passes"
+            )
+            yield _problem(
+                group,
+                "standby-slow",
+                "standby interval extended",
+                f"freezes of its writers (usually {usual:.2f}s a pass) have lengthened the interval "
+                f"from {exact_span(interval)} to {exact_span(shortest)}: {advice}",
+            )
+
+    def _impossible_failover(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:
+        standby = complete_standby(self._state, group.copies[0])
+        age = self._now - standby.data_at if standby else 0.0
+        if failover.wants_failover(group) and (
+            why := failover.expected_obstacle(self._state, group, max(age, interval))
+        ):
+            reason = f"it might not fail over if its node were lost: {why}"
+            yield _problem(group, "failover-impossible", "no failover", reason)
+
+    def _waiting_failover(self, group: VolumeGroup) -> Iterator[Problem]:
+        state = self._state
+        if not failover.wants_failover(group) or is_being_recovered(state, group.copies[0]):
+            return
+        if isinstance(why := failover.failover_plan(state, group, self._now), str):
+            yield _problem(group, "failover-waiting", "not failed over", why)
+
+
+def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:
+    first, *others = group.copies
+    if others:
+        reasons += (f"this also applies to {named('volume', [one.name for one in others])}",)
+    return Problem(
+        type=ObjectType.VOLUME,
+        id=first.id,
+        name=first.name,
+        kind=kind,
+        state=shown,
+        severity=Severity.WARNING,
+        command=swarmctl("volume ls --all-nodes"),
+        reasons=tuple(filter(None, reasons)),
+    )

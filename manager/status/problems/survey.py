@@ -1,0 +1,160 @@
+"""Collects the problems of the whole swarm, or of some services, into a bounded list."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from common.labels.table import ROUTE
+from common.model.service import Service
+from common.model.stack import STACK_LABEL
+from common.services.standby_labels import standby_seconds
+from manager.status.problems.access import api_port_problems, credential_problems
+from manager.status.problems.addresses import AddressCheck
+from manager.status.problems.damage import damage_problems
+from manager.status.problems.nodes import (
+    Managers,
+    newest_version,
+    node_problems,
+    quorum_problems,
+    upgrade_problems,
+)
+from manager.status.problems.problem import ObjectType, Problem, natural
+from manager.status.problems.services import ServiceCheck
+from manager.status.problems.stacks import stack_problems
+from manager.status.problems.volumes import copy_problems, failover_problems, last_copy_problems
+from manager.status.problems.webhook import webhook_problems
+from manager.store.indexes import hosts_of
+from manager.store.state import State
+
+LISTED_PER_TYPE_MAX: Final = 500
+"""Per type, so that many nodes that are down do not hide the services. All problems are counted."""
+
+
+class Survey:
+    """One pass over the state. The state may change between steps; each object is checked as it is at its turn."""
+
+    def __init__(self, state: State, managers: Managers, now: float, *, has_quorum: bool) -> None:
+        self._state, self._managers, self._now = state, managers, now
+        self._has_quorum = has_quorum
+        self._listed: dict[ObjectType, list[Problem]] = {kind: [] for kind in ObjectType}
+        self.counts: Counter[tuple[ObjectType, str]] = Counter()
+        """All problems by type and kind."""
+        self.nodes = self.services = self.running_tasks = 0
+        """What was checked."""
+        self.replicas: dict[str, tuple[int, int]] = {}
+        """Running and desired tasks by service id."""
+
+    def steps(self, only: Sequence[Service] | None = None) -> Iterator[None]:
+        """Runs the checks, and yields after each small step so that the caller can let other work run.
+
+        With ``only``, it checks these services, their stacks and volumes, and whether the quorum is lost.
+        """
+        state = self._state
+        if only is None or not self._has_quorum:
+            self._add(quorum_problems(state.cluster(), self._managers, has_quorum=self._has_quorum))
+        if only is None:
+            yield from self._check_nodes()
+            yield from self._check_access()
+            for webhook in state.webhooks.values():
+                self._add(webhook_problems(webhook))
+            yield from self._check_backups()
+        for service_id in list(state.services) if only is None else [one.id for one in only]:
+            if (service := state.services.get(service_id)) is not None:
+                yield from self._check_service(service)
+        yield from self._check_routes(only)
+        yield from self._check_standbys(only)
+        stacks = {one.spec.labels.get(STACK_LABEL) for one in only or ()}
+        for name in [one for one in state.stacks if only is None or one in stacks]:
+            self._add(stack_problems(state, name))
+            yield
+        yield from self._check_volumes(None if only is None else {one.spec.name for one in only})
+
+    def problems(self) -> list[Problem]:
+        """The listed problems, by type and name."""
+        return [
+            problem
+            for of_type in self._listed.values()
+            for problem in sorted(of_type, key=lambda one: natural(one.name))
+        ]
+
+    def _check_nodes(self) -> Iterator[None]:
+        state, managers = self._state, self._managers
+        nodes = list(state.nodes.values())
+        newest = newest_version(nodes)
+        self.nodes = len(nodes)
+        addresses = AddressCheck(state.nodes, state.cluster(), managers)
+        for node in nodes:
+            self._add(addresses.node_problems(node, has_quorum=self._has_quorum))
+            self._add(node_problems(node, state.tasks_of_node(node.id), managers))
+            self._add(damage_problems(node))
+            self._add(upgrade_problems(node, newest, state.cluster(), managers))
+            yield
+        self._add(addresses.swarm_problems())
+
+    def _check_access(self) -> Iterator[None]:
+        state = self._state
+        if (cluster := state.cluster()) is None:
+            return
+        for node_id in cluster.api_listeners:
+            if (node := state.nodes.get(node_id)) is not None:
+                self._add(api_port_problems(node, cluster))
+        for credential in list(state.credentials.values()):
+            self._add(credential_problems(credential, cluster, self._now))
+            yield
+
+    def _check_backups(self) -> Iterator[None]:
+        state = self._state
+        if (config := state.backup.config()) is None:
+            return
+        from manager.status.problems import backups  # noqa: PLC0415 - only with backups
+
+        self._add(backups.backup_problems(state, config, self._now))
+        for node in list(state.nodes.values()):
+            self._add(backups.restic_problems(state, node))
+            yield
+
+    def _check_routes(self, only: Sequence[Service] | None) -> Iterator[None]:
+        services = self._state.services.values() if only is None else only
+        routed = [one for one in services if ROUTE.name in one.spec.labels]
+        if not any(map(hosts_of, routed)):
+            return
+        from manager.status.problems.routes import RouteCheck  # noqa: PLC0415 - only with routes
+
+        check = RouteCheck(self._state, self._now)
+        self._add(check.router_problems())
+        for service in routed:
+            self._add(check.service_problems(service))
+            yield
+
+    def _check_standbys(self, only: Sequence[Service] | None) -> Iterator[None]:
+        services = self._state.services.values() if only is None else only
+        if not (asking := [one for one in services if standby_seconds(one.spec.labels)]):
+            return
+        from manager.status.problems.standbys import StandbyCheck  # noqa: PLC0415 - only with standbys
+
+        check = StandbyCheck(self._state, self._now)
+        for service in asking:
+            self._add(check.service_problems(service))
+            yield
+
+    def _check_service(self, service: Service) -> Iterator[None]:
+        check = ServiceCheck(service, self._state, self._now)
+        yield from check.steps()
+        self._add(check.problems())
+        self.services += 1
+        self.replicas[service.id] = check.running, check.desired
+        self.running_tasks += check.running
+        yield
+
+    def _check_volumes(self, services: set[str] | None) -> Iterator[None]:
+        self._add(copy_problems(self._state, services, self._now))
+        self._add(failover_problems(self._state, services))
+        yield
+        if services is None:
+            self._add(last_copy_problems(self._state, self._now))
+
+    def _add(self, problems: Iterable[Problem]) -> None:
+        for problem in problems:
+            self.counts[problem.type, problem.kind] += 1
+            if len(self._listed[problem.type]) < LISTED_PER_TYPE_MAX:
+                self._listed[problem.type].append(problem)

@@ -1,0 +1,130 @@
+"""Problems of volumes, and the last copies of histories that have ended."""
+
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from common.model.engine_json import rfc3339_seconds
+from common.model.volume import StaleReason, copy_id
+from common.text.spans import exact_span
+from manager.data.restores.problems import restore_problems
+from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.store.filtered import FilteredState
+from manager.store.state import State
+from manager.volumes.claims import host_of, is_node_lost
+from manager.volumes.histories import history_id, records_histories
+from manager.volumes.inventory import HistoryData, InStandby, Inventory, Source, VolumeData
+from manager.volumes.losses import loss_of, source_text
+from manager.volumes.problems import services_of, volume_problems
+
+_USABLE: Final = ("volume-abandoned", "volume-blocked")
+"""With these problems the service still runs. They are critical only while its data is on a lost node."""
+
+
+def copy_problems(state: State, services: set[str] | None, now: float) -> Iterator[Problem]:
+    """The problems of the volumes of these services, or of all."""
+    for found in [*volume_problems(state, now), *restore_problems(state)]:
+        if services is None or not services.isdisjoint(found.services):
+            yield Problem(
+                type=ObjectType.VOLUME,
+                id=copy_id(found.volume, found.node_id),
+                name=found.volume,
+                kind=found.kind,
+                state=found.state,
+                severity=Severity.WARNING
+                if found.kind in _USABLE and not found.is_recoverable
+                else Severity.CRITICAL,
+                command=swarmctl("node recover", found.node_id)
+                if found.is_recoverable and not isinstance(state, FilteredState)
+                else swarmctl("volume inspect", found.volume),
+                reasons=(found.reason,),
+            )
+
+
+def failover_problems(state: State, services: set[str] | None) -> Iterator[Problem]:
+    """What each failover has given up, until the user has decided about the old copy."""
+    for copy in state.copies.values():
+        stale = copy.stale
+        if stale is None or stale.failover is None or stale.reason is not StaleReason.RECOVERED:
+            continue
+        if services is not None and services.isdisjoint(services_of(state, copy)):
+            continue
+        host, data_at = host_of(state, copy), stale.failover.data_at
+        loss = exact_span(stale.failover.fenced_at - data_at)
+        since = rfc3339_seconds(data_at)
+        forget = swarmctl("volume forget", copy.name, history_id(copy))
+        export = swarmctl("volume export --node", copy.node_id, copy.name)
+        yield Problem(
+            type=ObjectType.VOLUME,
+            id=copy.id,
+            name=copy.name,
+            kind="volume-failover",
+            state=f"failed over to {stale.successor}",
+            severity=Severity.WARNING,
+            command=swarmctl("volume history", copy.name),
+            reasons=(
+                f"it gave up at most {loss} of writes: those on {host} after {since}",
+                f"the old copy on {host} has them: while that node is up, `{export} >FILE` saves it",
+                f"once you no longer need them, run `{forget}`",
+            ),
+        )
+
+
+def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
+    """Data that is kept only because nothing else has it, until the user gives it up."""
+    if isinstance(state, FilteredState) or not records_histories(state):
+        return  # the caller sees no backups, or could not give anything up
+    inventory, in_policy = Inventory(state), _within_policy(state)
+    names = {copy.name for copy in state.copies.values() if copy.stale}
+    names.update(state.standbys_by_volume.keys())
+    if any(one.is_restorable and one.id not in in_policy for one in state.backups.values()):
+        names.update(volume.name for volume in inventory.backed_up())
+    for volume in map(inventory.of, sorted(names)):
+        for key, data in volume.histories.items():
+            source = _last_copy(volume, data, in_policy)
+            if source and not _is_recoverable(state, inventory, data):
+                forget = swarmctl("volume forget", volume.name, key)
+                fate = "becomes a volume when" if isinstance(source, InStandby) else "is kept until"
+                reason = (
+                    f"{source_text(state, source, now)} is the last of an earlier history, and {fate} "
+                    f"you run `{forget}`"
+                )
+                yield Problem(
+                    type=ObjectType.VOLUME,
+                    id=f"{volume.name}@{key}",
+                    name=volume.name,
+                    kind="volume-last-copy",
+                    state="last copy",
+                    severity=Severity.WARNING,
+                    command=swarmctl("volume history", volume.name),
+                    reasons=(reason,),
+                )
+
+
+def _is_recoverable(state: State, inventory: Inventory, data: HistoryData) -> bool:
+    """Then the lost copy has its own problem, which advises ``node recover``."""
+    lost = (one.copy for one in data.copies if is_node_lost(state, one.copy.node_id))
+    return any(loss_of(state, inventory, copy) for copy in lost)
+
+
+def _last_copy(volume: VolumeData, data: HistoryData, in_policy: Collection[str]) -> Source | None:
+    """The newest of those that are kept only for this reason."""
+    undecided = data.undecided_copies
+    if data.is_current or any(one.copy.stale and one.copy.stale.failover for one in undecided):
+        return None  # the report of a failover names the newest copy
+    kept: list[Source] = [*data.standbys]
+    for one in undecided:
+        stale = one.copy.stale
+        has_own_problem = stale and stale.reason is StaleReason.ABANDONED
+        if one.is_available and not has_own_problem and volume.is_last_copy(one.copy):
+            kept.append(one)
+    if (last := data.last_backup) is not None and last.backup.id not in in_policy:
+        kept.append(last)
+    return max(kept, key=lambda one: one.data_at, default=None)
+
+
+def _within_policy(state: State) -> Collection[str]:
+    if (config := state.backup.config()) is None:
+        return state.backups.keys()
+    from manager.data.backups.retention import within_policy  # noqa: PLC0415 - only with backups
+
+    return within_policy(state, config.spec)

@@ -1,0 +1,54 @@
+"""The status of the removal of a stack. It has succeeded when none of its containers runs."""
+
+from typing import Final
+
+from common.model.node import Node, NodeState, node_name
+from common.model.stack import STACK_LABEL
+from common.model.task import Task, TaskState
+from common.operation import OperationState, Status
+from common.text.wording import and_more
+from manager.status.progress.kind import OperationKind, Query
+from manager.store.state import State
+from manager.store.watch import Changed
+
+STOP_SECONDS_MAX: Final = 600.0
+"""How long tasks may take to stop; after that the wait fails, and they keep stopping."""
+
+
+def removal_status(state: State, query: Query, now: float) -> Status:
+    """The stack ``query.id``; with the parameter ``services``, only the services with these ids."""
+    only = {*filter(None, query.parameters.get("services", "").split(","))}
+    # No index leads from a stack to the tasks of its removed services.
+    tasks = (
+        (task for service_id in only for task in state.tasks_of_service(service_id))
+        if only
+        else state.tasks.values()
+    )
+    left = [
+        task
+        for task in tasks
+        if task.service_labels.get(STACK_LABEL) == query.id
+        and task.node_id
+        and task.status.state <= TaskState.RUNNING
+    ]
+    if not left:
+        return Status("stack-removal", query.id, OperationState.SUCCEEDED)
+    count = f"{len(left)} task{'s' * (len(left) > 1)} of stack {query.id}"
+    nodes = filter(None, map(state.nodes.get, {task.node_id for task in left}))
+    down = sorted(node_name(node) for node in nodes if node.status.state is NodeState.DOWN)
+    notes = (f"tasks on {and_more(down)} (down) stop only after a reconnect",) if down else ()
+    status = Status("stack-removal", query.id, OperationState.RUNNING, notes=notes)
+    if now < (deadline := query.since + STOP_SECONDS_MAX):
+        return status._replace(waits_for=(f"{count} to stop",), look_again_at=deadline)
+    reason = f"{count} {'are' if left[1:] else 'is'} still stopping"
+    return status._replace(state=OperationState.FAILED, reason=reason)
+
+
+def _is_affected(_state: State, query: Query, changed: Changed) -> bool:
+    item = changed.new or changed.old
+    return not isinstance(item, Task) or item.service_labels.get(STACK_LABEL) == query.id
+
+
+KIND: Final = OperationKind(
+    status=removal_status, reads=(Node, Task), allows_deploy_role=True, is_affected=_is_affected
+)

@@ -1,0 +1,217 @@
+"""What each agent is sent about its volumes and moves."""
+
+from collections.abc import Iterable, Iterator
+
+from common.model.backup import BackupPart
+from common.model.cluster import Cluster
+from common.model.node import share_address
+from common.model.recovery import Recovery
+from common.model.restore import VolumeRestore
+from common.model.service import Service
+from common.model.stack import Release
+from common.model.standby import Standby
+from common.model.task import Task, TaskState
+from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
+from common.protocol.volume_messages import (
+    AssignedMove,
+    AssignedVolume,
+    MoveImage,
+    VolumeAssignments,
+)
+from common.services.service_labels import PULL
+from common.services.service_volumes import mounts_volumes, volume_keys, volumes_of_task
+from common.services.task_image import task_image
+from manager.store.state import State
+from manager.store.watch import Changed
+from manager.volumes.claims import (
+    follows_volumes,
+    is_outdated,
+    live_users,
+    tasks_mounting,
+)
+from manager.volumes.lineage import assigned_lineage
+from manager.volumes.needs import copies_with_changed_needs, needs_of
+from manager.volumes.sleepers import nodes_of_changed_sleeper, sleepers_on
+from manager.volumes.standbys import source_copies
+
+SERVICES_MAX = 8
+"""The services that are named with each volume."""
+
+
+def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
+    """The volumes of a node that services or rollbacks need or that are stale, its moves and its sleepers."""
+    volumes = (_volume(state, copy) for copy in state.volumes.on_node(node_id))
+    moves = state.volumes.moves_of_node(node_id)
+    return VolumeAssignments(
+        volumes=tuple(volume for volume in volumes if volume.services or volume.stale),
+        moves=tuple(
+            _move(state, move, node_id)
+            for move in moves
+            if move.is_active or move.target_id == node_id
+        ),
+        sleepers=sleepers_on(state, node_id),
+    )
+
+
+def stale_text(stale: Staleness) -> str:
+    """Why a copy is stale, for users."""
+    match stale.reason:
+        case StaleReason.MOVED:
+            return f"it was moved to {stale.successor}"
+        case StaleReason.ABANDONED:
+            return (
+                f"its node was abandoned, and its service started without it on {stale.successor}"
+            )
+        case StaleReason.REPLACED:
+            return f"the copy on {stale.successor} was chosen instead"
+        case StaleReason.INHERITED:
+            return "it was replaced before its host joined the swarm"
+        case StaleReason.STANDBY:
+            return "it was a standby, and may be the last copy of its data"
+        case StaleReason.RECOVERED:
+            return f"a {'failover' if stale.failover else 'recovery'} replaced it with the copy on {stale.successor}"
+
+
+def is_copied_to(state: State, task: Task, node_id: str) -> bool:
+    """Whether a move or a standby copies the task's volumes to that node, which may then pull its image."""
+    for standby in state.standbys_by_target.of(node_id):
+        if any(one.id == task.id for one in tasks_of_standby(state, standby)):
+            return True
+    return any(
+        move.phase is MovePhase.COPYING
+        and (move.source_id, move.target_id) == (task.node_id, node_id)
+        and _follows(state, task, move)
+        for move in state.volumes.moves_of_node(node_id)
+    )
+
+
+def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
+    """The nodes whose volume assignments a change may affect. Called for every change."""
+    old, new = changed.old, changed.new
+    match new or old:
+        case Task(node_id=node_id, spec=spec) if state.moves or state.standbys:
+            moves = (move for move in state.volumes.moves_of_node(node_id) if move.is_active)
+            standbys = state.standbys_by_source.of(node_id) if mounts_volumes(spec) else ()
+            return [*(move.target_id for move in moves), *(one.target_id for one in standbys)]
+        case VolumeCopy() as copy:
+            others = state.volumes.named(copy.name) if copy.stale else ()
+            return (copy.node_id, *(other.node_id for other in others if other.users))
+        case VolumeMove() as move:
+            is_progress = (
+                isinstance(old, VolumeMove) and new is not None and old.phase is move.phase
+            )
+            return () if is_progress else (move.source_id, move.target_id)
+        case Service() | Release():
+            copies = copies_with_changed_needs(state, changed)
+            return {copy.node_id for copy in copies} | nodes_of_changed_sleeper(changed)
+        case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
+            return list(state.nodes)
+        case _:
+            is_about_standbys = isinstance(new or old, (Standby, Recovery))
+            return (
+                _nodes_of_standbys(state, changed) if is_about_standbys else _nodes_at_work(changed)
+            )
+
+
+def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
+    if isinstance(changed.new, Recovery):  # a promotion ends with it
+        return {one.target_id for one in state.standbys_by_source.of(changed.new.node_id)}
+    versions = [one for one in (changed.old, changed.new) if isinstance(one, Standby)]
+    orders = [(one.source_id, one.pass_id, one.promotion) for one in versions]
+    if len(orders) > 1 and orders[0] == orders[1]:
+        return set()
+    return {key for one in versions for key in (one.source_id, one.target_id)}
+
+
+def _nodes_at_work(changed: Changed) -> set[str]:
+    """The nodes that work on a part or a restore before or after a change, unless it is a report of progress."""
+    versions = [
+        one for one in (changed.old, changed.new) if isinstance(one, (BackupPart, VolumeRestore))
+    ]
+    if len(versions) > 1:
+        old, new = versions
+        if old.phase is new.phase and old.progress != new.progress and old.node_id == new.node_id:
+            return set()
+    return {one.node_id for one in versions if one.is_assigned}
+
+
+def copies_of_changed_service(state: State, changed: Changed) -> Iterator[VolumeCopy]:
+    """The copies that a service referred to or refers to now, if its spec has changed."""
+    if not state.copies:
+        return
+    services = [one for one in (changed.old, changed.new) if isinstance(one, Service)]
+    if len(services) > 1 and services[0].spec is services[1].spec:
+        return
+    for service in services:
+        yield from state.volumes.of_service(service.spec.name)
+        for name in volume_keys(service):
+            yield from state.volumes.named(name)
+
+
+def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
+    services = [need.service.spec.name for need in needs_of(state, copy.name, copy.node_id)]
+    stale = copy.stale
+    return AssignedVolume(
+        name=copy.name,
+        services=tuple(services[:SERVICES_MAX]),
+        is_claimed=bool(services) and any(live_users(state, copy)),
+        stale="" if stale is None else stale_text(stale),
+        is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
+        is_expired=stale is not None and stale.is_expired,
+        restated_at=copy.restated_at or copy.created_at,
+        is_outdated=is_outdated(copy),
+        is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,
+        lineage=assigned_lineage(state, copy) if services or stale else None,
+    )
+
+
+def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:
+    source = state.nodes.get(move.source_id) if move.is_active else None
+    pulls = move.phase is MovePhase.COPYING and move.target_id == node_id
+    tasks = tasks_mounting(state, move.source_id, move.volumes) if pulls else ()
+    return AssignedMove(
+        id=move.id,
+        volumes=move.volumes,
+        phase=move.phase,
+        source_id=move.source_id,
+        target_id=move.target_id,
+        source_address="" if source is None else share_address(source),
+        images=images_of(task for task in tasks if _follows(state, task, move)),
+        standby_id=move.standby_id,
+    )
+
+
+def tasks_of_standby(state: State, standby: Standby) -> Iterator[Task]:
+    """The tasks on its source of the services that would run on its target."""
+    names = {user.service for copy in source_copies(state, standby) for user in copy.users}
+    for service in filter(None, map(state.service_named, sorted(names))):
+        tasks = state.tasks_of_service(service.id)
+        yield from (task for task in tasks if task.node_id == standby.source_id)
+
+
+def images_of(tasks: Iterable[Task]) -> tuple[MoveImage, ...]:
+    """The images of those tasks that run."""
+    images: dict[str, MoveImage] = {}
+    for task in tasks:
+        container = task.spec.container_spec
+        runs = task.status.state is task.desired_state is TaskState.RUNNING
+        if runs and container is not None:
+            image = task_image(task)
+            images[image] = MoveImage(
+                task_id=task.id,
+                image=image,
+                registry_auth=container.registry_auth,
+                pull_policy=task.service_labels.get(PULL, ""),
+            )
+    return tuple(images.values())
+
+
+def _follows(state: State, task: Task, move: VolumeMove) -> bool:
+    """Whether the task's slot will run on the target."""
+    service = state.services.get(task.service_id)
+    return (
+        service is not None
+        and follows_volumes(service)
+        and service.spec.name not in move.staying
+        and any(volume.name in move.volumes for volume in volumes_of_task(task))
+    )

@@ -1,0 +1,272 @@
+"""Holds: a move, a backup, a restore or a recovery keeps tasks away from a volume.
+
+The orchestrator stops them, the scheduler starts none, and the operation continues once ``running_users`` is empty.
+A hold is derived from the stored operation, so it ends with it and changes no service.
+"""
+
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
+
+from common.errors import ConflictError
+from common.model.backup import BackupPart
+from common.model.recovery import RecoveredVolume, Recovery
+from common.model.restore import Restore, RestorePhase, VolumeRestore
+from common.model.service import Service
+from common.model.task import Task, may_run
+from common.model.volume import VolumeCopy, VolumeUser
+from common.services.service_volumes import (
+    NamedVolume,
+    node_volumes_of_task,
+    volumes_of_task,
+    volumes_on_node,
+)
+from manager.store.state import State
+from manager.store.watch import Changed
+from manager.volumes.claims import (
+    active_move,
+    host_of,
+    live_users,
+    name_of_node,
+    tasks_mounting,
+    user_of,
+)
+
+HOLD_KINDS = (BackupPart, Restore, VolumeRestore, Recovery)
+"""Besides moves, which the orchestrator and the scheduler watch for their claims."""
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """No task may run with the volume on that node."""
+
+    name: str
+    node_id: str
+    """Empty until a restore has chosen one."""
+    reason: str
+    users: Collection[VolumeUser] = ()
+    """Slots that wait for it wherever their claim is."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Holds:
+    """The holds on the volumes of one service, copied from the state."""
+
+    stops: dict[tuple[str, str], str]
+    """The reason for each hold, by the name and the node of the volume."""
+    ended_at: float
+    """When the last hold ended, as far as that is known."""
+
+
+def may_have_holds(state: State) -> bool:
+    """A quick check, which is false while there is no object of ``HOLD_KINDS``."""
+    return bool(state.restores or state.backup_parts or state.recoveries)
+
+
+def running_users(state: State, node_id: str, names: Collection[str]) -> list[Task]:
+    """The tasks that have not reported their exit, and so may still write to the volumes."""
+    return list(filter(may_run, tasks_mounting(state, node_id, names)))
+
+
+def running_writers(state: State, node_id: str, names: Collection[str]) -> list[Task]:
+    """Those of ``running_users`` that have not mounted all of these volumes read-only."""
+    return [
+        task
+        for task in running_users(state, node_id, names)
+        if any(volume.writes and volume.name in names for volume in volumes_of_task(task))
+    ]
+
+
+def holds_of(state: State, service: Service) -> Holds | None:
+    """The holds of a service; None if no operation concerns it."""
+    if not (may_have_holds(state) or state.moves):
+        return None
+    name = service.spec.name
+    parts, volumes = _stopping(state, service.id), state.restore.of_service(name)
+    holds = [
+        *filter(None, (hold_of_move(state, copy) for copy in state.volumes.of_service(name))),
+        *_of_parts(parts),
+        *_of_restores(state, volumes),
+        *(one for one in _of_recoveries(state) if any(user.service == name for user in one.users)),
+    ]
+    if not (holds or parts or volumes):
+        return None
+    ended = (
+        *(part.phase_at for part in parts if not part.is_active),
+        *(volume.updated_at for volume in volumes if volume.is_finished),
+    )
+    stops = {(one.name, one.node_id): one.reason for one in holds}
+    return Holds(stops=stops, ended_at=max(ended, default=0.0))
+
+
+def hold_of_move(state: State, copy: VolumeCopy) -> Hold | None:
+    """The hold on the source of a move during its final pass."""
+    move = active_move(state, copy)
+    if move is None or not move.stops_users:
+        return None
+    return Hold(copy.name, copy.node_id, moving_text(state, copy, move.target_id))
+
+
+def _of_parts(parts: Iterable[BackupPart]) -> Iterator[Hold]:
+    for part in parts:
+        for volume in part.volumes if part.stops_users else ():
+            yield Hold(volume.name, part.node_id, _backup_text(volume.name))
+
+
+def _of_restores(state: State, volumes: Iterable[VolumeRestore]) -> Iterator[Hold]:
+    for volume in volumes:
+        if is_held(state, volume):
+            yield Hold(volume.name, volume.node_id, _restore_text(state, volume), volume.users)
+
+
+def _of_recoveries(state: State) -> Iterator[Hold]:
+    for recovery, volume in being_recovered(state):
+        reason = f"volume {volume.name} of node {recovery.node_name} is being recovered"
+        for node_id in held_for_recovery(state, recovery, volume):
+            yield Hold(volume.name, node_id, reason, volume.users)
+
+
+def held_for_recovery(state: State, recovery: Recovery, volume: RecoveredVolume) -> list[str]:
+    """The lost node, whose host may return, and those on which the slots have continued without other replicas."""
+    claimed = filter(None, (state.volumes.claimed(volume.name, one) for one in volume.users))
+    own = (
+        copy.node_id
+        for copy in claimed
+        if all(user.claim in volume.users for user in live_users(state, copy))
+    )
+    return sorted({recovery.node_id, *own})
+
+
+def being_recovered(state: State) -> Iterator[tuple[Recovery, RecoveredVolume]]:
+    """The volumes that recoveries have yet to switch."""
+    for recovery in state.recoveries.values():
+        for group in recovery.groups if recovery.is_active else ():
+            yield from ((recovery, volume) for volume in group.volumes if group.is_open)
+
+
+def is_being_recovered(state: State, copy: VolumeCopy) -> bool:
+    """Whether a recovery is about to replace this copy."""
+    places = ((recovery.node_id, volume.name) for recovery, volume in being_recovered(state))
+    return (copy.node_id, copy.name) in places
+
+
+def refuse_during_recovery(state: State, name: str) -> None:
+    """Raises ``ConflictError`` if a recovery is about to switch the volume."""
+    for recovery, volume in being_recovered(state):
+        if volume.name == name:
+            raise ConflictError(
+                f"volume {name} of node {recovery.node_name} is being recovered",
+                hint="wait for that, or cancel its download with `swarmctl backup restore --cancel`",
+            )
+
+
+def is_held(state: State, volume: VolumeRestore) -> bool:
+    """Whether tasks must keep away from the volume. Volumes that are replaced together are released together."""
+    restore = state.restores.get(volume.restore_id)
+    if restore is None or not restore.is_active:
+        return False
+    if restore.is_swarm:
+        return not volume.is_finished
+    return not volume.replaces or bool(restore.stopped_at)
+
+
+def why_held(state: State, task: Task) -> str:
+    """Why a pending task may not be assigned now; "" if it may."""
+    if not may_have_holds(state):
+        return ""
+    others = [*_of_recoveries(state), *_of_parts(_stopping(state, task.service_id))]
+    for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
+        for hold in (*_of_restores(state, state.restore.named(volume.name)), *others):
+            if hold.name == volume.name and _awaits(state, task, volume, hold):
+                return hold.reason
+    return _why_held_by_template(state, task)
+
+
+def _why_held_by_template(state: State, task: Task) -> str:
+    """The name of a volume that is named after its node is known only once it and the task have a node."""
+    for volume in node_volumes_of_task(task):
+        restores = state.restore.of_service(task.service_name)
+        same = [one for one in restores if one.name_template == volume.name]
+        here = [one for one in same if task.node_id and one.node_id == task.node_id]
+        possible = here or (one for one in same if not (task.node_id and one.node_id))
+        if held := next((one for one in possible if is_held(state, one)), None):
+            return _restore_text(state, held)
+        if not task.node_id and any(one.stops_users for one in _stopping(state, task.service_id)):
+            return _backup_text(volume.name)
+    return ""
+
+
+def changes_holds(old: object, new: object) -> bool:
+    """Whether a change of an object of ``HOLD_KINDS`` is more than a report of progress."""
+    match old, new:
+        case BackupPart() as before, BackupPart() as part:
+            return before.stops_users != part.stops_users
+        case VolumeRestore() as earlier, VolumeRestore() as volume:
+            return earlier.progress == volume.progress or earlier.phase is not volume.phase
+        case _:
+            return True
+
+
+def held_services(state: State, changed: Changed) -> Iterable[str]:
+    """The ids of the services whose tasks a change of an object of ``HOLD_KINDS`` may stop or release."""
+    if not changes_holds(changed.old, changed.new):
+        return ()
+    match changed.new or changed.old:
+        case BackupPart(stops=stops):
+            return stops
+        case Restore(id=restore_id):
+            return set(_service_ids(state, state.restore.volumes_of(restore_id)))
+        case VolumeRestore() as volume:
+            return list(_service_ids(state, (volume,)))
+        case Recovery(groups=groups):
+            names = {user.service for one in groups for each in one.volumes for user in each.users}
+            return [service.id for service in filter(None, map(state.service_named, sorted(names)))]
+        case _:
+            return ()
+
+
+def _stopping(state: State, service_id: str) -> list[BackupPart]:
+    return [part for part in state.backup_parts.values() if service_id in part.stops]
+
+
+def _service_ids(state: State, volumes: Iterable[VolumeRestore]) -> Iterator[str]:
+    services = (state.service_named(name) for volume in volumes for name in volume.services)
+    return (service.id for service in services if service is not None)
+
+
+def _destination(state: State, task: Task, volume: NamedVolume) -> str:
+    """The node on which the task would use the volume; "" if that may be any."""
+    if task.node_id:
+        return task.node_id
+    claimed = state.volumes.claimed(volume.name, user_of(task, volume))
+    return claimed.node_id if claimed is not None and claimed.node_id in state.nodes else ""
+
+
+def _awaits(state: State, task: Task, volume: NamedVolume, hold: Hold) -> bool:
+    """Whether the held copy is the task's, or may yet arrive on the node that the task would take."""
+    if user_of(task, volume) in hold.users:
+        return True
+    node_id = _destination(state, task, volume)
+    if not node_id:
+        return True
+    if hold.node_id:
+        return node_id == hold.node_id
+    others = state.restore.named(volume.name)
+    is_served = any(one.node_id == node_id and one.is_finished for one in others)
+    return bool(task.node_id) and not is_served
+
+
+def moving_text(state: State, copy: VolumeCopy, target_id: str) -> str:
+    """What a task waits for during a move."""
+    source, target = host_of(state, copy), name_of_node(state, target_id)
+    return f"volume {copy.name} is being moved from {source} to {target}"
+
+
+def _backup_text(name: str) -> str:
+    return f"volume {name} is being backed up"
+
+
+def _restore_text(state: State, volume: VolumeRestore) -> str:
+    if volume.phase is RestorePhase.WAITING and volume.waits_for:
+        return f"volume {volume.name} has not been restored yet: {volume.waits_for}"
+    where = f" on node {name_of_node(state, volume.node_id)}" if volume.node_id else ""
+    return f"volume {volume.name} is being restored{where}"

@@ -1,0 +1,110 @@
+"""What keeps a group of volumes from leaving its node, or from arriving beside the copies of another."""
+
+from collections.abc import Iterable
+
+from common.features import VOLUMES, supports
+from common.model.node import Availability, Node, node_name
+from common.model.service import Service
+from common.model.task import TaskState, may_run
+from common.model.volume import VolumeCopy, VolumeMove
+from manager.store.state import State
+from manager.volumes.claims import (
+    CLAIMS_PER_TASK_MAX,
+    has_data,
+    has_options,
+    host_of,
+    is_left_by_move,
+    is_missing,
+    pinned_volumes,
+    tasks_mounting,
+)
+from manager.volumes.groups import VolumeGroup
+from manager.volumes.histories import history_id
+from manager.volumes.inventory import Inventory
+from manager.volumes.needed_features import features_to_run, features_to_store
+
+
+def source_obstacle(state: State, group: VolumeGroup) -> str:
+    """Why the volumes cannot leave their node; "" if they can."""
+    node = state.nodes.get(group.node_id)
+    if node is None:
+        return "its node was removed"
+    if not supports(node, VOLUMES):
+        return f"node {node_name(node)} runs a release that cannot move volumes: upgrade it"
+    if len(group.copies) > CLAIMS_PER_TASK_MAX:
+        return f"more than {CLAIMS_PER_TASK_MAX} volumes would have to move together"
+    for copy in group.copies:
+        if is_missing(copy) or has_options(copy):
+            return f"the content of volume {copy.name} is not on node {node_name(node)}"
+    return _other_user(state, group, node)
+
+
+def unsuitable_target(target: Node, services: Iterable[Service]) -> str:
+    """Why no volume of these services can move to the node; "" if one can."""
+    if target.spec.availability is not Availability.ACTIVE:
+        return "it is drained" if target.spec.availability is Availability.DRAIN else "it is paused"
+    if not supports(target, VOLUMES):
+        return "it runs a release that cannot move volumes"
+    for spec in (service.spec for service in services):
+        for feature in (*features_to_run(spec.labels), *features_to_store(spec.labels)):
+            if not supports(target, feature):
+                return f"its release lacks the feature {feature}, which service {spec.name} uses: upgrade it"
+    return target.description.disk_fault
+
+
+def copy_obstacle(state: State, group: VolumeGroup, target: Node) -> str:
+    """Why the target cannot take the volumes, because of a copy that it has or is getting; "" if it can."""
+    for arriving in group.copies:
+        name = arriving.name
+        if any(_arrives(move, group, target) for move in state.volumes.moves_of(name)):
+            return f"another copy of volume {name} is moving there"
+        if user := next(filter(may_run, tasks_mounting(state, target.id, (name,))), None):
+            return f"service {user.service_name} runs there with its own copy of volume {name}"
+        copy = state.volumes.copy(name, target.id)
+        if copy is None or _is_replaceable(state, copy, arriving):
+            continue
+        if copy.users or copy.stale or copy.move_id or has_data(copy) or has_options(copy):
+            return occupied_text(state, copy)
+    return ""
+
+
+def occupied_text(state: State, copy: VolumeCopy) -> str:
+    """Why a node with this copy cannot take another, and how to free the name."""
+    where = f"--node {host_of(state, copy)} {copy.name}"
+    if copy.stale and Inventory(state).of(copy.name).is_last_copy(copy):
+        return (
+            "it has a stale copy with writes that may exist nowhere else: save them with "
+            f"`swarmctl volume export {where} -o {copy.name}.tar` before `swarmctl volume rm {where}`"
+        )
+    kind = "a stale" if copy.stale else "its own"
+    return f"it has {kind} copy, which `swarmctl volume rm {where}` removes"
+
+
+def _is_replaceable(state: State, copy: VolumeCopy, arriving: VolumeCopy) -> bool:
+    """Whether a move may overwrite a copy: only the source of an earlier move, if a later state of it exists."""
+    if not is_left_by_move(copy):
+        return False
+    if not arriving.stale and history_id(copy) == history_id(arriving):
+        return True
+    volume = Inventory(state).of(copy.name)
+    return volume.is_continued_by(copy, arriving) or not volume.is_last_copy(copy)
+
+
+def _arrives(move: VolumeMove, group: VolumeGroup, target: Node) -> bool:
+    return move.is_active and move.target_id == target.id and move.source_id != group.node_id
+
+
+def _other_user(state: State, group: VolumeGroup, node: Node) -> str:
+    """A job that must finish first, or a task that neither follows the volume nor leaves the node by itself."""
+    is_drained = node.spec.availability is Availability.DRAIN
+    for task in tasks_mounting(state, node.id, group.names):
+        service = state.services.get(task.service_id)
+        if service is None or not may_run(task) or task.desired_state > TaskState.RUNNING:
+            continue
+        if service.job_status is not None and task.desired_state is TaskState.RUNNING:
+            return f"job {service.spec.name} is using it"
+        if is_drained:
+            continue
+        if not any(volume.name in group.names for volume in pinned_volumes(service, task)):
+            return f"service {service.spec.name} uses it too, and does not follow its volumes"
+    return ""

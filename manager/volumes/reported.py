@@ -1,0 +1,73 @@
+"""The record of a copy after its node has reported it."""
+
+from typing import Final
+
+from common.model.copy import changed
+from common.model.node import Node, node_name
+from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
+from manager.store.state import State
+from manager.volumes.claims import is_left_by_move
+from manager.volumes.histories import history_of, records_histories, reported_history
+from manager.volumes.lineage import believed_lineage, later_history, with_outdated_mark
+from manager.volumes.rejoined import ended_history
+from manager.volumes.set_aside import is_standby_name, set_aside_at
+
+INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
+
+
+def reported_copy(
+    state: State, node: Node, known: VolumeCopy | None, facts: VolumeFacts
+) -> VolumeCopy:
+    """A report changes no claim, and ends a stale mark only if the volume was recreated."""
+    copy = known or _new_record(state, node, facts)
+    # The record of a missing volume is gone with its directory.
+    described = copy.facts if facts.is_missing and copy.facts else facts
+    stored = changed(
+        facts,
+        created_at=described.created_at,
+        stack=described.stack,
+        move_id="",
+        restore_id="",
+        is_imported=False,
+        lineage=believed_lineage(state, facts),
+    )
+    after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
+    if copy.facts is not None and copy.facts.created_at != stored.created_at:
+        after = changed(after, stale=None, former_users=(), lost_at=0.0)
+    if not records_histories(state):
+        return after
+    history = reported_history(state, copy, facts)
+    if (later := later_history(state, copy, facts, history)) is not None:
+        if later.id != history.id and after.stale and is_left_by_move(after):
+            # It has been written since, so it is no earlier state of another copy.
+            after = changed(
+                after, stale=changed(after.stale, reason=StaleReason.REPLACED, is_expired=False)
+            )
+        history = later
+    if history != history_of(after):
+        after = changed(after, history=history)
+    return with_outdated_mark(state, after)
+
+
+def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
+    """Data that was replaced, or that a recovery has set aside, is stale: no task uses it, and no prune removes it."""
+    copy = VolumeCopy(id=copy_id(facts.name, node.id), name=facts.name, node_id=node.id)
+    is_standby = is_standby_name(facts.name)
+    # The name alone does not tell: a user may have chosen it. A standby has its own id as ``restore_id``.
+    is_restored = facts.is_imported or facts.restore_id in state.volume_restores
+    is_set_aside = not is_restored and bool(facts.restore_id) == is_standby
+    since = set_aside_at(facts.name) if is_set_aside else 0.0
+    if not (since and records_histories(state)):
+        ended = ended_history(state, node, facts) if records_histories(state) else None
+        return changed(copy, stale=INHERITED, history=ended) if ended or facts.was_stale else copy
+    reason = StaleReason.STANDBY if is_standby else StaleReason.RECOVERED
+    for volume in state.volume_restores_by_kept_name.of(facts.name):
+        if volume.node_id == node.id:
+            copy = changed(copy, history=volume.kept_history, lost_at=volume.kept_data_at)
+            reason = StaleReason.REPLACED if volume.is_kept_given_up else reason
+    for standby in state.standbys_by_target.of(node.id):
+        for data in standby.promotion.replaced.values() if standby.promotion else ():
+            if data.keeps_as == facts.name:
+                copy = changed(copy, history=data.history, lost_at=data.data_at)
+                reason = StaleReason.REPLACED if data.is_given_up else reason
+    return changed(copy, stale=Staleness(reason=reason, since=since, successor=node_name(node)))

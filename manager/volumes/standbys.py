@@ -1,0 +1,114 @@
+"""Basic questions about standbys. ``manager.data.standbys`` makes the decisions."""
+
+from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
+from common.model.service import Service
+from common.model.standby import Standby
+from common.model.volume import VolumeCopy
+from common.services.disconnect import stop_after_seconds
+from common.services.service_volumes import NamedVolume
+from common.services.standby_labels import max_loss_seconds, standby_seconds
+from manager.store.state import State
+from manager.volumes.claims import follows_volumes, has_options, is_missing, is_node_lost
+from manager.volumes.groups import VolumeGroup, group_of
+from manager.volumes.histories import history_id
+
+
+def wanted_interval(group: VolumeGroup) -> float | None:
+    """The shortest interval that a user of the volumes has asked for; None if they need no standby."""
+    labels = (user.service.spec.labels for user in group.users if not user.is_dormant)
+    return min(filter(None, map(standby_seconds, labels)), default=None)
+
+
+def standbys_of(state: State, copy: VolumeCopy) -> list[Standby]:
+    """The standbys of the copy's history, the one with the newest available data first."""
+    found = (
+        standby
+        for standby in state.standbys_by_volume.of(copy.name)
+        if standby.volume(copy.name).history.id == history_id(copy)
+        and standby.target_id in state.nodes
+    )
+    return sorted(
+        found,
+        key=lambda one: (is_available(state, one), one.is_complete, one.data_at, one.id),
+        reverse=True,
+    )
+
+
+def complete_standby(state: State, copy: VolumeCopy) -> Standby | None:
+    """The best standby with data of the copy. Its node may be down."""
+    return next((one for one in standbys_of(state, copy) if one.is_complete), None)
+
+
+def wants_standby(state: State, copy: VolumeCopy) -> bool:
+    """Whether a service that has claimed the copy asks for a standby."""
+    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
+    return any(standby_seconds(service.spec.labels) for service in services)
+
+
+def needs_recovery(state: State, copy: VolumeCopy) -> bool:
+    """Whether only a recovery may take its slots to another node. That holds before the first pass too."""
+    is_local = copy.is_created and not has_options(copy)
+    return (is_local and wants_standby(state, copy)) or complete_standby(state, copy) is not None
+
+
+def unprepared_writer(service: Service, volume: NamedVolume) -> str:
+    """Why the service prevents a failover of a volume that it mounts; "" if it does not.
+
+    It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only
+    while it runs.
+    """
+    labels = service.spec.labels
+    if follows_volumes(service) and volume.is_pinned:
+        needed, value = VOLUME_FAILOVER_MAX_LOSS, max_loss_seconds(labels)
+    else:
+        needed, value = DISCONNECT_STOP_AFTER, stop_after_seconds(labels)
+    if value is not None or not volume.writes or service.job_status is not None:
+        return ""
+    return f"service {service.spec.name} also writes to volume {volume.name}, and has no --{needed.flag}"
+
+
+def is_available(state: State, standby: Standby) -> bool:
+    """Whether a recovery can use it now."""
+    return standby.is_complete and not is_node_lost(state, standby.target_id)
+
+
+def source_copies(state: State, standby: Standby) -> list[VolumeCopy]:
+    """The copies on its source, without those that were removed or replaced since."""
+    pairs = ((one, state.volumes.copy(one.name, standby.source_id)) for one in standby.volumes)
+    return [copy for one, copy in pairs if copy and history_id(copy) == one.history.id]
+
+
+def copied_group(state: State, standby: Standby) -> VolumeGroup | None:
+    """The group that passes copy; None if its volumes have changed, or the standby was promoted."""
+    copies = source_copies(state, standby)
+    if standby.promotion is not None or len(copies) < len(standby.volumes):
+        return None
+    group = group_of(state, copies[0])
+    return group if group.users and group.names == standby.names else None
+
+
+def base_for_move(state: State, group: VolumeGroup, target_id: str) -> Standby | None:
+    """The standby from which a move to that node can start."""
+    for standby in standbys_of(state, group.copies[0]):
+        is_between = (standby.source_id, standby.target_id) == (group.node_id, target_id)
+        if is_between and standby.is_complete and copied_group(state, standby):
+            return standby
+    return None
+
+
+def is_used_by_move(state: State, standby: Standby) -> bool:
+    """Whether a move is turning it into the volumes."""
+    moves = state.volumes.moves_of(standby.names[0])
+    return any(move.is_active and move.standby_id == standby.id for move in moves)
+
+
+def is_used_by_recovery(state: State, standby: Standby) -> bool:
+    """Whether a recovery is turning it into the volumes."""
+    groups = (each for one in state.recoveries.values() if one.is_active for each in one.groups)
+    return any(group.is_open and group.standby_id == standby.id for group in groups)
+
+
+def has_lost_source(state: State, standby: Standby) -> bool:
+    """Whether it has data that its source cannot provide now, and so may be the last copy."""
+    is_gone = any(map(is_missing, source_copies(state, standby)))
+    return standby.is_complete and (is_gone or is_node_lost(state, standby.source_id))

@@ -1,0 +1,84 @@
+"""Requests for routes, from the reports of routers to series, the usage routes and ``service stats``."""
+
+import math
+from array import array
+from dataclasses import replace
+
+import pytest
+
+from common.metrics.reports import HistoryReport, MetricsReport, RequestCounters
+from common.metrics.series import pack
+from common.model.node import NodeState
+from tests.manager.status.metrics.test_series import NASTY, scrape
+from tests.support.builders import service
+from tests.support.fake_monitor import FakeMonitor
+from tests.support.routes import routed, router
+
+PATH = "/swarmd/usage/services/web"
+
+
+@pytest.fixture
+async def swarm(swarm, workers):
+    """The routers r1 and r2 run no task, and w1 is no router. Each claims 1 request a second, of 0.25 s."""
+    await swarm.add(routed("web", "shop.test:80"), service(name="db"))
+    await swarm.add(router("r1"), router("r2"), router("r3", state=NodeState.DOWN))
+    workers.monitors |= {"r1": FakeMonitor(), "r2": FakeMonitor()}
+
+    def with_requests(report):
+        if not isinstance(report, HistoryReport):
+            return replace(report, services=("web",)) if hasattr(report, "services") else report
+        length = len(report.total[0]) // 4
+        sample = (1, 0.5, 0.125, 0.25)
+        return replace(report, requests=tuple(pack(array("f", [one] * length)) for one in sample))
+
+    workers.tamper = with_requests
+    return swarm
+
+
+async def test_the_requests_of_a_service_are_the_sum_of_all_routers(swarm):
+    found = await swarm.get(PATH, seconds="30")
+    expected = {"Rate": 2, "ClientErrors": 1, "ServerErrors": 0.25, "ResponseSeconds": 0.25}
+    assert [found["Requests"][key] for key in ("Current", "Average", "Peak")] == [expected] * 3
+    assert (found["Requests"]["Series"]["Rate"], found["Errors"]) == ([2, 2], [])
+
+
+async def test_a_service_without_a_route_asks_no_router(swarm, workers):
+    assert "Requests" not in await swarm.get("/swarmd/usage/services/db")
+    assert workers.opened.count("r1") == 1  # for the latest usage of its host
+
+
+async def test_invalid_series_are_an_error_of_their_node(swarm, workers):
+    workers.tamper = lambda report: (
+        replace(report, requests=(b"x",)) if isinstance(report, HistoryReport) else report
+    )
+    found = await swarm.get(PATH)
+    assert [error["Hostname"] for error in found["Errors"]] == ["r1", "r2"]
+    assert set(found["Requests"]["Current"].values()) == {None}
+
+
+async def test_stats_adds_a_table_only_to_the_default_format(swarm, swarmctl):
+    code, out, _ = await swarmctl("service", "stats", "web")
+    assert code == 0
+    assert " ".join(out.splitlines()[-1].split()) == (
+        "web 2.00 2.00 / 2.00 50.0% / 12.5% 250ms 250ms / 250ms"
+    )
+    assert "REQ" not in (await swarmctl("service", "stats", "db"))[1]
+    assert await swarmctl("service", "stats", "web", "--format", "json") == (0, "", "")
+
+
+async def test_a_router_provides_values_but_no_names(swarm, workers):
+    responses = (0, 7, -1, math.inf, 2, 0, 99)
+    workers.monitors["r1"].report = MetricsReport(
+        requests=tuple(
+            RequestCounters(
+                service_id=name, service_name=NASTY, responses=responses, response_seconds=0.5
+            )
+            for name in ("web", "db", NASTY)
+        )
+    )
+    found = await scrape(swarm, "nodes/r1")
+    assert found["swarmd_route_responses_total"] == [
+        ({"service": "web", "code": code}, count)
+        for code, count in (("1xx", 0), ("2xx", 7), ("5xx", 2), ("other", 0))
+    ]
+    assert found["swarmd_route_response_seconds"] == [({"service": "web"}, 0.5)]
