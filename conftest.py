@@ -4,11 +4,14 @@ import os
 import signal
 import sys
 from collections.abc import Generator
+from itertools import groupby
+from pathlib import Path
 from typing import TypeVar
 
 import pytest
 
-from tests.support.skips import is_allowed
+from tests.support import run_report
+from tests.support.skips import is_allowed, reason_of
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
@@ -17,17 +20,34 @@ Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_configure() -> None:
-    """A failure reaches a CI log at once, although that is no terminal."""
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Adds ``--reverse``, which shows whether a test depends on an earlier one."""
+    parser.addoption(
+        "--reverse", action="store_true", help="run the tests of each file last to first"
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """A failure reaches a CI log at once, although that is no terminal. Adds to the report of test.sh."""
     sys.stdout.reconfigure(line_buffering=True)
+    if directory := os.environ.get(run_report.DIRECTORY):
+        is_worker = hasattr(config, "workerinput")
+        config.pluginmanager.register(run_report.RunReport(Path(directory), is_worker=is_worker))
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Applies ``--reverse``."""
+    if config.getoption("reverse"):
+        files = [list(tests) for _, tests in groupby(items, lambda item: item.path)]
+        items[:] = [item for tests in files for item in reversed(tests)]
 
 
 def _fail_unexpected_skip(report: Report) -> Report:
-    if os.environ.get("CI") == "true" and report.skipped and isinstance(report.longrepr, tuple):
-        reason = report.longrepr[2]
-        if not is_allowed(reason):
-            report.outcome = "failed"
-            report.longrepr = f"{reason}\nCI allows only the skips in tests/support/skips.py"
+    reason = reason_of(report)
+    if os.environ.get("CI") == "true" and reason and not is_allowed(reason):
+        report.outcome = "failed"
+        report.longrepr = f"{reason}\nCI allows only the skips in tests/support/skips.py"
     return report
 
 

@@ -13,6 +13,7 @@ from integration.support.cluster import OPEN_LABS
 from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.host import Host
 from integration.support.runtime_world import make_root, make_runtime, make_world
+from tests.support.privileges import IS_ROOT, NEEDS_ROOT
 
 __all__ = ["make_root", "make_runtime", "make_world"]
 """Fixtures of the runtime's tests."""
@@ -49,9 +50,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items[:] = [item for item in items if item not in long]
     places = {name: place for place, name in enumerate(LONGEST)}
     items.sort(key=lambda item: places.get(item.path.stem, len(LONGEST)))
-    if os.geteuid() != 0:
+    if not IS_ROOT:
         pytest.exit(
-            "integration tests need root: they make namespaces, mounts and cgroups", returncode=2
+            f"integration {NEEDS_ROOT}: it creates namespaces, mounts and cgroups", returncode=2
         )
 
 

@@ -1,18 +1,27 @@
-"""Each main job once, on one cluster: the integration tests of ``./test.sh quick``. The tests are independent."""
+"""Each main job once, on one cluster: the integration tests of ``./test.sh``. The tests are independent."""
 
 import json
 import os
+import shutil
+import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from common.model.engine_json import from_rfc3339
+from common.version import VERSION
+from integration.support import former_release
 from integration.support.cluster import Cluster, lab
-from integration.support.host import NOT_PULLED, Host, wait_for
+from integration.support.host import NOT_PULLED, TODAY, Host, Release, wait_for
 from integration.support.links import inside, run
 from tests.support.restic_repository import create_repository
+from tests.support.skips import needs_program
 
 MANAGERS, WORKER = ("m1", "m2", "m3"), "w1"
+SPARE = "w2"
+"""A test starts it as a further worker."""
 QUICK = ("--update-monitor", "100ms", "--rollback-monitor", "100ms")
 IDLE = ("--no-healthcheck", "--stop-signal", "KILL", "hello:1", "sleep", "600")
 STACK = """
@@ -39,8 +48,8 @@ volumes: {data: {}}
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     """Only m1 has the images, so the other nodes fetch them from it."""
-    with lab(f"swarmd-q{os.getpid()}", (*MANAGERS, WORKER)) as made:
-        made.start()
+    with lab(f"swarmd-q{os.getpid()}", (*MANAGERS, WORKER, SPARE)) as made:
+        made.start(*MANAGERS, WORKER)
         made.form(MANAGERS, (WORKER,))
         made["m1"].import_hello("1", "2")
         yield made
@@ -53,6 +62,22 @@ def follower(cluster: Cluster) -> Iterator[Host]:
     host = cluster[next(name for name in MANAGERS if name != leader)]
     yield host
     host.remove_services()
+
+
+@contextmanager
+def spare_worker(cluster: Cluster, manager: Host, release: Release = TODAY) -> Iterator[Host]:
+    """A worker that the test may lose or upgrade. Afterwards its host is erased."""
+    host = cluster[SPARE]
+    host.release = release
+    cluster.start(SPARE)
+    try:
+        cluster.join(SPARE, manager.engine.get("/swarm")["JoinTokens"]["Worker"], manager)
+        wait_for("the spare worker to be Ready", lambda: SPARE in cluster.ready(manager))
+        yield host
+    finally:
+        host.power_cut()
+        shutil.rmtree(host.data_root)
+        manager.ctl("node", "rm", "--force", SPARE)
 
 
 def create(manager: Host, name: str, *arguments: str) -> None:
@@ -70,7 +95,7 @@ def test_scale_update_and_rollback_fail_no_request(cluster: Cluster, follower: H
         follower.ctl("service", "scale", "--detach", "hello=3")
         follower.ctl("service", "update", "--image", "hello:2", "--update-parallelism=0", "hello")
         follower.wait_networks()
-        assert all("version 2" in host.page() for host in cluster.hosts.values())
+        assert all("version 2" in host.page() for host in cluster.running.values())
         follower.ctl("service", "rollback", "hello")
     assert load.failures == []
     assert (len(follower.running("hello")), follower.running_images("hello")) == (3, {"hello:1"})
@@ -84,6 +109,7 @@ def test_a_failed_update_exits_with_1_and_is_rolled_back(follower: Host) -> None
     assert "version 1" in follower.page()
 
 
+@needs_program("docker")
 def test_the_docker_cli_runs_services_that_find_each_other_by_name(follower: Host) -> None:
     follower.docker("network", "create", "--driver", "overlay", "back")
     for name, role in (("api", "worker"), ("client", "manager")):
@@ -121,6 +147,7 @@ def test_a_drain_takes_the_volume_along(follower: Host) -> None:
     assert in_task(follower, "db", "cat /data/table") == "row\n"
 
 
+@needs_program("restic")
 def test_a_backup_restores_a_volume(follower: Host, tmp_path: Path) -> None:
     create(follower, "saved", "--mount", "source=saved,target=/data", *IDLE)
     in_task(follower, "saved", "echo before >/data/table")
@@ -179,3 +206,62 @@ def test_containers_and_writes_survive_the_leader(cluster: Cluster, follower: Ho
     [service] = json.loads(cluster[leader].ctl("service", "inspect", "everywhere").stdout)
     assert service["Spec"]["Labels"] == {"a": "b"}
     assert {task["ID"] for task in follower.running("everywhere")} == before
+
+
+@needs_program("haproxy")
+def test_every_node_serves_a_route_with_a_trusted_certificate(
+    cluster: Cluster, follower: Host, tmp_path: Path
+) -> None:
+    follower.ctl(
+        "service", "create", "--name", "site", "--route", "site.test:80", *QUICK, "hello:1"
+    )
+    follower.ctl("service", "update", "--image", "hello:2", "site")
+    (root := tmp_path / "ca.pem").write_text(follower.ctl("route", "ca").stdout)
+    for host in cluster.running.values():
+        page = host.from_client(
+            "curl", "-sS", "--noproxy", "*", "--cacert", str(root),
+            "--resolve", f"site.test:443:{host.address}", "https://site.test/",
+        )  # fmt: skip
+        assert "version 2" in page.stdout
+
+
+def test_a_lost_host_is_recovered_from_its_standby(cluster: Cluster, follower: Host) -> None:
+    def copied_at() -> float:
+        standbys = follower.engine.get("/swarmd/volumes", name="orders").get("Standbys", ())
+        return max((from_rfc3339(one["DataAt"]) for one in standbys if one["DataAt"]), default=0)
+
+    with spare_worker(cluster, follower) as host:
+        host.engine.post("/volumes/create", {"Name": "orders"})
+        wait_for(
+            "the volume", lambda: "orders" in follower.ctl("volume", "ls", "--all-nodes").stdout
+        )
+        create(
+            follower, "orders", "--standby", "1s", "--mount", "source=orders,target=/data", *IDLE
+        )
+        assert host.engine.get("/containers/json")
+        in_task(follower, "orders", "echo paid >/data/table")
+        written_at = time.time()
+        wait_for("a standby with the row", lambda: copied_at() > written_at)
+        host.power_cut()
+        wait_for("the host to be down", lambda: SPARE not in cluster.ready(follower))
+        follower.ctl("node", "recover", "--yes", SPARE)
+        assert in_task(follower, "orders", "cat /data/table") == "paid\n"
+
+
+def test_an_upgrade_of_a_worker_keeps_its_task_and_fails_no_request(
+    cluster: Cluster, follower: Host
+) -> None:
+    def version() -> str:
+        return follower.engine.get(f"/nodes/{SPARE}")["Description"]["Engine"]["EngineVersion"]
+
+    with spare_worker(cluster, follower, former_release.checkout(former_release.V0_3_0)) as host:
+        follower.create_hello("--constraint", f"node.hostname=={SPARE}", *QUICK)
+        [task] = follower.running("hello")
+        assert version() == "0.3.0"
+        with follower.load(connections=1) as load:
+            former_release.switch(host, TODAY)
+            wait_for("the new version", lambda: version() == VERSION)
+            assert [one["ID"] for one in follower.running("hello")] == [task["ID"]]
+            follower.ctl("service", "update", "--image", "hello:2", "hello")
+        assert load.failures == []
+        assert "version 2" in host.page()

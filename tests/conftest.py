@@ -1,11 +1,10 @@
-"""What holds for every unit test: the same inputs on every machine, and a record of the durations."""
+"""What holds for every unit test: the same inputs on every machine."""
 
 import asyncio
 import gc
 import os
 import re
 import time
-from collections import Counter
 from collections.abc import Generator, Iterator
 
 import pytest
@@ -20,8 +19,6 @@ PROPERTY_SEED = os.environ.get("SWARMD_PROPERTY_SEED")
 """Set by ``./test.sh chaos --only properties``: run only the properties, with more examples, drawn from this seed."""
 MORE_EXAMPLES = 10
 GC_THRESHOLD = 10_000
-DURATIONS = "swarmd/durations"
-"""The key in pytest's cache that scripts/affected_tests.py reads."""
 USER_SETTINGS = re.compile(r"(DOCKER|COMPOSE|SWARM)_.*|(?i:.*_proxy)|SSH_AUTH_SOCK")
 """Environment variables that change what swarmctl and swarmd do."""
 
@@ -61,25 +58,6 @@ def idle_time() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as monkeypatch:
         use_idle_time(monkeypatch)
         yield
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    is_partial = config.option.keyword or any("::" in argument for argument in config.args)
-    is_partial = is_partial or config.getoption("lf", default=False) or PROPERTY_SEED
-    if hasattr(config, "cache") and not hasattr(config, "workerinput") and not is_partial:
-        config.pluginmanager.register(DurationRecorder(config.cache))
-
-
-class DurationRecorder:
-    def __init__(self, cache: pytest.Cache) -> None:
-        self._cache = cache
-        self._seconds: Counter[str] = Counter()
-
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        self._seconds[report.nodeid.partition("::")[0]] += report.duration
-
-    def pytest_sessionfinish(self) -> None:
-        self._cache.set(DURATIONS, self._cache.get(DURATIONS, {}) | self._seconds)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -30,7 +30,7 @@ PRELOADED = {
 """Packages whose modules a program imports on first use, and that most tests use."""
 ORDER_BYTES_MAX = 128 * 1024
 CLONE_NEWUTS, CLONE_NEWNET = 0x04000000, 0x40000000
-SYS_PIDFD_OPEN = 434
+PR_SET_CHILD_SUBREAPER = 36
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -51,21 +51,26 @@ def readable(descriptors: Sequence[int], seconds: float | None) -> list[int]:
 def _serve() -> dict[str, Any]:
     """Forks for each order on standard input and reports exit codes; returns the order in the child."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    # Supervisors and their containers stay among the descendants, whose CPU time each run reports.
+    _checked(_libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
+    exits, wakeup = os.pipe2(os.O_NONBLOCK)
+    signal.set_wakeup_fd(wakeup)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
     orders = socket.socket(fileno=0)
-    children: dict[int, tuple[int, int]] = {}  # pid and status socket, by pidfd
+    statuses: dict[int, int] = {}  # the status socket of each forked program, by pid
     while True:
-        for ready in readable([0, *children], None):
-            if ready in children:
-                pid, status = children.pop(ready)
-                _report(status, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
-                os.close(status)
-                os.close(ready)
+        for ready in readable([0, exits], None):
+            if ready == exits:
+                os.read(exits, 4096)
+                _reap(statuses)
                 continue
             text, descriptors, _, _ = socket.recv_fds(orders, ORDER_BYTES_MAX, 4)
             if not text:
                 os._exit(0)
             *streams, status = descriptors
             if (pid := os.fork()) == 0:
+                signal.set_wakeup_fd(-1)
+                signal.signal(signal.SIGCHLD, signal.SIG_DFL)
                 orders.detach()  # else its finalizer would close the child's standard input
                 for number, descriptor in enumerate(streams):
                     os.dup2(descriptor, number)
@@ -74,7 +79,15 @@ def _serve() -> dict[str, Any]:
             for descriptor in streams:
                 os.close(descriptor)
             _report(status, pid)
-            children[_checked(_libc.syscall(SYS_PIDFD_OPEN, pid, 0))] = (pid, status)
+            statuses[pid] = status
+
+
+def _reap(statuses: dict[int, int]) -> None:
+    with contextlib.suppress(ChildProcessError):  # no child is left
+        while (exited := os.waitpid(-1, os.WNOHANG))[0]:
+            if (status := statuses.pop(exited[0], None)) is not None:
+                _report(status, os.waitstatus_to_exitcode(exited[1]))
+                os.close(status)
 
 
 def _report(status: int, number: int) -> None:

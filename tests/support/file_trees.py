@@ -8,7 +8,8 @@ import struct
 from contextlib import suppress
 from pathlib import Path
 
-IS_ROOT = os.geteuid() == 0
+from tests.support.privileges import IS_ROOT
+
 _ANY = 0xFFFFFFFF
 ACL = struct.pack("<I" + "HHI" * 5, 2, 1, 7, _ANY, 2, 5, 1234, 4, 5, _ANY, 16, 5, _ANY, 32, 0, _ANY)
 """user::rwx user:1234:r-x group::r-x mask::r-x other::---"""

@@ -2,8 +2,9 @@
 
 import shutil
 
+import pytest
+
 ALLOWED = (
-    # The host's kernel or hardware; `./test.sh vm` runs on other machines.
     "AppArmor is not on",
     "control groups are of version 1",
     "no cgroup2 is mounted",
@@ -12,22 +13,20 @@ ALLOWED = (
     "is not on ext4, XFS or Btrfs",
     "this host has no IPv6",
     "has wheels for x86-64 alone",
-    # test.sh does not install these shells.
-    "there is no fish",
-    "there is no zsh",
 )
-NEWER_CLIENTS = (
-    "there is no buildx",
-    "there is no compose",
-    "there is no docker-compose",
-    "this client is not",
-    "the docker CLI 29 is not installed",
-    "restic and rclone from conda-forge are not installed",
-    "the newest Python is not installed",
-)
-"""test.sh installs them with micromamba. If that is present, a missing client means that the download failed."""
+"""Properties of the kernel or the hardware: no machine has them all. ``./test.sh vm`` runs on others."""
 
 
 def is_allowed(reason: str) -> bool:
-    allowed = ALLOWED if shutil.which("micromamba") else (*ALLOWED, *NEWER_CLIENTS)
-    return any(part in reason for part in allowed)
+    return any(part in reason for part in ALLOWED)
+
+
+def reason_of(report: pytest.TestReport | pytest.CollectReport) -> str:
+    """Why a test or a module was skipped; empty if it was not."""
+    if report.skipped and isinstance(report.longrepr, tuple | list):
+        return report.longrepr[2].removeprefix("Skipped: ")
+    return ""
+
+
+def needs_program(name: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(shutil.which(name) is None, reason=f"{name} is not installed")

@@ -20,13 +20,14 @@ from common.events import EventLog
 from common.model.container_spec import Driver
 from tests.support.api_client import api_client
 from tests.support.fake_clock import FakeClock
-from tests.support.file_trees import IS_ROOT, describe, fill_with_every_kind, mutate
+from tests.support.file_trees import describe, fill_with_every_kind, mutate
+from tests.support.privileges import needs_root
 from worker.api.volume_archives import WARNINGS_HEADER, VolumeArchives
 from worker.containerfs import pax
 from worker.volumes.local import LocalVolumes
 from worker.volumes.transfer.messages import Metadata
 
-pytestmark = pytest.mark.skipif(not IS_ROOT, reason="the helper changes owners")
+pytestmark = needs_root
 EVERYTHING = ("--xattrs", "--xattrs-include=*", "--numeric-owner")
 
 

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from common.errors import InvalidInputError, SystemFailureError
+from tests.support.privileges import IS_ROOT
 from worker.build.layer_archive import make_archive
 from worker.build.mount_points import LowerLayers
 from worker.containerfs.diff import write_layer
@@ -54,7 +55,7 @@ def packed(upper: Path, **rules: Any) -> bytes:
 def test_build_and_commit_give_the_same_layer_and_it_unpacks(upper: Path, tmp_path: Path) -> None:
     os.utime(upper / "d/file", (0, 2**33 + 5))
     (upper / "d/up").symlink_to("../../../etc")
-    if os.geteuid() == 0:
+    if IS_ROOT:
         os.mknod(upper / ("x" * 255), stat.S_IFCHR, 0)  # a whiteout
     built = make_archive(upper, tmp_path / "blob", LowerLayers([]))
     (tmp_path / "out").mkdir()

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from common.system.clock import SystemClock
+from tests.support.privileges import needs_root
 from tests.support.turned_loop import ring, turn
 from worker.balancer.userland_proxy.client import UserlandProxy
 from worker.balancer.userland_proxy.dns_sockets import QUESTIONS_MAX, NameSockets
@@ -20,7 +21,7 @@ from worker.dataplane.dns_standby import DnsStandby
 from worker.dns.server import Sockets, StandbyState
 from worker.shim.eventloop import EventLoop
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the doorkeeper heeds root only")
+pytestmark = needs_root
 
 ANSWER_SECONDS_MAX = 30.0
 WEB = StandbyState(answers={b" web?": b" web!"})

@@ -1,7 +1,6 @@
 """The client against a supervisor of a few lines; the real one is tested in integration/containers/test_runtime.py."""
 
 import asyncio
-import os
 import shutil
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -13,13 +12,14 @@ import pytest
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError, SystemFailureError
 from tests.support.fake_clock import settle
+from tests.support.privileges import needs_root
 from worker.runtime import wire
 from worker.runtime.bundle import Exit
 from worker.runtime.client import CLEANUP_SECONDS, RuntimeClient
 from worker.runtime.supervisor_process import supervisor_stamp
 from worker.shim import frames
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the client speaks to root's socket only")
+pytestmark = needs_root
 
 PARENT = "/swarmd-test"
 HELLO = {"protocol": wire.PROTOCOL, "stamp": supervisor_stamp(), "parent": PARENT}

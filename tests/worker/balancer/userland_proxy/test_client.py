@@ -16,11 +16,12 @@ import pytest
 
 from common.model.endpoint import Protocol
 from common.system.clock import SystemClock
+from tests.support.privileges import needs_root
 from worker.balancer.table import Backend, Key, PublishedPort
 from worker.balancer.userland_proxy.client import UserlandProxy
 from worker.balancer.userland_proxy.main import KEPT
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the doorkeeper heeds root only")
+pytestmark = needs_root
 
 HERE = "127.0.0.1"
 TCP, UDP = Protocol.TCP, Protocol.UDP

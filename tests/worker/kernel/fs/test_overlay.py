@@ -7,12 +7,13 @@ from pathlib import Path
 import pytest
 
 from common.errors import SystemFailureError
+from tests.support.privileges import needs_root
 from worker.containerfs.layer import LayerRules, pack_layer
 from worker.kernel import syscalls
 from worker.kernel.fs import overlay, overlay_features
 from worker.kernel.fs.private_mounts import in_private_mounts
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+pytestmark = needs_root
 DEFAULTS = "index=on,metacopy=on,redirect_dir=on"
 
 

@@ -1,16 +1,16 @@
 import ipaddress
-import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.support.privileges import needs_root
 from worker.kernel import namespaces
 from worker.kernel.net import links, netlink, vxlan
 from worker.kernel.net.netlink_socket import NetlinkSocket, attributes
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+pytestmark = needs_root
 MAC = "02:42:0a:00:00:01"
 IFLA_BR_MCAST_SNOOPING = 23
 

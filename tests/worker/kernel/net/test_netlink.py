@@ -1,10 +1,10 @@
 import asyncio
-import os
 import subprocess
 import sys
 
 import pytest
 
+from tests.support.privileges import needs_root
 from worker.kernel.net import netlink
 
 BROKEN_BY_ANOTHER = """
@@ -54,12 +54,12 @@ async def test_a_thread_may_ask_while_a_loop_runs_elsewhere() -> None:
     assert await asyncio.to_thread(netlink.interfaces)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@needs_root
 def test_pyroute2_is_imported_late_and_whatever_another_library_does_to_the_socket_module() -> None:
     subprocess.run(["unshare", "--net", sys.executable, "-c", BROKEN_BY_ANOTHER], check=True)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@needs_root
 def test_temporary_and_link_local_addresses_are_not_stable() -> None:
     command = ["unshare", "--net", "sh", "-c", WITH_A_TEMPORARY_ADDRESS, sys.executable]
     assert subprocess.check_output(command, text=True).split() == ["fd00::1/64"]

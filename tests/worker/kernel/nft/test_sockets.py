@@ -1,12 +1,10 @@
-import os
 import threading
 
-import pytest
-
+from tests.support.privileges import needs_root
 from worker.kernel.nft.sockets import OPENING, open_socket
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@needs_root
 def test_a_socket_is_opened_only_while_no_other_thread_looks_for_its_own() -> None:
     opened = threading.Event()
 

@@ -14,11 +14,10 @@ import pytest
 
 from common.errors import SwarmdError, UnavailableError
 from common.protocol.byte_stream import BOUNDS, ByteStream
-from tests.support.file_trees import IS_ROOT, describe, fill_with_every_kind, mutate
+from tests.support.file_trees import describe, fill_with_every_kind, mutate
+from tests.support.privileges import needs_root
 from tests.support.stream_pairs import stream_pair
 from worker.volumes.transfer.session import Progress, TreeReceiver, send_tree
-
-needs_root = pytest.mark.skipif(not IS_ROOT, reason="needs root")
 
 
 @pytest.fixture
