@@ -27,19 +27,23 @@ def summary(command: Command) -> str:
 
 def help_text(path: Sequence[str], command: Command) -> str:
     """The usage line, the description, the flags and the subcommands."""
-    sections = {"Options": _options(command), **(_subcommands(path, command) if path else OVERVIEW)}
+    sections = {"Options": options(command), **(_subcommands(path, command) if path else OVERVIEW)}
     lists = ("\n".join([f"{title}:", *_rows(rows)]) for title, rows in sections.items() if rows)
-    return "\n\n".join([usage(path, command), *_paragraphs(command.help), *lists])
+    return "\n\n".join([usage(path, command), *map(_wrapped, paragraphs(command.help)), *lists])
 
 
-def _paragraphs(docstring: str) -> Iterator[str]:
-    """Wraps each paragraph, except for indented ones."""
+def paragraphs(docstring: str) -> list[str]:
+    """The paragraphs of a command's help. An example starts with a space."""
     first, _, rest = docstring.partition("\n")
-    for text in f"{first}\n{dedent(rest)}".strip().split("\n\n"):
-        yield indent(text if text[0] == " " else "\n".join(wrap(text, COLUMNS - 2)), "  ")
+    return f"{first}\n{dedent(rest)}".strip().split("\n\n")
 
 
-def _options(command: Command) -> dict[str, str]:
+def _wrapped(text: str) -> str:
+    return indent(text if text[0] == " " else "\n".join(wrap(text, COLUMNS - 2)), "  ")
+
+
+def options(command: Command) -> dict[str, str]:
+    """The flags that help shows: the spellings and the value of each, with its description."""
     spellings: dict[Parameter, list[str]] = {}
     for flag, one in sorted(flags_of(command).items(), key=lambda item: item[1].label):
         if not one.hidden:
