@@ -1,4 +1,4 @@
-"""The links of the documentation, and the pointers to it in the source, lead to files and headings that exist."""
+"""Links and pointers to the documentation lead somewhere, the index is complete, and the guides stay short."""
 
 import re
 from collections.abc import Iterator
@@ -11,6 +11,8 @@ FOLDERS = ("cli", "common", "docs", "examples", "integration", "manager", "tests
 PAGES = sorted(
     [*ROOT.glob("*.md"), *(page for name in FOLDERS for page in (ROOT / name).rglob("*.md"))]
 )
+INDEX = ROOT / "docs/README.md"
+GUIDE_WORDS_MAX = 35_000
 _CODE = re.compile(r"^ *```.*?^ *```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 _LINK = re.compile(r"\]\((?!https?:)([^()\s]+)\)")
 _POINTER = re.compile(r'(?:\bdocs|share/doc/swarmd)/([\w/-]+\.md)(?:#([\w-]+)|, "([^"\n]+)")?')
@@ -47,9 +49,14 @@ def test_links_lead_somewhere(page: Path) -> None:
     assert broken == []
 
 
-def test_every_page_is_in_the_readme() -> None:
-    linked = set(_LINK.findall((ROOT / "README.md").read_text()))
-    assert {str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")} <= linked
+def test_every_page_is_in_the_index() -> None:
+    pages = {str(page.relative_to(INDEX.parent)) for page in INDEX.parent.rglob("*.md")}
+    assert pages - set(_LINK.findall(INDEX.read_text())) == {INDEX.name}
+
+
+def test_the_guides_stay_short() -> None:
+    words = sum(len(page.read_text().split()) for page in (ROOT / "docs/guides").rglob("*.md"))
+    assert words <= GUIDE_WORDS_MAX, "move exceptions and exact rules to docs/reference"
 
 
 def test_pointers_in_the_source_lead_somewhere() -> None:
