@@ -1,4 +1,4 @@
-"""Keys that a swarm cannot honour: which are refused, and which are warned of (docs/guides/stacks.md)."""
+"""Keys that a swarm cannot honour: which are refused, and which are warned of (docs/reference/compose.md)."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple

@@ -330,7 +330,7 @@ def test_what_has_no_effect_is_warned_of(folder: Folder) -> None:
 
 
 def test_the_manual_has_every_key_that_is_not_honoured() -> None:
-    manual = (Path(__file__).parents[4] / "docs/guides/stacks.md").read_text()
+    manual = (Path(__file__).parents[4] / "docs/reference/compose.md").read_text()
     rows = [f"| `{key}` | {one.reason} | {one.instead} |" for key, one in REFUSED.items()]
     rows += [f"| `{key}` | {reason} |" for key, reason in WARNED.items()]
     assert [row for row in rows if row not in manual] == []
