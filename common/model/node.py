@@ -199,6 +199,24 @@ class Node(Stored):
     """It was demoted, and may still have an audit log."""
 
 
+def is_down(node: Node | None) -> bool:
+    """Whether the dispatcher has marked the node as down. Its tasks may still run, whatever they last reported.
+
+    A missing node is not down: a task may have none yet, and removing a node must not start a failover.
+    """
+    return node is not None and node.status.state is NodeState.DOWN
+
+
+def is_down_or_removed(node: Node | None) -> bool:
+    """Whether no report can be expected from the node of an assigned task or of a volume."""
+    return node is None or is_down(node)
+
+
+def is_down_or_disconnected(node: Node) -> bool:
+    """Whether a request to the node would fail now. It is disconnected until it has missed enough heartbeats."""
+    return is_down(node) or node.status.state is NodeState.DISCONNECTED
+
+
 def is_open(node: Node) -> bool:
     """Whether the node accepts new tasks."""
     return node.status.state is NodeState.READY and node.spec.availability is Availability.ACTIVE

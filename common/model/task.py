@@ -9,6 +9,7 @@ from common.model.container_spec import ContainerSpec, Driver
 from common.model.endpoint import HostPort, PortConfig
 from common.model.fields import NOT_IN_JSON, Timestamp, called
 from common.model.meta import Stored
+from common.model.node import Node, is_down_or_removed
 from common.model.placement import Placement
 from common.model.policies import RestartCondition, RestartPolicy, UpdateOrder
 from common.model.resources import GenericResource, ResourceRequirements
@@ -302,3 +303,22 @@ def task_name(task: Task) -> str:
 def may_run(task: Task) -> bool:
     """Whether the task is assigned and has not ended."""
     return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+
+
+def is_serving(task: Task, nodes: Mapping[str, Node]) -> bool:
+    """Whether the task gets connections and counts as a healthy replica.
+
+    A running task with an error has failed its healthcheck, and its agent is stopping it.
+    """
+    return keeps_running(task) and not task.status.err and is_known_to_run(task, nodes)
+
+
+def is_known_to_run(task: Task, nodes: Mapping[str, Node]) -> bool:
+    """Whether the task runs on a node that still reports, as ``service ls`` counts it. It may be about to stop."""
+    is_running = task.status.state is TaskState.RUNNING
+    return is_running and not is_down_or_removed(nodes.get(task.node_id))
+
+
+def keeps_running(task: Task) -> bool:
+    """Whether the task last reported that it runs, and managers want it to. Its node and its health do not count."""
+    return task.status.state is task.desired_state is TaskState.RUNNING

@@ -7,7 +7,7 @@ and an old node gets no task on one. Until then each node publishes only the por
 from dataclasses import replace
 
 from common.model.network import Network, NetworkSpec
-from common.model.node import OVERLAYS, Node, NodeState, Role
+from common.model.node import OVERLAYS, Node, Role, is_down
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.store.verdict import NewId
@@ -40,5 +40,5 @@ def missing_ingress(state: State, new_id: NewId) -> tuple[Change, ...]:
 
 def _may_hear_of_networks(node: Node) -> bool:
     """Whether the node supports networks, or is a worker that is down, which reads nothing and may never return."""
-    is_gone = node.spec.role is Role.WORKER and node.status.state is NodeState.DOWN
+    is_gone = node.spec.role is Role.WORKER and is_down(node)
     return is_gone or OVERLAYS in node.description.engine.plugins

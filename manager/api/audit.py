@@ -22,7 +22,7 @@ from common.engine_api.http import filters, flag, integer, moment_of
 from common.errors import InvalidInputError, SwarmdError, UnavailableError
 from common.features import ACCESS, supports
 from common.model.engine_json import rfc3339
-from common.model.node import Node, NodeState, Role, node_name
+from common.model.node import Node, Role, is_down_or_disconnected, node_name
 from common.protocol.byte_stream import ByteStream
 from common.system.clock import Clock
 from manager.api.interfaces import RunningManager, SwarmNode
@@ -132,7 +132,7 @@ async def _local_lines(log: AuditLog, selection: Selection) -> Lines:
 
 async def _remote_lines(manager: RunningManager, node: Node, query: str) -> Lines:
     try:
-        if node.status.state in (NodeState.DOWN, NodeState.DISCONNECTED):
+        if is_down_or_disconnected(node):
             yield _notice("Error", f"the node is {node.status.state.value}")
         elif not supports(node, ACCESS):
             yield _notice("Error", "it runs a release that keeps no audit log")

@@ -25,7 +25,7 @@ from common.access.tunnel import preamble
 from common.engine_api.hijack import Hijacked, hijacked_response, take_over
 from common.errors import ForbiddenError, TooManyRequestsError, UnavailableError
 from common.features import ACCESS, supports
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down_or_disconnected, node_name
 from common.protocol.byte_stream import ByteStream
 from manager.api.client_store import ClientStore
 from manager.api.interfaces import SwarmNode
@@ -80,7 +80,7 @@ def node_proxy(node: SwarmNode) -> Middleware:
             return await handler(request)
         if (trail := trail_of(request)) is not None:
             await trail.forward(found.id, node_name(found))
-        if found.status.state in (NodeState.DOWN, NodeState.DISCONNECTED):
+        if is_down_or_disconnected(found):
             raise UnavailableError(f"node {node_name(found)} is {found.status.state.value}")
         if not caller.credential_id:
             return await proxied(request, await manager.tunnels.open(found.id))

@@ -10,11 +10,11 @@ from common.engine_api.http import json_response
 from common.model.engine_json import rfc3339
 from common.model.routes import Certificate, RouteHost, Source
 from common.model.service import Service
+from common.model.task import is_serving
 from common.routes.labels import known_routes, plain_routes
 from common.services.scaling import is_asleep
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
-from manager.orchestrator.convergence import is_serving
 from manager.routes.acme_steps import backoff_of, order_at
 from manager.routes.claims import stack_of
 from manager.routes.routers import routing_of

@@ -30,7 +30,6 @@ from common.errors import (
 from common.ids import id_source
 from common.labels.table import UPDATE_ACTION
 from common.labels.values import Action
-from common.model.node import NodeState
 from common.model.service import (
     Global,
     GlobalJob,
@@ -40,7 +39,7 @@ from common.model.service import (
     Service,
     ServiceSpec,
 )
-from common.model.task import TaskState
+from common.model.task import TaskState, is_known_to_run
 from common.services.jobs import is_of_run, last_run
 from common.services.scaling import wanted_replicas, without_shown_count
 from common.system.clock import Clock
@@ -371,14 +370,12 @@ def _is_rollback(query: Mapping[str, str]) -> bool:
 def service_status(state: State, service: Service) -> ServiceStatus:
     """The number of tasks as in ``docker service ls``."""
     running = desired = completed = 0
-    is_down = _nodes_down(state)
     run = last_run(service)
     for task in state.tasks_of_service(service.id):
         if service.job_status is not None and not is_of_run(task, run):
             continue
-        observed = task.status.state
-        running += observed == TaskState.RUNNING and not is_down(task.node_id)
-        is_finished = observed == TaskState.COMPLETE and service.job_status is not None
+        running += is_known_to_run(task, state.nodes)
+        is_finished = task.status.state == TaskState.COMPLETE and service.job_status is not None
         completed += is_finished
         desired += task.desired_state == TaskState.RUNNING and not is_finished
     match service.spec.mode:
@@ -392,14 +389,6 @@ def service_status(state: State, service: Service) -> ServiceStatus:
             return ServiceStatus(running=running, desired=concurrent, completed=completed)
         case Global() | GlobalJob():
             return ServiceStatus(running=running, desired=desired, completed=completed)
-
-
-def _nodes_down(state: State) -> Callable[[str], bool]:
-    def is_down(node_id: str) -> bool:
-        node = state.nodes.get(node_id)
-        return node is None or node.status.state is NodeState.DOWN
-
-    return is_down
 
 
 def _name_taken(name: str) -> ConflictError:

@@ -10,12 +10,12 @@ from typing import Final, Never
 
 from common.aio.doorbell import Doorbell
 from common.errors import NotLeaderError
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, NodeState, is_down, is_down_or_removed, node_name
 from common.model.service import Service
-from common.model.task import may_run
+from common.model.task import is_serving, may_run
 from common.protocol.network_records import EndpointRecord
 from common.system.clock import Clock
-from manager.dispatcher.assignments.network_records import RecordTable, is_serving
+from manager.dispatcher.assignments.network_records import RecordTable
 from manager.dispatcher.confirmation_rounds import ConfirmationRounds, Request, Scope, Subject
 from manager.dispatcher.liveness import GRACE_PERIODS, heartbeat_seconds
 from manager.dispatcher.session import Session
@@ -77,7 +77,7 @@ class NodeConfirmations:
     def node_changed(self, node_id: str) -> None:
         """Stops waiting for a node once the store has it as down, so that the next verdict sees its tasks as lost."""
         node = self._store.state.nodes.get(node_id)
-        if node is None or node.status.state is NodeState.DOWN:
+        if is_down_or_removed(node):
             self.rounds.confirm(node_id)
 
     def resync(self) -> None:
@@ -154,7 +154,7 @@ class NodeConfirmations:
         state = self._store.state
         service = state.services[subject.service_id]
         tasks = state.tasks_of_service(service.id)
-        serving = hash(frozenset(task.id for task in tasks if is_serving(task, state)))
+        serving = hash(frozenset(task.id for task in tasks if is_serving(task, state.nodes)))
         request = self.rounds.covering(subject, since, after, serving)
         if request is None:
             scope = _scope(service, state, self._records())
@@ -206,7 +206,7 @@ def _may_answer(node: Node) -> bool:
     It is UNKNOWN like a node after a leader change, but without a message.
     """
     is_new = node.status.state is NodeState.UNKNOWN and not node.status.message
-    return node.status.state is not NodeState.DOWN and not is_new
+    return not is_down(node) and not is_new
 
 
 def _name(state: State, node_id: str) -> str:

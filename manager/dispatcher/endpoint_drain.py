@@ -5,7 +5,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Never
 
-from common.model.node import NodeState
+from common.model.node import is_down
 from common.model.task import Task, TaskState
 from common.system.clock import Clock
 from manager.dispatcher.drain_rounds import DrainRounds
@@ -45,7 +45,7 @@ class EndpointDrain:
     def take_over(self, state: State) -> None:
         """Starts a leader epoch: the former leader's messages are unknown, so all nodes must synchronize first."""
         nodes = state.nodes.values()
-        unknown_nodes = [one.id for one in nodes if one.status.state is not NodeState.DOWN]
+        unknown_nodes = [one.id for one in nodes if not is_down(one)]
         self._table.expect(unknown_nodes, self._clock.monotonic())
         self.begin(task for task in state.tasks.values() if task.desired_state > TaskState.RUNNING)
 

@@ -12,7 +12,7 @@ from typing import Final, Never
 
 from common.errors import NotLeaderError, SwarmdError
 from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS, Cluster
-from common.model.node import Availability, NodeState
+from common.model.node import Availability, NodeState, is_down, is_down_or_removed
 from common.system.clock import Clock
 from manager.dispatcher.heartbeat import Heartbeats
 from manager.dispatcher.pacing import Silence, are_many, is_paced, nodes_to_mark_down
@@ -181,7 +181,7 @@ class Liveness:
         for node in self._store.state.nodes.values():
             if node.id in self._present:
                 continue
-            if node.status.state is NodeState.DOWN:
+            if is_down(node):
                 self._down.expect(node.id, now + ORPHAN_SECONDS)
             elif node.status.state is NodeState.DISCONNECTED:
                 self._heartbeats.expect(node.id, now + self._grace_seconds)
@@ -278,7 +278,7 @@ class Liveness:
 
     def _held_state(self, node_id: str, state: State) -> Change | None:
         node = state.nodes.get(node_id)
-        if node is None or node.status.state is NodeState.DOWN:
+        if is_down_or_removed(node):
             return None
         if node_id in self._held:
             return node_state(node_id, NodeState.DISCONNECTED, MESSAGE_PACED).change(state)
@@ -323,9 +323,7 @@ class Liveness:
         gone = [
             node_id
             for node_id in node_ids
-            if node_id not in self._present
-            and (node := state.nodes.get(node_id)) is not None
-            and node.status.state is NodeState.DOWN
+            if node_id not in self._present and is_down(state.nodes.get(node_id))
         ]
         updates = [update for one in gone for update in orphans(one, state.tasks_of_node(one), now)]
         if not await self._write(

@@ -14,7 +14,7 @@ from zlib import crc32
 
 from common.aio.doorbell import Doorbell
 from common.features import OUTCOMES, supports
-from common.model.node import Availability, Node, NodeState, Role
+from common.model.node import Availability, Node, Role, is_down
 from common.model.placement import Placement
 from common.model.service import Service
 from common.model.task import TaskState
@@ -259,7 +259,7 @@ class ImageKeeping:
         node = self._state().nodes.get(node_id)
         return (
             node is not None
-            and node.status.state is not NodeState.DOWN  # a short absence moves no copy
+            and not is_down(node)  # a short absence moves no copy
             and not node.description.disk_fault
             and (node.spec.role is Role.MANAGER or node.spec.availability is not Availability.DRAIN)
         )

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from math import inf
 from typing import Final
 
-from common.model.node import Node, NodeState
+from common.model.node import Node, is_down
 from common.system.clock import Clock
 
 TOLD_SECONDS_MAX: Final = 5.0
@@ -21,9 +21,7 @@ class TakeOver:
     def __init__(self, nodes: Mapping[str, Node], clock: Clock) -> None:
         self._clock = clock
         self._ends_at = clock.monotonic() + TOLD_SECONDS_MAX
-        self._awaited = [
-            node.id for node in nodes.values() if node.status.state is not NodeState.DOWN
-        ]
+        self._awaited = [node.id for node in nodes.values() if not is_down(node)]
         self._told_at: dict[str, float] = {}
         self._expected = dict.fromkeys(self._awaited, clock.monotonic() + EXPECTED_SECONDS_MAX)
         """Until when the report of each node is expected."""
@@ -68,7 +66,7 @@ class TakeOver:
         now, found, over = self._clock.monotonic(), None, []
         for node_id, until in self._expected.items():
             node = nodes.get(node_id)
-            if until > now and node is not None and node.status.state is not NodeState.DOWN:
+            if until > now and node is not None and not is_down(node):
                 found = node
                 break
             over.append(node_id)

@@ -13,7 +13,7 @@ from heapq import nsmallest
 from math import inf
 
 from common.model import task_errors
-from common.model.node import NodeState, is_open
+from common.model.node import is_down, is_open
 from common.model.policies import UpdateOrder
 from common.model.service import Outcome
 from common.model.task import ReplaceReason, Task, TaskState
@@ -354,7 +354,7 @@ class _Budget:
         trial, reasons = waiting
         old, view = trial.incumbent, self._view
         node = view.node_of(old)
-        if node is not None and node.status.state is NodeState.DOWN:
+        if is_down(node):
             rank = _Urgency.LAST
         elif not is_running(old):
             rank = _Urgency.UNPLACED if _has_no_node(trial) else _Urgency.IDLE

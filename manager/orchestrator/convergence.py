@@ -5,14 +5,14 @@ the service is new, scaled or unchanged, or its update has completed.
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final
 
-from common.model.node import Node, NodeState, is_open, node_name
+from common.model.node import is_down, is_open, node_name
 from common.model.service import Outcome, Replicated, Service
-from common.model.task import Task, TaskState, was_refused
+from common.model.task import Task, TaskState, is_serving, was_refused
 from common.services.jobs import Kind, is_of_run, kind_of, last_run
 from common.services.revisions import (
     awaits_promotion,
@@ -82,21 +82,6 @@ class Goal:
 
 PENDING: Final = Finding(Outcome.PENDING)
 SUCCEEDED: Final = Finding(Outcome.SUCCEEDED)
-
-
-def is_down(node: Node | None) -> bool:
-    """Whether the node is down; its tasks then have an unknown state, whatever they last reported."""
-    return node is not None and node.status.state is NodeState.DOWN
-
-
-def is_serving(task: Task, nodes: Mapping[str, Node]) -> bool:
-    """Whether the task should run, runs without an error, and is on a node that is up."""
-    return (
-        task.status.state is TaskState.RUNNING
-        and task.desired_state is TaskState.RUNNING
-        and not task.status.err
-        and not is_down(nodes.get(task.node_id))
-    )
 
 
 def worst(findings: Sequence[Finding]) -> Finding:

@@ -9,14 +9,14 @@ from typing import Protocol
 
 from common.model.node import Node
 from common.model.service import Outcome, Service
-from common.model.task import Task, TaskState, was_refused
+from common.model.task import Task, TaskState, keeps_running, was_refused
 from common.services.depends_on import Condition, Dependency, known_dependencies
 from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run
 from common.services.revisions import current_revision, is_paused, is_under_way, revisions_of
 from common.services.scaling import wants_no_tasks
 from manager.orchestrator.deploys import Stacks, hold_of, migrations_before
 from manager.orchestrator.runs import have_all_completed
-from manager.orchestrator.slots import ended_by_itself, is_running, is_wanted
+from manager.orchestrator.slots import ended_by_itself, is_wanted
 from manager.orchestrator.tasks import is_dirty
 from manager.orchestrator.trials import has_completed
 from manager.store.indexes import dependencies_of
@@ -150,7 +150,8 @@ def _is_met(condition: Condition, service: Service, swarm: Swarm, *, takes_old: 
         if takes_old or not is_dirty(task, service, swarm.nodes.get(task.node_id))
     )
     if condition is Condition.HEALTHY:  # a task with a healthcheck runs once that succeeds
-        return any(is_running(task) and is_wanted(task) for task in own)
+        # It need not serve now: the loss of its node must not keep other services from restarting.
+        return any(map(keeps_running, own))
     is_over = not any(map(is_wanted, tasks))
     return any(
         _has_started(task)

@@ -7,11 +7,12 @@ others. So it cannot end before its verdict, and old and new tasks are compared 
 from typing import Final, NamedTuple
 
 from common.labels.table import MAX_ERROR_RATE, PROMOTE_IDLE
+from common.model.task import keeps_running
 from common.protocol.load_messages import REPORT_SECONDS
 from common.services.revisions import awaits_promotion, current_revision
 from manager.autoscaling.view import Load, Responses
 from manager.orchestrator.error_rate import BASELINE_RESPONSES, RESPONSES_MIN, Comparison, compare
-from manager.orchestrator.slots import ServiceView, is_running, is_wanted
+from manager.orchestrator.slots import ServiceView
 from manager.orchestrator.trials import deadline_after
 
 BASELINE_SECONDS: Final = 10.0
@@ -81,7 +82,7 @@ def _lacks_baseline(view: ServiceView, load: Load, now: float) -> bool:
     return (
         waited < BASELINE_SECONDS
         and sum(one.old.total for one in load.intervals) < BASELINE_RESPONSES
-        and any(is_running(task) and is_wanted(task) for task in view.tasks)
+        and any(map(keeps_running, view.tasks))
     )
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable
 
-from common.model.node import Availability, Node, NodeState
+from common.model.node import Availability, Node, is_down
 from common.model.service import Global
 from common.services.revisions import current_revision, is_under_way
 from manager.orchestrator.node_loss import takes_no_tasks
@@ -70,7 +70,7 @@ def takes_task(node: Node, view: ServiceView) -> bool:
     """Whether the node may get a new task; a paused node only keeps its own."""
     return (
         node.spec.availability == Availability.ACTIVE
-        and node.status.state != NodeState.DOWN
+        and not is_down(node)
         and satisfies_placement(view.service, node)
     )
 
@@ -81,7 +81,7 @@ def _one_node(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdi
         return Verdict(changes=remove((*slot.past, *slot.wanted)))
     if node.spec.availability == Availability.DRAIN or not satisfies_placement(view.service, node):
         return Verdict(changes=stop(slot.wanted, view))
-    if node.status.state == NodeState.DOWN:
+    if is_down(node):
         return _NOTHING  # its tasks may still run, and none can be started
     if slot.wanted:
         return reconcile_slot(slot, view, now, new_id)

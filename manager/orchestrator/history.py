@@ -6,7 +6,7 @@ from typing import Final
 
 from common.encoding.codec import encode
 from common.model.service import Outcome, Revision, Service, ServiceSpec
-from common.model.task import Task, with_registry_auth
+from common.model.task import Task, keeps_running, with_registry_auth
 from common.services.revisions import current_revision, last_good_revision, revisions_of
 from common.services.scaling import autoscale_of, wants_no_tasks
 from manager.autoscaling.checks import with_autoscale_of
@@ -33,7 +33,8 @@ def closed(service: Service, tasks: Collection[Task], now: float) -> Revision:
     own = [task for task in tasks if task.spec_version == revision.version]
     wanted = [task for task in tasks if is_wanted(task)]
     failure = max(filter(has_failed, own), key=age, default=None)
-    if failure is not None and not any(is_running(task) and is_wanted(task) for task in own):
+    # A task on a node that is down counts, too: that is no fault of the revision.
+    if failure is not None and not any(map(keeps_running, own)):
         reason = (failure.status.err or failure.status.message)[:REASON_LENGTH_MAX]
         return replace(revision, outcome=Outcome.FAILED, reason=reason)
     started_by = now - configured_monitor_seconds(update_config(service))

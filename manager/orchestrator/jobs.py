@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final
 
 from common.labels.table import JOB_TIMEOUT, UPDATE_DEADLINE
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down, node_name
 from common.model.policies import RestartCondition, RestartPolicy
 from common.model.service import Outcome, ReplicatedJob, Run, Service
 from common.model.task import Task, TaskState, slot_name, was_refused
@@ -223,8 +223,7 @@ class _Look:
         may_run = TaskState.STARTING <= earlier.status.state <= TaskState.RUNNING
         if self._kind is not Kind.MIGRATION or not may_run or node is None:
             return 0.0
-        is_down = node.status.state is NodeState.DOWN
-        return node.updated_at + self._view.deadline_seconds if is_down else 0.0
+        return node.updated_at + self._view.deadline_seconds if is_down(node) else 0.0
 
     def _tend(self, slot: Slot) -> Verdict | _Failure:
         """Starts the slot's task when its time has come, and replaces one that has failed or is lost."""
@@ -273,7 +272,7 @@ class _Look:
         view, node = self._view, self._view.node_of(task)
         if node is None:
             return self._retry(slot, task)
-        if node.status.state is NodeState.DOWN:
+        if is_down(node):
             return self._tend_unreachable(slot, task, node)
         is_late = view.holds(task) and task.created_at >= drain_deadline(node)  # they cannot move
         is_drained = takes_no_tasks(node) and not is_late

@@ -6,7 +6,7 @@ Until then such a task stays wanted on its node, and its slot gets no replacemen
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from common.model.node import Node, NodeState
+from common.model.node import Node, is_down
 from common.model.task import Task
 from common.services.disconnect import silence_seconds_until_stopped
 from manager.orchestrator.node_loss import orphaned
@@ -52,11 +52,6 @@ class Silences:
         """How long the node has been down; 0.0 if it has changed since it was last noted."""
         version, since = self._since.get(node.id, (0, at))
         return at - since if version == node.version else 0.0
-
-
-def is_down(node: Node) -> bool:
-    """Whether the node is down."""
-    return node.status.state == NodeState.DOWN
 
 
 def decide(view: SilentNode, now: float) -> Verdict:

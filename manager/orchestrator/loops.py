@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from common.model.cluster import DEFAULT_TASK_HISTORY, Cluster
-from common.model.node import Node
+from common.model.node import Node, is_down
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy
@@ -17,7 +17,7 @@ from manager.orchestrator import (
     verification,
 )
 from manager.orchestrator.constraint_enforcer import NodeView
-from manager.orchestrator.lease_expiry import Silences, SilentNode, is_down
+from manager.orchestrator.lease_expiry import Silences, SilentNode
 from manager.orchestrator.slots import (
     ServiceView,
     has_ended,

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from common.model.node import Availability, Node, NodeState, node_name
+from common.model.node import Availability, Node, is_down, node_name
 from common.model.policies import RestartCondition, UpdateOrder
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
@@ -26,11 +26,7 @@ NOT_REPLACED = "assigned node is down; the task may still run there and is not r
 
 def takes_no_tasks(node: Node | None) -> bool:
     """Whether no task may stay on the node: it is removed, down or drained."""
-    return (
-        node is None
-        or node.status.state == NodeState.DOWN
-        or node.spec.availability == Availability.DRAIN
-    )
+    return node is None or is_down(node) or node.spec.availability == Availability.DRAIN
 
 
 def is_lost(task: Task, view: ServiceView) -> bool:
@@ -52,8 +48,7 @@ def why_not_replaced(task: Task, node: Node | None) -> str:
     """Why a slot without a running task gets no replacement, as a sentence for users; "" if it does not apply."""
     if not task.slot or has_ended(task) or not is_wanted(task) or node is None:
         return ""
-    is_down = node.status.state == NodeState.DOWN and _is_only_down(node)
-    if not is_down or not stays_while_down(task):
+    if not (is_down(node) and _is_only_down(node) and stays_while_down(task)):
         return ""
     local = [one.name for one in volumes_of_task(task) if one.writes and not one.options_digest]
     verb = "is" if len(local) == 1 else "are"
@@ -69,7 +64,7 @@ def is_leaving(task: Task, view: ServiceView, now: float) -> bool:
     policy = task.spec.restart_policy
     is_final = policy is not None and policy.condition is RestartCondition.NONE
     return (
-        node.status.state != NodeState.DOWN
+        not is_down(node)
         and is_running(task)
         and (not is_final or update_order(view.service) is UpdateOrder.START_FIRST)
         and drain_started_at(node) - CLOCK_SKEW_SECONDS_MAX < now < drain_deadline(node)
@@ -83,7 +78,7 @@ def will_report_stop(task: Task, nodes: Mapping[str, Node]) -> bool:
     if has_ended(task) or not was_assigned(task):
         return False
     node = nodes.get(task.node_id)
-    return node is not None and (node.status.state != NodeState.DOWN or is_leased(task))
+    return node is not None and (not is_down(node) or is_leased(task))
 
 
 def why_stopped(task: Task, service: Service, node: Node | None) -> str:
@@ -92,7 +87,7 @@ def why_stopped(task: Task, service: Service, node: Node | None) -> str:
         return ""
     if node.spec.availability == Availability.DRAIN:
         return DRAINED
-    if node.status.state == NodeState.DOWN:
+    if is_down(node):
         return WENT_DOWN
     return "" if satisfies_placement(service, node) else UNSUITABLE
 

@@ -6,10 +6,16 @@ Replicas that had no node before it do not hold it up.
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
-from common.model.node import NodeState
 from common.model.policies import FailureAction
 from common.model.service import Outcome, Service, UpdateState
-from common.model.task import Task, TaskState, was_refused
+from common.model.task import (
+    Task,
+    TaskState,
+    is_known_to_run,
+    is_serving,
+    keeps_running,
+    was_refused,
+)
 from common.services.revisions import (
     awaits_promotion,
     current_revision,
@@ -158,11 +164,10 @@ class _Rollout:
             for trial in self._trials
             if trial.slot.wanted
             and trial.failure is None
-            and not _is_up(trial.newest, view)
+            and not _has_arrived(trial.newest, view)
             and not view.is_dirty(trial.newest)
         ]
-        is_serving = any(is_running(task) and is_wanted(task) for task in view.tasks)
-        if not is_serving or not any(map(_is_unplaced, coming)):
+        if not any(map(keeps_running, view.tasks)) or not any(map(_is_unplaced, coming)):
             return coming
         keeps_all = displaced(self._trials, view) == 0
         return [one for one in coming if not _is_unplaced(one) or (one.had_node and not keeps_all)]
@@ -258,7 +263,9 @@ class _Rollout:
         service, rollout, now = self._service, self._service.rollout, self._now
         canaries = canaries_of(self._trials, self._view)
         is_full = len(canaries) >= rollout.canaries or not self._waiting
-        are_up = is_full and all(_is_up(task, self._view) for task in canaries)
+        are_up = is_full and all(
+            is_serving(task, self._view.nodes) or has_completed(task) for task in canaries
+        )
         since = max(
             (task.running_at or task.status.applied_at for task in canaries),
             default=rollout.started_at,
@@ -283,11 +290,13 @@ def _cause(failed: Iterable[Task]) -> str:
     return f"{cause}: {task.status.err}" if task.status.err else cause
 
 
-def _is_up(task: Task, view: ServiceView) -> bool:
-    """Whether the task runs on a node that is not down, or has done its work."""
-    node = view.node_of(task)
-    is_reachable = node is not None and node.status.state is not NodeState.DOWN
-    return (is_running(task) and is_reachable) or has_completed(task)
+def _has_arrived(task: Task, view: ServiceView) -> bool:
+    """Whether the rollout need not wait for the task.
+
+    It need not serve: an unhealthy task counts as a failure once it has ended, if it was still monitored. Waiting for
+    it again would apply a progress deadline that may have passed long ago.
+    """
+    return is_known_to_run(task, view.nodes) or has_completed(task)
 
 
 def _is_unplaced(trial: Trial) -> bool:

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 from common.model.service import Service
-from common.model.task import Task
+from common.model.task import Task, is_serving
 from common.protocol.load_messages import REPORT_SECONDS
 from common.services.backup_labels import dump_command
 from common.services.measures import Measure, measures_of
@@ -21,7 +21,6 @@ from common.services.scaling import (
 from manager.autoscaling import autoscaler, transitions
 from manager.autoscaling.sleep import falls_asleep, has_containers
 from manager.autoscaling.view import Load, Loads
-from manager.orchestrator.convergence import is_serving
 from manager.store.changes import Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict

@@ -1,6 +1,6 @@
 """Judges a revision that needed no rollout: the first one of a service, or one that its tasks already matched."""
 
-from common.model.node import NodeState
+from common.model.node import is_down
 from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task
 from common.services.revisions import current_revision, is_unfinished
@@ -34,7 +34,9 @@ def decide(view: ServiceView, now: float) -> Verdict:
             slots[task.slot or task.node_id] = task
     mode = service.spec.mode
     placed = [
-        task for task in slots.values() if not is_unschedulable(task) and _is_reachable(task, view)
+        task
+        for task in slots.values()
+        if not is_unschedulable(task) and not is_down(view.node_of(task))
     ]
     if not placed or (isinstance(mode, Replicated) and len(slots) < wanted_replicas(service)):
         return _NOTHING
@@ -46,10 +48,6 @@ def decide(view: ServiceView, now: float) -> Verdict:
 
 
 def _is_settled(task: Task, view: ServiceView) -> bool:
-    is_waiting = is_unschedulable(task) or not _is_reachable(task, view)
+    """As in a rollout, an unhealthy task counts against the revision only once it has ended."""
+    is_waiting = is_unschedulable(task) or is_down(view.node_of(task))
     return is_running(task) or has_completed(task) or is_waiting
-
-
-def _is_reachable(task: Task, view: ServiceView) -> bool:
-    node = view.node_of(task)
-    return node is None or node.status.state is not NodeState.DOWN

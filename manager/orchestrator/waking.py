@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from itertools import chain
 
-from common.model.node import Availability, Node, NodeState
+from common.model.node import Availability, Node, is_down
 from common.model.service import Service
 from common.services.scaling import sleeping_nodes
 from manager.orchestrator.tasks import satisfies_placement
@@ -15,7 +15,7 @@ def has_node_to_wake_on(service: Service, nodes: Mapping[str, Node], *, without:
     return any(
         node.id != without
         and node.spec.availability is Availability.ACTIVE
-        and node.status.state is not NodeState.DOWN
+        and not is_down(node)
         and satisfies_placement(service, node)
         for node in chain(former, nodes.values())
     )

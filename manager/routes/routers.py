@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from common.features import ROUTES, supports
 from common.model.endpoint import Protocol, PublishMode
-from common.model.node import Node, NodeState
+from common.model.node import Node, is_down
 from common.model.routes import ROUTING_ID, Routing
 from common.model.service import Service
 from common.model.task import may_run
@@ -100,7 +100,7 @@ def choice_of(state: State) -> object:
 
 def selected_nodes(state: State, routing: Routing | None = None) -> list[Node]:
     """The nodes that are not down and that the settings select; by default the stored ones."""
-    nodes = (one for one in state.nodes.values() if one.status.state is not NodeState.DOWN)
+    nodes = (one for one in state.nodes.values() if not is_down(one))
     return [node for node in nodes if is_selected(state, node, routing)]
 
 

@@ -15,7 +15,7 @@ from common.model.copy import changed
 from common.model.failure import Failure, FailureHistory, trimmed
 from common.model.meta import Stored
 from common.model.network import Network
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down_or_removed, node_name
 from common.model.secret import Secret
 from common.model.service import Revision, Service
 from common.model.task import Task, TaskState, TaskStatus
@@ -505,7 +505,7 @@ def _claim(draft: _Draft, change: ClaimVolume) -> None:
 def _with_former_users(draft: _Draft, copy: VolumeCopy, change: ClaimVolume) -> VolumeCopy:
     """Notes which slots leave a copy on a lost node."""
     node = draft.nodes.get(copy.node_id)
-    is_lost = change.abandons or node is None or node.status.state is NodeState.DOWN
+    is_lost = change.abandons or is_down_or_removed(node)
     if not (is_lost and is_enabled(draft.state.cluster(), RECOVERY)):
         return copy
     leaving = copy.users if change.abandons else (change.user,)

@@ -10,7 +10,7 @@ from common.model.restore import VolumeRestore
 from common.model.service import Service
 from common.model.stack import Release
 from common.model.standby import Standby
-from common.model.task import Task, TaskState
+from common.model.task import Task, keeps_running
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
 from common.protocol.volume_messages import (
     AssignedMove,
@@ -194,8 +194,7 @@ def images_of(tasks: Iterable[Task]) -> tuple[MoveImage, ...]:
     images: dict[str, MoveImage] = {}
     for task in tasks:
         container = task.spec.container_spec
-        runs = task.status.state is task.desired_state is TaskState.RUNNING
-        if runs and container is not None:
+        if keeps_running(task) and container is not None:
             image = task_image(task)
             images[image] = MoveImage(
                 task_id=task.id,

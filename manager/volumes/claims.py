@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from common.features import VOLUMES, is_enabled
 from common.labels.table import VOLUME_STANDBY
-from common.model.node import Availability, Node, NodeState, node_name
+from common.model.node import Availability, Node, is_down, is_down_or_removed, node_name
 from common.model.service import ReplicatedJob, Service
 from common.model.task import Task, TaskSpec, TaskState, may_run
 from common.model.volume import StaleReason, VolumeCopy, VolumeMove, VolumeUser
@@ -238,8 +238,7 @@ def is_abandoned(state: State, copy: VolumeCopy) -> bool:
 
 def is_node_lost(state: State, node_id: str) -> bool:
     """Whether the node is down, or was removed."""
-    node = state.nodes.get(node_id)
-    return node is None or node.status.state is NodeState.DOWN
+    return is_down_or_removed(state.nodes.get(node_id))
 
 
 def same_directory(state: State, copy: VolumeCopy) -> VolumeCopy | None:
@@ -261,7 +260,7 @@ def why_unusable(node: Node) -> str:
     """Why not even a task whose volume is there can run on a node: "down" or "drained"; "" if it can."""
     if node.spec.availability is Availability.DRAIN and leaves_volumes(node.spec.labels):
         return DRAINED
-    return DOWN if node.status.state is NodeState.DOWN else ""
+    return DOWN if is_down(node) else ""
 
 
 def suits(spec: TaskSpec, node: Node) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from common.features import VOLUMES
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down, node_name
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import MoveCause, MovePhase, VolumeCopy
@@ -262,7 +262,7 @@ def _nodes_of(affinity: Affinity) -> frozenset[str]:
 
 def _gathering_obstacle(state: State, copy: VolumeCopy, target: Node) -> str:
     for node in (state.nodes[copy.node_id], target):
-        if node.status.state is NodeState.DOWN:
+        if is_down(node):
             return f"node {node_name(node)} is down"
     group = group_of(state, copy)
     why = unsuitable_target(target, group.services) or copy_obstacle(state, group, target)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from common.model.node import NodeState
+from common.model.node import is_down
 from common.model.service import Service
 from common.model.task import may_run
 from common.services.service_volumes import (
@@ -32,7 +32,7 @@ def node_volumes(state: State) -> Iterator[NodeVolume]:
     for service in state.services.values():
         if mounts := node_volumes_of_service(service):
             for node in state.nodes.values():
-                for mount in mounts if node.status.state is not NodeState.DOWN else ():
+                for mount in mounts if not is_down(node) else ():
                     name = name_on_node(mount.name, node)
                     if state.volumes.copy(name, node.id) is not None:
                         yield NodeVolume(name, node.id, service, mount)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from common.model.node import NodeState
+from common.model.node import is_down
 from common.model.volume import StaleReason, VolumeCopy
 from common.text.wording import and_more
 from manager.store.state import State
@@ -156,8 +156,7 @@ def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
     if stale is None and is_missing(copy):
         return "volume-missing", "missing", missing_text(state, copy)
     node = state.nodes.get(copy.node_id)
-    is_down = node is not None and node.status.state is NodeState.DOWN
-    if is_down and copy.users and same_directory(state, copy) is not None:
+    if is_down(node) and copy.users and same_directory(state, copy) is not None:
         reason = (
             f"its host has joined as a new node: `swarmctl node rm {copy.node_id}` transfers the "
             "volume to the new node"

@@ -1,7 +1,7 @@
 """Upkeep of one copy's record: confirms or releases its claims, follows a host that joins again, expires it."""
 
 from common.model.copy import changed
-from common.model.node import NodeState
+from common.model.node import NodeState, is_down_or_removed
 from common.model.volume import StaleReason, VolumeCopy
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
@@ -96,9 +96,8 @@ def _confirm_or_release(state: State, copy: VolumeCopy) -> Verdict:
 
 def _on_rejoined_host(state: State, copy: VolumeCopy) -> VolumeCopy | None:
     """The record that takes over from one on a node that is given up, or from a stale one on a node that is down."""
-    node = state.nodes.get(copy.node_id)
-    is_down = node is None or node.status.state is NodeState.DOWN
-    if not is_down or copy.move_id or not (copy.stale or is_abandoned(state, copy)):
+    is_lost = is_down_or_removed(state.nodes.get(copy.node_id))
+    if not is_lost or copy.move_id or not (copy.stale or is_abandoned(state, copy)):
         return None
     return same_directory(state, copy)
 

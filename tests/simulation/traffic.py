@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from common.model.policies import FailureAction, UpdateConfig, UpdateOrder
 from common.model.service import Service
-from common.model.task import Task
+from common.model.task import Task, is_serving
 from common.protocol.load_messages import (
     REPORT_SECONDS,
     LoadReport,
@@ -19,7 +19,6 @@ from common.protocol.load_messages import (
 )
 from common.services.revisions import current_revision, is_under_way, revision_numbered
 from manager.dispatcher.assignments.load import load_kind
-from manager.orchestrator.convergence import is_serving
 from manager.routes.canaries import canaries_of
 from manager.store.changes import Create
 from tests.support.builders import template

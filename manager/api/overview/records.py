@@ -5,7 +5,14 @@ from typing import Any, Final
 
 from common.labels.table import SCHEDULE
 from common.model.engine_json import render
-from common.model.node import Availability, ManagerStatus, Node, NodeState, node_name
+from common.model.node import (
+    Availability,
+    ManagerStatus,
+    Node,
+    is_down,
+    is_down_or_removed,
+    node_name,
+)
 from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task, TaskState, shown_slot
 from common.model.webhook import ReleaseSummary
@@ -16,7 +23,6 @@ from common.services.scaling import autoscale_of, is_asleep, wants_no_tasks
 from manager.api.render.jobs import render_job
 from manager.api.render.scaling import render_scaling
 from manager.api.services import service_status
-from manager.orchestrator.convergence import is_down
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
 from manager.orchestrator.spec_changes import image_of
@@ -103,7 +109,7 @@ def task_condition(task: Task, node: Node | None) -> str:
 
 def is_gone(task: Task, node: Node | None) -> bool:
     """Whether the task is history: it has ended, or was given up together with its node."""
-    is_lost = node is None or node.status.state is NodeState.DOWN
+    is_lost = is_down_or_removed(node)
     return has_ended(task) or (is_lost and not is_wanted(task))
 
 

@@ -9,10 +9,10 @@ from itertools import chain
 from json.encoder import encode_basestring_ascii as _quote
 from typing import Final
 
-from common.model.task import Task, shown_slot
+from common.model.node import is_down
+from common.model.task import Task, is_serving, shown_slot
 from manager.api.overview import records
 from manager.api.render.problems import render_problem
-from manager.orchestrator.convergence import is_down, is_serving
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.slots import age
 from manager.security.policy.ownership import stack_of

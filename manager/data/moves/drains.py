@@ -4,7 +4,7 @@ from dataclasses import replace
 from itertools import islice
 
 from common.labels.table import DRAIN_DEADLINE
-from common.model.node import Availability, Node, NodeSpec, NodeState, node_name
+from common.model.node import Availability, Node, NodeSpec, is_down, node_name
 from common.model.volume import MoveCause
 from common.services.volume_labels import DRAIN_VOLUMES, leaves_volumes
 from common.text.wording import and_more
@@ -31,7 +31,7 @@ def with_spec(node: Node, spec: NodeSpec, now: float, *, abandons: bool = False)
         labels = {key: text for key, text in spec.labels.items() if key not in _OF_ONE_DRAIN}
         spec = replace(spec, labels=labels) if was_drained else spec
         return replace(node, spec=spec, has_abandoned_volumes=False, drained_at=0.0)
-    gives_up = node.status.state is NodeState.DOWN and (abandons or not was_drained)
+    gives_up = is_down(node) and (abandons or not was_drained)
     has_abandoned = (node.has_abandoned_volumes or gives_up) and not leaves_volumes(spec.labels)
     since = (node.drained_at or node.updated_at) if was_drained else now
     return replace(node, spec=spec, has_abandoned_volumes=has_abandoned, drained_at=since)

@@ -9,7 +9,7 @@ Until DONE the source has the only current copies; from then on the target has.
 from collections.abc import Iterator
 from dataclasses import replace
 
-from common.model.node import NodeState, node_name
+from common.model.node import NodeState, is_down, node_name
 from common.model.volume import (
     MoveCause,
     MovePhase,
@@ -113,7 +113,7 @@ def _node_failure(state: State, move: VolumeMove) -> str:
             return f"node {node_id} was removed"
         is_awaited = move.stops_users and node_id == move.target_id
         seen = node.status.state
-        if seen is NodeState.DOWN or (is_awaited and seen is NodeState.DISCONNECTED):
+        if is_down(node) or (is_awaited and seen is NodeState.DISCONNECTED):
             return f"node {node_name(node)} is {seen.value}"
     return ""
 

@@ -7,7 +7,7 @@ from typing import Final
 from common.errors import ConflictError, InvalidInputError
 from common.model.backup import Backup
 from common.model.engine_json import rfc3339_seconds
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
 from common.text.wording import and_more, named
@@ -237,7 +237,7 @@ def _disappeared(state: State, node_id: str, losses: Sequence[Loss]) -> list[Los
 def _check_is_lost(state: State, node_id: str, losses: Sequence[Loss]) -> None:
     node, name = state.nodes.get(node_id), _name(state, node_id)
     is_retry = not losses and bool(_unfinished(state, node_id, ()))
-    if node is not None and node.status.state is not NodeState.DOWN and not is_retry:
+    if node is not None and not is_down(node) and not is_retry:
         hint = f"a lost node is marked down within a minute; `swarmctl node drain {name}` empties one that works"
         if left := next((one.copy for one in losses if one.copy.stale), None):
             hint = f"`swarmctl volume use {left.name} {name}` returns to its data"

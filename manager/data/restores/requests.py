@@ -8,7 +8,7 @@ from typing import Final
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.features import BACKUPS, supports
 from common.model.backup import Backup, BackupTimes, VolumeBackup
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down, node_name
 from common.model.restore import (
     LostNode,
     Restore,
@@ -330,7 +330,7 @@ def _default_node(state: State, saved: VolumeBackup, name: str) -> Node:
 
 def _check_target(state: State, name: str, node: Node) -> None:
     host, copy = node_name(node), state.volumes.copy(name, node.id)
-    if node.status.state is NodeState.DOWN:
+    if is_down(node):
         raise ConflictError(
             f"node {host} is down",
             hint=f"choose another one with --node, or run `swarmctl node recover {host}`",

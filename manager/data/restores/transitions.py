@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Final
 
 from common.aio.backoff import backoff_seconds
-from common.model.node import NodeState, node_name
+from common.model.node import is_down, node_name
 from common.model.restore import (
     Restore,
     RestorePhase,
@@ -280,7 +280,7 @@ class _Look:
         node = self._state.nodes.get(volume.node_id)
         if node is None:
             return "its node was removed"
-        if node.status.state is NodeState.DOWN:
+        if is_down(node):
             return f"node {node_name(node)} is down"
         if volume.progress.error:
             return f"{node_name(node)}: {volume.progress.error}"
@@ -328,7 +328,7 @@ class _Look:
         host = node_name(node)
         if volume.name_template:
             volume = replace(volume, name=name_on_node(volume.name_template, node) or volume.name)
-        if node.status.state is NodeState.DOWN:
+        if is_down(node):
             why = (
                 f"node {host} is down: bring it back, or give it up with `swarmctl node rm {host}`"
             )

@@ -9,7 +9,7 @@ from typing import Final
 
 from common.errors import ConflictError
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
-from common.model.node import NodeState
+from common.model.node import is_down
 from common.model.service import Service
 from common.model.standby import Standby
 from common.model.task import Task, may_run
@@ -38,8 +38,8 @@ def decide(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
     """Notes when the writers of a node have stopped, then fails over one group at a time."""
     if changes := tuple(_fence_marks(state, node_id, now)):
         return Verdict(changes=changes)
-    is_down = _is_down(state, node_id)
-    groups = list(filter(wants_failover, groups_on(state, node_id))) if is_down else []
+    is_due = is_down(state.nodes.get(node_id))
+    groups = list(filter(wants_failover, groups_on(state, node_id))) if is_due else []
     for group in groups:
         if isinstance(planned := failover_plan(state, group, now), Plan):
             return Verdict(changes=tuple(start(state, planned, None, now, new_id)))
@@ -93,7 +93,8 @@ def _without_lease(tasks: Iterable[Task]) -> str:
 
 def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     """The plan for a group on a lost node, or why there is no failover now."""
-    if not _is_down(state, group.node_id):
+    # Not for a removed node: its tasks are orphaned at once, without waiting for their leases.
+    if not is_down(state.nodes.get(group.node_id)):
         return "its node was removed"
     standby = complete_standby(state, group.copies[0])
     if standby is None or not set(group.names) <= set(standby.names):
@@ -154,13 +155,8 @@ def _other_recovery(state: State, group: VolumeGroup, now: float) -> str:
 
 def _fence_marks(state: State, node_id: str, now: float) -> Iterator[Change]:
     """A task without a lease is orphaned after a day, which is more than any accepted loss."""
-    is_down = _is_down(state, node_id)
+    node = state.nodes.get(node_id)
     for standby in state.standbys_by_source.of(node_id):
-        is_fenced = is_down and not running_writers(state, node_id, standby.names)
+        is_fenced = is_down(node) and not running_writers(state, node_id, standby.names)
         if is_fenced != bool(standby.fenced_at):
             yield Update(object=replace(standby, fenced_at=now if is_fenced else 0.0))
-
-
-def _is_down(state: State, node_id: str) -> bool:
-    node = state.nodes.get(node_id)
-    return node is not None and node.status.state is NodeState.DOWN

@@ -5,7 +5,7 @@ from itertools import takewhile
 from typing import Final
 
 from common.features import STANDBY, supports
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down, node_name
 from common.model.standby import Standby
 from common.model.task import may_run
 from common.services.constraints import attribute
@@ -47,7 +47,7 @@ def outdated_source(state: State, node_id: str) -> str:
 
 def takeover_obstacle(state: State, group: VolumeGroup, node: Node) -> str:
     """Why the node could not run the services from a standby; "" if it could."""
-    if node.status.state is NodeState.DOWN:
+    if is_down(node):
         return why_not_ready(node)
     if not supports(node, STANDBY):
         return "it runs a release without standbys"

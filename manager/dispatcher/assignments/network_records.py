@@ -14,7 +14,7 @@ from common.errors import InvalidInputError
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
 from common.model.endpoint import ClientAddress, PortConfig, PublishMode
 from common.model.network import Network
-from common.model.node import Availability, Node, NodeState
+from common.model.node import Availability, Node, is_down_or_removed
 from common.model.routes import RouteHost, Routing
 from common.model.service import Service
 from common.model.task import (
@@ -22,6 +22,7 @@ from common.model.task import (
     NetworkAttachment,
     Task,
     TaskState,
+    is_serving,
     may_run,
     task_name,
 )
@@ -320,10 +321,6 @@ def networks_of_task(task: Task | None, node_id: str) -> frozenset[str]:
     return frozenset(attachment.network_id for attachment in task.networks)
 
 
-def _is_down(node: Node | None) -> bool:
-    return node is None or node.status.state is NodeState.DOWN
-
-
 def _of_node(node: Node | None) -> Iterator[Record]:
     if node is None or not node.number:
         return
@@ -439,9 +436,9 @@ def _of_task(task: Task | None, state: State) -> Iterator[Record]:
             service_id=task.service_id,
             addresses=attachment.addresses,
             names=_names(task, attachment, state),
-            is_serving=is_serving(task, state),
+            is_serving=is_serving(task, state.nodes),
             ports=_ports_of_task(task, state) if is_ingress else None,
-            is_lost=_is_down(state.nodes.get(task.node_id)),
+            is_lost=is_down_or_removed(state.nodes.get(task.node_id)),
         )
 
 
@@ -485,13 +482,3 @@ def _hostname(task: Task, state: State) -> str:
     except InvalidInputError:
         return ""
     return hostname if len(hostname) <= CONTAINER_HOSTNAME_CHARS_MAX else ""
-
-
-def is_serving(task: Task, state: State) -> bool:
-    """Whether new connections may go to a task: it is running, healthy, to stay, and its node is not down."""
-    return (
-        task.status.state is TaskState.RUNNING
-        and not task.status.err
-        and task.desired_state <= TaskState.RUNNING
-        and not _is_down(state.nodes.get(task.node_id))
-    )

@@ -17,7 +17,7 @@ from common.metrics.reports import (
     NodeMonitor,
     UsageReport,
 )
-from common.model.node import Node, NodeState
+from common.model.node import Node, is_down_or_disconnected
 from common.protocol.byte_stream import ByteStream
 from manager.cluster.forwarding.node_request import get_from_node
 
@@ -85,6 +85,6 @@ class NodeReports:
 
 def why_unavailable(node: Node) -> str:
     """Why a node cannot be asked for reports; "" if it can. Pure."""
-    if node.status.state in (NodeState.DOWN, NodeState.DISCONNECTED):
+    if is_down_or_disconnected(node):
         return f"node is {node.status.state.value}"
     return "" if supports(node, METRICS) else "node runs a release without metrics: upgrade swarmd"

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
-from common.model.node import OVERLAY_PEERS_MAX, Node, NodeState, Role, node_name
+from common.model.node import OVERLAY_PEERS_MAX, Node, NodeState, Role, is_down, node_name
 from common.network.addresses import ip_address
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import (
@@ -47,9 +47,7 @@ class AddressCheck:
         elif state is NodeState.READY:
             yield from self._lost_address(node)
             yield from self._overlay(node)
-        elif (
-            state is NodeState.DOWN and node.spec.role is Role.WORKER and self._have_managers_moved
-        ):
+        elif is_down(node) and node.spec.role is Role.WORKER and self._have_managers_moved:
             address = min(manager.addr for manager in self._managers.values())
             reason = (
                 "the managers' addresses have changed: if the node is running, "

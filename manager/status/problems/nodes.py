@@ -3,7 +3,16 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from common.model.cluster import Cluster
-from common.model.node import Availability, ManagerStatus, Node, NodeState, Reachability, node_name
+from common.model.node import (
+    Availability,
+    ManagerStatus,
+    Node,
+    NodeState,
+    Reachability,
+    is_down,
+    is_down_or_disconnected,
+    node_name,
+)
 from common.model.task import Task, TaskState
 from manager.cluster.features import outdated_nodes
 from manager.status.problems.problem import (
@@ -26,7 +35,7 @@ def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iter
     """
     state, message = node.status.state, node.status.message
     show_tasks, show_disk = swarmctl("node ps", node.id), swarmctl("system df --node", node.id)
-    if state in (NodeState.DOWN, NodeState.DISCONNECTED):
+    if is_down_or_disconnected(node):
         yield node_problem(node, "down", state.value, message, command=show_tasks)
     elif state is NodeState.READY and (fault := node.description.disk_fault or message):
         command = show_disk if node.description.disk_fault else ""
@@ -49,7 +58,7 @@ def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iter
         yield node_problem(
             node, "audit-failed", "audit log not writable", reason, command=show_disk
         )
-    if node.spec.availability is Availability.DRAIN and state is not NodeState.DOWN:
+    if node.spec.availability is Availability.DRAIN and not is_down(node):
         names = sorted(
             f"{task.service_name}.{task.slot or node_name(node)}"
             for task in tasks

@@ -8,12 +8,11 @@ from typing import Final
 
 from common.model.node import Availability, node_name
 from common.model.service import Replicated, Service, UpdateState
-from common.model.task import Task, TaskState
+from common.model.task import Task, TaskState, is_known_to_run, is_serving
 from common.services.revisions import awaits_promotion, current_revision
 from common.services.scaling import autoscale_of, is_asleep, wanted_replicas
-from manager.orchestrator.convergence import is_down, is_serving
 from manager.orchestrator.dependencies import waits_for
-from manager.orchestrator.slots import age, is_running, is_wanted
+from manager.orchestrator.slots import age, is_wanted
 from manager.orchestrator.tasks import satisfies_placement
 from manager.orchestrator.waking import has_node_to_wake_on
 from manager.status.problems.jobs import job_problems
@@ -79,7 +78,7 @@ class ServiceCheck:
         others: dict[SlotKey, list[Task]] = {}
         for task in list(self._state.tasks_of_service(self._service.id)):
             key = task.slot or task.node_id
-            self.running += is_running(task) and not is_down(nodes.get(task.node_id))
+            self.running += is_known_to_run(task, nodes)
             if key not in serving and is_serving(task, nodes):
                 serving[key] = task
             elif task.desired_state < TaskState.REMOVE:

@@ -3,10 +3,9 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from common.model.node import Node, node_name
+from common.model.node import Node, is_down, node_name
 from common.model.policies import RestartCondition
-from common.model.task import Task, TaskState
-from manager.orchestrator.convergence import is_down, is_serving
+from common.model.task import Task, TaskState, is_serving
 from manager.orchestrator.restart import is_settled, policy_of
 from manager.orchestrator.slots import has_ended, is_running, is_wanted, slot_with
 from manager.status.problems.restarts import SHORT_RUN_SECONDS, RestartLoops, error_of, run_seconds

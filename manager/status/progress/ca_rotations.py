@@ -5,7 +5,7 @@ from typing import Final
 
 from common.errors import NotFoundError
 from common.model.cluster import Cluster
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down, node_name
 from common.operation import OperationState, Row, Status
 from common.text.wording import and_more
 from manager.cluster.node_ca.root_rotation import nodes_behind
@@ -30,7 +30,7 @@ def rotation_status(state: State, query: Query, _now: float) -> Status:
     if root.rotation is None and not behind and not trusting_old:
         return Status("ca-rotation", cluster.id, OperationState.SUCCEEDED, rows=rows)
     awaited = behind if root.rotation else [*behind, *trusting_old]
-    down = sorted({node_name(node) for node in awaited if node.status.state is NodeState.DOWN})
+    down = sorted({node_name(node) for node in awaited if is_down(node)})
     waits_for = f"{and_more(down)} (down) to reconnect, or to be removed with `swarmctl node rm`"
     return Status(
         "ca-rotation",

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from common.labels.table import DRAIN_DEADLINE
-from common.model.node import Availability, Node, NodeState, node_name
+from common.model.node import Availability, Node, is_down, node_name
 from common.model.service import Service
 from common.model.task import ATTACHMENT, Task, TaskState, may_run, slot_name
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
@@ -48,7 +48,7 @@ def drain_status(state: State, query: Query, now: float) -> Status:
     if not tasks and not copies:
         return status._replace(state=OperationState.SUCCEEDED, reason=f"{name} has no tasks")
     left = sorted({_name(task, node) for task in tasks}) + [f"volume {one.name}" for one in copies]
-    if node.status.state is NodeState.DOWN:
+    if is_down(node):
         reason = f"node {name} went down before the drain finished; still there: {and_more(left)}"
         if copies:
             reason += f". If it is lost for good, run `swarmctl node recover {name}`"

@@ -6,12 +6,12 @@ from typing import Final
 
 from common.errors import InvalidInputError
 from common.labels.table import UPDATE_DEADLINE
-from common.model.node import Node, NodeState
+from common.model.node import Node
 from common.model.service import Service
-from common.model.task import ReplaceReason, Task, TaskState
+from common.model.task import ReplaceReason, Task, TaskState, is_serving
 from common.operation import OperationState, Row, Status
 from common.text.wording import and_more
-from manager.orchestrator.slots import ServiceView, Slot, age, by_number, has_failed, is_running
+from manager.orchestrator.slots import ServiceView, Slot, age, by_number, has_failed
 from manager.orchestrator.tasks import configured_monitor_seconds, update_config
 from manager.orchestrator.trials import deadline_after, deadline_of
 from manager.status.progress.kind import OperationKind, Query
@@ -71,7 +71,7 @@ def _row(state: State, name: str, slot: Slot, task_id: str) -> Row:
             return moving
         later = [task for task in others if task.created_at > old.created_at]
         error = _last_failure(later) or "the move was cancelled"
-    elif running := next((task for task in wanted if _serves(state, task)), None):
+    elif running := next((task for task in wanted if is_serving(task, state.nodes)), None):
         if old is None or running.node_id != old.node_id:
             return Row(name, "moved", OperationState.SUCCEEDED)
         error = f"its replacement runs on {name_of_node(state, old.node_id)} again"
@@ -80,12 +80,6 @@ def _row(state: State, name: str, slot: Slot, task_id: str) -> Row:
     else:
         error = _last_failure(others) or "the replica was removed"
     return Row(name, "not moved", OperationState.FAILED, error=error)
-
-
-def _serves(state: State, task: Task) -> bool:
-    node = state.nodes.get(task.node_id)
-    is_up = node is not None and node.status.state is not NodeState.DOWN
-    return is_up and is_running(task) and not task.status.err
 
 
 def _last_failure(tasks: list[Task]) -> str:

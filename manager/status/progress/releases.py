@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from common.errors import NotFoundError
 from common.model.engine_json import rfc3339_seconds
-from common.model.node import Node
+from common.model.node import Node, is_down
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release
 from common.model.task import Task, TaskState
@@ -18,7 +18,7 @@ from common.operation import OperationState, Row, Status
 from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import is_rollback
-from manager.orchestrator.convergence import Goal, is_down, moved_at, tasks_of_last_run
+from manager.orchestrator.convergence import Goal, moved_at, tasks_of_last_run
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.evidence import FOR_BASELINE, FOR_RESPONSES
 from manager.orchestrator.slots import has_ended, is_running, is_unschedulable, is_wanted

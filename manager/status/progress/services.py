@@ -5,7 +5,7 @@ from heapq import nlargest
 from typing import Final, NamedTuple
 
 from common.model.service import Outcome, Service
-from common.model.task import Task, TaskState
+from common.model.task import Task, TaskState, is_serving
 from common.operation import OperationState, Row
 from common.services.jobs import slot_count
 from common.services.revisions import (
@@ -17,7 +17,7 @@ from common.services.revisions import (
     revision_numbered,
 )
 from common.services.standby_labels import standby_seconds
-from manager.orchestrator.convergence import Finding, Goal, Replicas, is_serving
+from manager.orchestrator.convergence import Finding, Goal, Replicas
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.orchestrator.slots import age, has_failed, is_wanted

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, is_down, node_name
 from common.model.stack import STACK_LABEL
 from common.model.task import Task, TaskState
 from common.operation import OperationState, Status
@@ -35,7 +35,7 @@ def removal_status(state: State, query: Query, now: float) -> Status:
         return Status("stack-removal", query.id, OperationState.SUCCEEDED)
     count = f"{len(left)} task{'s' * (len(left) > 1)} of stack {query.id}"
     nodes = filter(None, map(state.nodes.get, {task.node_id for task in left}))
-    down = sorted(node_name(node) for node in nodes if node.status.state is NodeState.DOWN)
+    down = sorted(node_name(node) for node in nodes if is_down(node))
     notes = (f"tasks on {and_more(down)} (down) stop only after a reconnect",) if down else ()
     status = Status("stack-removal", query.id, OperationState.RUNNING, notes=notes)
     if now < (deadline := query.since + STOP_SECONDS_MAX):
