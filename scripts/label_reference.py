@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+from common.labels.rollback import Rollback, WarnsOfRemoval
 from common.labels.table import LABELS, Label, Target
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/reference/labels.md"
@@ -33,8 +34,16 @@ def _cells(label: Label, target: Target) -> dict[str, str]:
         "default": label.default,
         "flag": f"`--{label.flag}`" if has_flag else "",
         "compose key": ", ".join(f"`{key}`" for key in label.compose),
+        "needs": ", ".join(need.condition.value.format(**need._asdict()) for need in label.needs),
+        "rollback": _rollback(label),
         "effect": label.description + (f" ([details](../{label.manual}))" if label.manual else ""),
     }
+
+
+def _rollback(label: Label) -> str:
+    if isinstance(label.rollback, WarnsOfRemoval):
+        return "warns if removed"
+    return "" if label.rollback is Rollback.RESTORED else label.rollback.value
 
 
 if __name__ == "__main__":

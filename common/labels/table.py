@@ -1,15 +1,17 @@
 """The table of all ``swarmd.*`` labels. Pure.
 
-Validation, what credentials may set, the flags of ``service create`` and ``service update``, compose keys with a single
-value, and docs/reference/labels.md are derived from it. To add a label, add a row and run
-``scripts/label_reference.py``.
+Validation, what a label needs, what a rollback does with it, what credentials may set, the flags of ``service create``
+and ``service update``, compose keys with a single value, and docs/reference/labels.md are derived from it. To add a
+label, add a row and run ``scripts/label_reference.py``.
 """
 
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
-from common.labels import values
+from common.labels import needs, values
+from common.labels.needs import Condition, Requirement, When
+from common.labels.rollback import Rollback, RollbackRule, WarnsOfRemoval
 from common.labels.rulings import Allowed, LabelRuling, Needs
 from common.labels.values import ValueType, one_of, or_off, structured
 from common.privileges import Privilege
@@ -52,8 +54,9 @@ class Label(NamedTuple):
     """The keys of a compose service that set it."""
     manual: str = ""
     """The section of docs/ that has the details."""
-    conflicts_with: tuple[tuple[str, str], ...] = ()
-    """The names and values of labels beside which it must be blank or off."""
+    needs: tuple[Requirement, ...] = ()
+    """What a service must have for it, in the order of the checks."""
+    rollback: RollbackRule = Rollback.RESTORED
 
     def value_in(self, labels: Mapping[str, str]) -> Any:  # noqa: ANN401 - as its type parses it
         """None without a valid value: release 0.1.0 stored labels unchecked."""
@@ -67,6 +70,19 @@ class Label(NamedTuple):
 _SERVICE: Final = (Target.SERVICE,)
 _CONTAINER: Final = (Target.CONTAINER,)
 _CLIENT_ADDRESS: Final = structured("`preserve` or `proxy-protocol`")
+
+
+def _option_of(main: Label) -> Requirement:
+    hint = f"add --{main.flag}, or remove this label"
+    return needs.unless_off(
+        Condition.LABEL, "{label} has no effect without {other}", hint, main.name
+    )
+
+
+def _for_failover(condition: Condition, other: Label, example: str, reason: str) -> Requirement:
+    hint = f"add --{other.flag} {example}, or --{{flag}} off"
+    return needs.unless_off(condition, "{label} needs {other}, because " + reason, hint, other.name)
+
 
 # ------------------------------------------------------------------------------------------ services
 
@@ -134,6 +150,7 @@ DISCONNECT_STOP_AFTER: Final = Label(
     default="never",
     flag="disconnect-stop-after",
     manual="guides/nodes.md#never-two-copies",
+    needs=(Requirement(Condition.SHORT_STOP, "a service with {label} must stop within 1h"),),
 )
 DISCONNECT_REPLACE: Final = Label(
     "swarmd.disconnect.replace",
@@ -144,6 +161,12 @@ DISCONNECT_REPLACE: Final = Label(
     default="true; false with a volume",
     flag="disconnect-replace",
     manual="guides/nodes.md#one-writer-for-a-volume",
+    needs=(
+        needs.excludes(
+            DISCONNECT_STOP_AFTER.name,
+            "a task with {other} is replaced once it is certain to have stopped",
+        ),
+    ),
 )
 
 # -------------------------------------------------------------------------------------------- routes
@@ -155,14 +178,32 @@ ROUTE: Final = Label(
     Allowed.GRANTED_HOSTS,
     "send HTTPS requests for these host names and paths to that port of the tasks, like `--route`",
     manual="guides/routes.md",
+    needs=(
+        needs.ROUTES,
+        Requirement(Condition.NO_JOB, "{label}: a job cannot have a route", when=When.ROUTED),
+        Requirement(Condition.NO_MIGRATION, "{label}: a job cannot have a route", when=When.ROUTED),
+        Requirement(
+            Condition.NO_HOST_NETWORK,
+            "{label}: a service on the network {found} cannot have a route",
+            when=When.ROUTED,
+        ),
+    ),
 )
 
 
 def _route_option(option: str, syntax: str, description: str, default: str) -> Label:
     """An option of all routes of a service, or with the suffix ``.HOST[/PATH]`` of one."""
     name, manual = f"{ROUTE.name}.{option}", "guides/routes.md#options"
+    route = Requirement(Condition.ROUTE, "{label}: " + needs.NO_ROUTE_FOR_OPTION)
     return Label(
-        name, _SERVICE, structured(syntax), Allowed.ANY_VALUE, description, default, manual=manual
+        name,
+        _SERVICE,
+        structured(syntax),
+        Allowed.ANY_VALUE,
+        description,
+        default,
+        manual=manual,
+        needs=(route,),
     )
 
 
@@ -199,6 +240,7 @@ UPDATE_DEADLINE: Final = Label(
     default="10m",
     flag="update-deadline",
     manual="guides/services.md#the-progress-deadline",
+    needs=(needs.ROLLOUTS,),
 )
 UPDATE_MESSAGE: Final = Label(
     "swarmd.update.message",
@@ -208,6 +250,7 @@ UPDATE_MESSAGE: Final = Label(
     "describes the next revision in `service history`; used only when it changes",
     flag="message",
     manual="guides/services.md#revisions",
+    needs=(needs.ROLLOUTS,),
 )
 CANARY: Final = Label(
     "swarmd.update.canary",
@@ -218,6 +261,13 @@ CANARY: Final = Label(
     default="0",
     flag="canary",
     manual="guides/services.md#canaries",
+    needs=(
+        needs.ROLLOUTS,
+        needs.excludes(
+            DISCONNECT_STOP_AFTER.name, "a canary is a second copy of a task", When.NOT_EMPTY
+        ),
+        Requirement(Condition.NO_JOB, "{label} does not apply to jobs", when=When.NOT_EMPTY),
+    ),
 )
 PROMOTE_AFTER: Final = Label(
     "swarmd.update.promote-after",
@@ -228,6 +278,7 @@ PROMOTE_AFTER: Final = Label(
     default="never",
     flag="promote-after",
     manual="guides/services.md#canaries",
+    needs=(needs.ROLLOUTS,),
 )
 CANARY_WEIGHT: Final = Label(
     "swarmd.update.canary-weight",
@@ -238,6 +289,7 @@ CANARY_WEIGHT: Final = Label(
     default="off",
     flag="canary-weight",
     manual="guides/error-rates.md#send-a-share-to-canaries",
+    needs=(needs.REQUESTS, needs.ROUTE),
 )
 MAX_ERROR_RATE: Final = Label(
     "swarmd.update.max-error-rate",
@@ -248,6 +300,9 @@ MAX_ERROR_RATE: Final = Label(
     default="off",
     flag="max-error-rate",
     manual="guides/error-rates.md",
+    needs=(needs.REQUESTS, needs.ROUTE),
+    # Or the rollback of the first update with a limit would leave the next update unjudged.
+    rollback=Rollback.KEPT_IF_MISSING,
 )
 PROMOTE_IDLE: Final = Label(
     "swarmd.update.promote-idle",
@@ -258,6 +313,7 @@ PROMOTE_IDLE: Final = Label(
     default="false",
     flag="promote-idle",
     manual="guides/error-rates.md#few-requests",
+    needs=(needs.REQUESTS, _option_of(MAX_ERROR_RATE)),
 )
 UPDATE_ACTION: Final = Label(
     "swarmd.update.action",
@@ -266,6 +322,7 @@ UPDATE_ACTION: Final = Label(
     Allowed.ANY_VALUE,
     "runs the swarmctl command of that name, for other clients; the label is not stored",
     manual="guides/services.md#with-other-clients",
+    needs=(needs.ROLLOUTS,),
 )
 REBALANCE: Final = Label(
     "swarmd.rebalance",
@@ -275,6 +332,7 @@ REBALANCE: Final = Label(
     "whether tasks move to nodes that have joined or come back",
     default="manual",
     manual="guides/services.md#rebalancing",
+    needs=(needs.ROLLOUTS,),
 )
 DRAIN_DEADLINE: Final = Label(
     "swarmd.drain.deadline",
@@ -299,6 +357,16 @@ AUTOSCALE: Final = Label(
     default="off",
     flag="autoscale",
     manual="guides/scaling.md#autoscaling",
+    needs=(
+        needs.REQUESTS,
+        needs.REPLICATED,
+        needs.unless_off(
+            Condition.NO_SINGLE_WRITER,
+            "{label} cannot be combined with volume {found}, which has a single writer",
+            "mount it read-only, put {{{{.Task.Slot}}}} in its name, or set swarmd.volume.pin=false for a cache",
+        ),
+    ),
+    rollback=Rollback.LIKE_REPLICAS,
 )
 AUTOSCALE_CPU: Final = Label(
     "swarmd.autoscale.cpu",
@@ -309,6 +377,8 @@ AUTOSCALE_CPU: Final = Label(
     default="70% without another target",
     flag="autoscale-cpu",
     manual="guides/scaling.md#autoscaling",
+    needs=(needs.REQUESTS, _option_of(AUTOSCALE)),
+    rollback=Rollback.LIKE_REPLICAS,
 )
 AUTOSCALE_REQUESTS: Final = Label(
     "swarmd.autoscale.requests",
@@ -319,6 +389,8 @@ AUTOSCALE_REQUESTS: Final = Label(
     default="off",
     flag="autoscale-requests",
     manual="guides/scaling.md#autoscaling",
+    needs=(needs.REQUESTS, _option_of(AUTOSCALE), needs.ROUTE),
+    rollback=Rollback.LIKE_REPLICAS,
 )
 SLEEP_AFTER: Final = Label(
     "swarmd.sleep.after",
@@ -329,6 +401,16 @@ SLEEP_AFTER: Final = Label(
     default="off",
     flag="sleep-after",
     manual="guides/scaling.md#sleep",
+    needs=(
+        needs.REQUESTS,
+        needs.REPLICATED,
+        needs.ROUTE,
+        needs.unless_off(
+            Condition.NO_PUBLISHED_PORT,
+            "{label} cannot be combined with a published port",
+            "only a route wakes a service, so remove the port",
+        ),
+    ),
 )
 SLEEP_UPTIME_PATH: Final = Label(
     "swarmd.sleep.uptime-path",
@@ -339,9 +421,12 @@ SLEEP_UPTIME_PATH: Final = Label(
     default="off",
     flag="sleep-uptime-path",
     manual="guides/scaling.md#uptime-checks",
+    needs=(needs.REQUESTS, _option_of(SLEEP_AFTER)),
 )
 
 # ---------------------------------------------------------------------------------------------- jobs
+
+_USE_JOB_MODE: Final = "use --mode replicated-job or global-job"
 
 JOB_TIMEOUT: Final = Label(
     "swarmd.job.timeout",
@@ -352,6 +437,12 @@ JOB_TIMEOUT: Final = Label(
     default="no limit",
     flag="timeout",
     manual="guides/jobs.md#failures",
+    needs=(
+        needs.JOBS,
+        Requirement(
+            Condition.JOB_OR_MIGRATION, "{label} applies only to jobs and migrations", _USE_JOB_MODE
+        ),
+    ),
 )
 MIGRATION: Final = Label(
     "swarmd.migration",
@@ -362,6 +453,7 @@ MIGRATION: Final = Label(
     default="false",
     compose=("depends_on",),
     manual="guides/jobs.md#migrations",
+    needs=(needs.JOBS,),
 )
 SCHEDULE: Final = Label(
     "swarmd.schedule",
@@ -371,6 +463,20 @@ SCHEDULE: Final = Label(
     "when a job runs; deploying it does not run it",
     flag="schedule",
     manual="guides/jobs.md#schedules",
+    needs=(
+        needs.JOBS,
+        Requirement(Condition.JOB, "{label} applies only to jobs", _USE_JOB_MODE),
+        Requirement(
+            Condition.NO_MIGRATION,
+            "{label} and {other} are mutually exclusive",
+            "other services cannot wait for the completion of a scheduled job",
+            MIGRATION.name,
+        ),
+    ),
+)
+_OF_SCHEDULE: Final = (
+    needs.JOBS,
+    Requirement(Condition.LABEL, "{label} needs {other}", "set it, or remove both", SCHEDULE.name),
 )
 SCHEDULE_TIMEZONE: Final = Label(
     "swarmd.schedule.timezone",
@@ -381,6 +487,7 @@ SCHEDULE_TIMEZONE: Final = Label(
     default="UTC",
     flag="schedule-timezone",
     manual="guides/jobs.md#schedules",
+    needs=_OF_SCHEDULE,
 )
 SCHEDULE_OVERLAP: Final = Label(
     "swarmd.schedule.overlap",
@@ -391,6 +498,7 @@ SCHEDULE_OVERLAP: Final = Label(
     default="forbid",
     flag="schedule-overlap",
     manual="guides/jobs.md#schedules",
+    needs=_OF_SCHEDULE,
 )
 SCHEDULE_SUSPEND: Final = Label(
     "swarmd.schedule.suspend",
@@ -401,6 +509,8 @@ SCHEDULE_SUSPEND: Final = Label(
     default="false",
     flag="schedule-suspend",
     manual="guides/jobs.md#schedules",
+    needs=_OF_SCHEDULE,
+    rollback=Rollback.KEPT_IF_TRUE,  # the job may have been suspended as harmful
 )
 
 # ------------------------------------------------------------------------------------------- volumes
@@ -424,7 +534,17 @@ VOLUME_STANDBY: Final = Label(
     default="off",
     flag="standby",
     manual="guides/standby.md",
-    conflicts_with=((DISCONNECT_REPLACE.name, "true"),),
+    needs=(
+        needs.STANDBY,
+        needs.excludes_value(DISCONNECT_REPLACE.name, "true"),
+        needs.unless_off(
+            Condition.FOLLOWED_VOLUME,
+            "{label} needs a named volume that the service's tasks follow",
+            "bind mounts, anonymous volumes, volumes with driver options or "
+            f"{VOLUME_PIN.name}=false, and those of global services get no standby",
+        ),
+    ),
+    rollback=WarnsOfRemoval("standby"),
 )
 VOLUME_FAILOVER_MAX_LOSS: Final = Label(
     "swarmd.volume.failover-max-loss",
@@ -436,6 +556,16 @@ VOLUME_FAILOVER_MAX_LOSS: Final = Label(
     default="off",
     flag="failover-max-loss",
     manual="guides/standby.md#automatic-failover",
+    needs=(
+        needs.STANDBY,
+        _for_failover(
+            Condition.LABEL_NOT_OFF, VOLUME_STANDBY, "1m", "a failover switches to the standby"
+        ),
+        _for_failover(
+            Condition.LABEL, DISCONNECT_STOP_AFTER, "30s", "the old task must be certain to stop"
+        ),
+    ),
+    rollback=WarnsOfRemoval("failover"),
 )
 VOLUME_KEEP_ANONYMOUS: Final = Label(
     "swarmd.volume.keep-anonymous",
@@ -474,7 +604,7 @@ BACKUP_DUMP: Final = Label(
     "shell command that runs in the task during a backup; its output is saved in addition to the files",
     flag="backup-dump",
     manual="guides/backup.md#dump",
-    conflicts_with=((BACKUP_MODE.name, "stop"),),
+    needs=(needs.excludes_value(BACKUP_MODE.name, "stop"),),
 )
 BACKUP_TIMEOUT: Final = Label(
     "swarmd.backup.timeout",

@@ -25,6 +25,12 @@ def find_label(name: str, target: Target) -> Label | None:
     return _BY_TARGET[target].get(row_name(name)) if name.startswith(PREFIX) else None
 
 
+def service_rows(labels: Mapping[str, str]) -> dict[str, Label]:
+    """The row of each known label of a service."""
+    rows = ((name, find_label(name, Target.SERVICE)) for name in labels)
+    return {name: row for name, row in rows if row is not None}
+
+
 def row_name(name: str) -> str:
     """The name of a label without the port number or the route that it applies to."""
     if name.startswith(f"{ROUTE.name}."):
@@ -87,7 +93,7 @@ def parse_values(labels: Mapping[str, str], target: Target, prefix: str = PREFIX
     """The parsed values of the known labels with the prefix; other labels are ignored.
 
     Raises:
-        InvalidInputError: names the label whose value is invalid, or conflicts with another label.
+        InvalidInputError: names the label whose value is invalid.
     """
     rows = {
         name: row
@@ -100,10 +106,6 @@ def parse_values(labels: Mapping[str, str], target: Target, prefix: str = PREFIX
             parsed[name] = row.type.parse(labels[name])
         except ValueError as error:
             raise InvalidInputError(f"{name}: {error}") from None
-    for name, row in rows.items():
-        for other, value in row.conflicts_with:
-            if parsed[name] is not None and labels[name].strip() and labels.get(other) == value:
-                raise InvalidInputError(f"{name} cannot be combined with {other}={value}")
     return parsed
 
 

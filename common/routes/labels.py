@@ -8,6 +8,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from common.labels import table
+from common.labels.needs import NO_ROUTE_FOR_OPTION
 from common.labels.values import BOOLEAN
 from common.routes.hosts import host_name
 
@@ -188,7 +189,7 @@ def subnets(text: str) -> tuple[str, ...]:
 def _affected(routes: Mapping[str, Route], name: str) -> list[str]:
     """An option for a route that does not exist is refused: it may have been meant to protect it."""
     if not routes:
-        raise ValueError(f"the service has no route: add one with {LABEL}, or remove this label")
+        raise ValueError(NO_ROUTE_FOR_OPTION)
     if not name:
         return list(routes)
     key = "".join(parse_name(name))

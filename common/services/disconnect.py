@@ -13,7 +13,6 @@ when they saw the node down, which is later. Each side uses its own clock: times
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from common.errors import InvalidInputError
 from common.labels import table
 from common.model.container_spec import ContainerSpec, MountType
 from common.model.task import Task, TaskState
@@ -37,31 +36,6 @@ def stop_after_seconds(labels: Mapping[str, str]) -> float | None:
     """How long tasks of a service with these labels may run without a manager; None is unlimited."""
     text = labels.get(STOP_AFTER_LABEL)
     return None if text is None else seconds(text)
-
-
-def check_stop_after(labels: Mapping[str, str], container: ContainerSpec | None) -> None:
-    """Validates the stop grace period of a service with ``swarmd.disconnect.stop-after``.
-
-    Raises:
-        InvalidInputError: it is too long.
-    """
-    if STOP_AFTER_LABEL in labels and stop_grace_seconds(container) > STOP_GRACE_SECONDS_MAX:
-        raise InvalidInputError(
-            f"a service with {STOP_AFTER_LABEL} must stop within {STOP_GRACE_SECONDS_MAX / 3600:g}h"
-        )
-
-
-def check_replace(labels: Mapping[str, str]) -> None:
-    """Validates ``swarmd.disconnect.replace``.
-
-    Raises:
-        InvalidInputError: the service has a lease, too.
-    """
-    if REPLACE_LABEL in labels and STOP_AFTER_LABEL in labels:
-        raise InvalidInputError(
-            f"{REPLACE_LABEL} and {STOP_AFTER_LABEL} are mutually exclusive",
-            hint=f"a task with {STOP_AFTER_LABEL} is replaced once it is certain to have stopped",
-        )
 
 
 def writes_to_volume(task: Task) -> bool:

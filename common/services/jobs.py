@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Final
 
 from common.labels import table
 from common.labels.table import Label
@@ -19,19 +18,6 @@ from common.model.service import (
     ServiceSpec,
 )
 from common.model.task import Task
-
-SCHEDULE_OPTIONS: Final = (
-    table.SCHEDULE_TIMEZONE.name,
-    table.SCHEDULE_OVERLAP.name,
-    table.SCHEDULE_SUSPEND.name,
-)
-JOB_LABELS: Final = (
-    table.JOB_TIMEOUT.name,
-    table.MIGRATION.name,
-    table.SCHEDULE.name,
-    *SCHEDULE_OPTIONS,
-)
-"""The labels that need the feature ``jobs``."""
 
 
 class Kind(StrEnum):

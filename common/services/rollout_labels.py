@@ -9,18 +9,6 @@ from common.model.node import Node
 
 DEFAULT_UPDATE_DEADLINE_SECONDS: Final = 600.0
 DEFAULT_DRAIN_DEADLINE_SECONDS: Final = 300.0
-SERVICE_LABELS: Final = tuple(
-    label.name
-    for label in (
-        table.UPDATE_DEADLINE,
-        table.UPDATE_MESSAGE,
-        table.CANARY,
-        table.PROMOTE_AFTER,
-        table.UPDATE_ACTION,
-        table.REBALANCE,
-    )
-)
-"""The labels of services that need the feature ``rollouts``."""
 
 
 def update_deadline_seconds(labels: Mapping[str, str]) -> float:

@@ -11,7 +11,6 @@ from common.model.service import Replicated, Service, ServiceSpec, SleepingSlot
 from common.services.jobs import slot_count
 
 DEFAULT_CPU_TARGET: Final = 0.7
-AUTOSCALE_LABELS: Final = (table.AUTOSCALE, table.AUTOSCALE_CPU, table.AUTOSCALE_REQUESTS)
 
 
 class Autoscale(NamedTuple):

@@ -6,20 +6,16 @@ from aiohttp import web
 
 from common.engine_api.http import integer, json_response, read_json
 from common.errors import InvalidInputError, value_errors
-from common.features import JOBS
-from common.model.service import ServiceSpec
 from common.services import depends_on
-from common.services.jobs import JOB_LABELS, is_job_mode, last_run
+from common.services.jobs import last_run
 from common.system.clock import Clock
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.render.jobs import render_run
-from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
 from manager.orchestrator import runs
 from manager.orchestrator.dependencies import unmet
 from manager.store.changes import Change, Update
-from manager.store.state import State
 
 QUERIES_MAX: Final = 10_000
 """Services in one query of dependencies."""
@@ -73,12 +69,3 @@ class Jobs:
         return json_response(
             {name: unmet(each, store.state, is_deploy=True) for name, each in found.items()}
         )
-
-
-def check_job_feature(state: State, spec: ServiceSpec) -> None:
-    """Refuses jobs while a manager of an older release may become the leader."""
-    if is_job_mode(spec.mode):
-        require_feature(state, "a job", JOBS)
-    for name in JOB_LABELS if spec.labels else ():
-        if name in spec.labels:
-            require_feature(state, f"the label {name}", JOBS)

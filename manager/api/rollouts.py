@@ -1,6 +1,6 @@
 """``/swarmd/services/{id}/…``: the history of a service, and the commands that control its rollout."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -9,15 +9,15 @@ from aiohttp import web
 
 from common.engine_api.http import flag, json_response
 from common.errors import ConflictError, InvalidInputError
-from common.features import ROLLOUTS, is_enabled
+from common.features import JOBS, ROLLOUTS, is_enabled
+from common.labels.needs import Stage
 from common.labels.table import UPDATE_ACTION
 from common.labels.values import Action, parse_action
 from common.model.node import node_name
 from common.model.service import Service, ServiceSpec
 from common.services.depends_on import known_dependencies
-from common.services.jobs import Kind, kind_of, pending_run
+from common.services.jobs import Kind, is_job_mode, kind_of, pending_run
 from common.services.revisions import current_revision, last_good_revision
-from common.services.rollout_labels import SERVICE_LABELS
 from common.system.clock import Clock
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
@@ -26,6 +26,7 @@ from manager.api.render.revisions import render_revisions
 from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.version_check import update_in_sequence
 from manager.orchestrator import transitions
+from manager.orchestrator.label_needs import check_needs
 from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, difference
 from manager.services.rebalance.planner import Move, plan
@@ -180,11 +181,11 @@ def revision_field(state: State, service: Service) -> dict[str, int]:
     return fields
 
 
-def check_rollout_labels(state: State, labels: Mapping[str, str]) -> None:
-    """Refuses labels that a leader of an older release would ignore."""
-    for name in SERVICE_LABELS if labels else ():
-        if name in labels:
-            require_feature(state, f"the label {name}")
+def check_features(state: State, spec: ServiceSpec) -> None:
+    """Refuses a job, and labels of rollouts and jobs, while a manager of an older release may become the leader."""
+    if is_job_mode(spec.mode):
+        require_feature(state, "a job", JOBS)
+    check_needs(spec, Stage.REQUEST, state.cluster())
 
 
 def require_feature(state: State, what: str, feature: str = ROLLOUTS) -> None:

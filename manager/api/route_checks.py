@@ -4,8 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from common.error_codes import ErrorCode
-from common.errors import ConflictError, InvalidInputError
-from common.features import ROUTES, is_enabled
+from common.errors import InvalidInputError
 from common.model.endpoint import Protocol, PublishMode
 from common.model.policies import UpdateOrder
 from common.model.service import Replicated, Service, ServiceSpec
@@ -28,15 +27,9 @@ def check_routes(state: State, spec: ServiceSpec, before: Service | None) -> Non
 
     Raises:
         InvalidInputError: a route is taken or cannot work, or the service would take the routers' ports.
-        ConflictError: the swarm cannot have routes yet.
     """
     _check_ports(state, spec, before)
     routes = known_routes(spec.labels)
-    if routes and not is_enabled(state.cluster(), ROUTES):
-        raise ConflictError(
-            f"a route needs the feature {ROUTES}, which this swarm has not enabled yet",
-            hint="upgrade swarmd on all managers; `swarmctl status` lists them",
-        )
     had = {route.name for route in plain_routes(before.spec.labels)} if before else set()
     added = [route for route in routes if route.name not in had]
     if added and state.route_count() + len(added) > SWARM_ROUTES_MAX:

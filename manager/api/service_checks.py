@@ -5,18 +5,21 @@ from dataclasses import replace
 
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
+from common.labels.needs import Stage
+from common.labels.table import VOLUME_FAILOVER_MAX_LOSS
 from common.model.endpoint import Protocol
 from common.model.service import Service, ServiceSpec
 from common.services.depends_on import known_dependencies
 from common.services.disconnect import STOP_AFTER_LABEL, stop_after_seconds
 from common.services.scaling import autoscale_of, awake_replicas
+from common.services.standby_labels import failover_seconds, max_loss_seconds, standby_seconds
+from common.text.spans import exact_span
 from common.text.wording import autoscaler_overrides
 from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.api.parse.references import check_named_exist
 from manager.api.route_checks import check_routes
-from manager.api.standby_checks import check_standby
-from manager.autoscaling.checks import check_load_labels
 from manager.orchestrator.dependencies import circle
+from manager.orchestrator.label_needs import check_needs
 from manager.orchestrator.spec_changes import Difference, difference
 from manager.store.state import State
 
@@ -31,12 +34,13 @@ def check_service(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
 
     Raises:
         InvalidInputError: it conflicts with another service, or names something that does not exist.
+        ConflictError: the swarm cannot have one of its labels yet.
     """
     _check_ports(state, spec, own_id=own_id)
+    check_needs(spec, Stage.WRITE, state.cluster())
     check_routes(state, spec, state.services.get(own_id) or state.service_named(spec.name))
-    check_load_labels(state.cluster(), spec)
     _check_lease(state, spec)
-    check_standby(state.cluster(), spec)
+    _check_loss(state, spec)
     _check_dependencies(state, spec)
     check_named_exist(state, spec.task_template.container_spec)
 
@@ -86,4 +90,18 @@ def _check_lease(state: State, spec: ServiceSpec) -> None:
         raise InvalidInputError(
             f"{STOP_AFTER_LABEL} must not be shorter than {LEASE_PERIODS_MIN} node heartbeat "
             f"periods ({shortest:g}s)"
+        )
+
+
+def _check_loss(state: State, spec: ServiceSpec) -> None:
+    """Refuses a limit that no failover could keep with the swarm's heartbeat period."""
+    interval, loss = standby_seconds(spec.labels), max_loss_seconds(spec.labels)
+    if interval is None or loss is None or (cluster := state.cluster()) is None:
+        return
+    fence = failover_seconds(cluster, spec)
+    if loss < interval + fence:
+        raise InvalidInputError(
+            f"{VOLUME_FAILOVER_MAX_LOSS.name} must be at least {exact_span(interval + fence)}",
+            hint=f"the standby can be {exact_span(interval)} old, and a task that is cut off is "
+            f"certain to have stopped only {exact_span(fence)} later",
         )

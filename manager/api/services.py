@@ -49,7 +49,6 @@ from manager.allocator.service_networks import lacks_virtual_ips, uses_ingress
 from manager.api.client_store import ClientStore, state_of
 from manager.api.filters import SERVICE_FILTERS, check_service_filters, shows_service
 from manager.api.interfaces import LocalEngine, ReadOnlyStore, SwarmNode
-from manager.api.jobs import check_job_feature
 from manager.api.manager_access import manager_of
 from manager.api.parse import no_effect
 from manager.api.parse.limits import values_of_update
@@ -59,7 +58,7 @@ from manager.api.render.redaction import for_client
 from manager.api.rollouts import (
     acted,
     changes_of,
-    check_rollout_labels,
+    check_features,
     revision_field,
     split_action,
 )
@@ -195,8 +194,7 @@ class Services:
         elif taken(spec.name) is not None:
             raise _name_taken(spec.name)
         spec = store.with_network_ids(spec, self._engine)
-        check_rollout_labels(state, spec.labels)
-        check_job_feature(state, spec)
+        check_features(state, spec)
         store.unfiltered(lambda whole: check_service(whole, spec), PORT_OR_DEPENDENCY)
         return transitions.created(self._new_id(), spec, self._clock.now(), image, store.author())
 
@@ -214,8 +212,7 @@ class Services:
         parse = partial(_spec_and_warnings, stored=stored)
         spec, ignored = await parse_body(request, parse, values_needed)
         before = store.state.find_service(before.id)
-        check_rollout_labels(store.state, spec.labels)
-        check_job_feature(store.state, spec)
+        check_features(store.state, spec)
         spec, warnings = await with_registry_facts(spec, request, self._engine, before)
         spec = store.with_network_ids(
             replace(spec, name=spec.name or before.spec.name), self._engine

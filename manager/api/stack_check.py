@@ -40,7 +40,6 @@ from common.services.revisions import current_revision
 from common.services.template import Facts, expand_spec
 from manager.api.client_store import hidden_conflict, visible_state
 from manager.api.interfaces import LocalEngine, SwarmNode
-from manager.api.jobs import check_job_feature
 from manager.api.manager_access import manager_of
 from manager.api.networks import check_subnets
 from manager.api.parse.limits import values_of_update
@@ -48,7 +47,7 @@ from manager.api.parse.network_spec import cluster_spec_of
 from manager.api.parse.raw import member
 from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
-from manager.api.rollouts import check_rollout_labels
+from manager.api.rollouts import check_features
 from manager.api.secrets_and_configs import CONFIGS, SECRETS
 from manager.api.service_checks import check_service
 from manager.orchestrator.spec_changes import auth_of, image_of
@@ -225,8 +224,7 @@ class _DryRun:
         spec = self._with_network_ids(spec)
         if not self._caller.is_admin:
             self._admit(before, _as_written(before, spec))
-        check_rollout_labels(state, spec.labels)
-        check_job_feature(state, spec)
+        check_features(state, spec)
         check_service(state, spec, own_id=before.id if before else "")
         container = spec.task_template.container_spec
         if container is not None and slot_count(spec.mode) != 0:

@@ -12,7 +12,7 @@ from typing import Final, Never
 
 from common.errors import NotLeaderError, SwarmdError
 from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS, Cluster
-from common.model.node import Availability, NodeState, is_down, is_down_or_removed
+from common.model.node import Availability, NodeState, is_down
 from common.system.clock import Clock
 from manager.dispatcher.heartbeat import Heartbeats
 from manager.dispatcher.pacing import Silence, are_many, is_paced, nodes_to_mark_down
@@ -278,7 +278,7 @@ class Liveness:
 
     def _held_state(self, node_id: str, state: State) -> Change | None:
         node = state.nodes.get(node_id)
-        if is_down_or_removed(node):
+        if node is None or is_down(node):
             return None
         if node_id in self._held:
             return node_state(node_id, NodeState.DISCONNECTED, MESSAGE_PACED).change(state)

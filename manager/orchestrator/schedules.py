@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from common.labels.table import SCHEDULE, SCHEDULE_SUSPEND
+from common.labels.table import SCHEDULE
 from common.model.service import Outcome, Revision, Run, RunCause, Service, ServiceSpec
 from common.services.depends_on import known_dependencies
 from common.services.jobs import is_suspended, pending_run
@@ -33,14 +33,6 @@ def on_due_revision(service: Service) -> Service:
     assert run is not None and status is not None  # noqa: S101, PT018 - the callers have a run
     moved = replace(run, revision=due_revision(service, run).number)
     return replace(service, job_status=replace(status, runs=(*status.runs[:-1], moved)))
-
-
-def with_suspension_of(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """The spec that a rollback restores. It never resumes a schedule: the job may have been suspended as harmful."""
-    if SCHEDULE.name not in spec.labels or not is_suspended(present.labels):
-        return spec
-    name = SCHEDULE_SUSPEND.name
-    return replace(spec, labels={**spec.labels, name: present.labels[name]})
 
 
 def suspension_warnings(restored: ServiceSpec) -> list[str]:

@@ -40,11 +40,11 @@ from common.services.revisions import (
 from common.services.rollout_labels import canary_count, promote_after_seconds
 from common.services.scaling import is_asleep
 from common.services.service_volumes import volumes_of_service
-from manager.autoscaling.checks import with_error_limit_of
 from manager.autoscaling.transitions import scaling_after_update
 from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
-from manager.orchestrator.schedules import starts_held, with_suspension_of
+from manager.orchestrator.label_rollback import Occasion, with_kept_labels
+from manager.orchestrator.schedules import starts_held
 from manager.orchestrator.slots import has_failed, is_wanted
 from manager.orchestrator.spec_changes import (
     Difference,
@@ -203,7 +203,7 @@ def rolled_back(
     """The service after a rollback that a user or a stack has asked for.
 
     Without ``to`` it returns to the last good revision. If the current revision is good and the last change created no
-    revision, that change is undone instead, as Docker does. A suspension is never undone.
+    revision, that change is undone instead, as Docker does. The label table says which labels stay.
 
     Raises:
         InvalidInputError: there is nothing to return to.
@@ -226,7 +226,7 @@ def _undone_settings(service: Service) -> ServiceSpec | None:
     """The spec to return to, if a rollback only undoes a change of replicas, labels or update settings."""
     if service.undo_spec is None or is_unfinished(service):
         return None
-    spec = with_suspension_of(service.undo_spec, service.spec)
+    spec = with_kept_labels(service.undo_spec, service.spec, Occasion.UNDO)
     if spec != service.undo_spec and difference(spec, service.spec) is Difference.NONE:
         return None
     outcome = current_revision(service).outcome
@@ -401,9 +401,7 @@ def _released(
 
 
 def _restored(service: Service, target: Revision, tasks: Tasks, now: float, cause: str) -> Service:
-    spec = with_suspension_of(spec_of(service, target), service.spec)
-    # Or the rollback of the first update with a limit would leave the next update unjudged.
-    spec = with_error_limit_of(spec, service.spec)
+    spec = with_kept_labels(spec_of(service, target), service.spec, Occasion.REVISION)
     after = _released(service, spec, tasks, now, target.image)
     after = _with_current(
         after,

@@ -4,7 +4,12 @@ import shlex
 from collections.abc import Iterable, Iterator
 
 from common.features import STANDBY, is_enabled
-from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
+from common.labels.rollback import WarnsOfRemoval
+from common.labels.table import (
+    DISCONNECT_STOP_AFTER,
+    LABELS,
+    VOLUME_STANDBY,
+)
 from common.model.node import Node, node_name
 from common.model.service import Replicated, Service
 from common.model.task import may_run
@@ -132,9 +137,12 @@ def removed_standby_warnings(service: Service) -> list[str]:
     before = (service.previous_spec or failed or service.spec).labels
     cause = "rollback" if current.restores else "last change"
     return [
-        f"service {service.spec.name} no longer has a {what}: the {cause} has removed its label {label.name}"
-        for label, what in ((VOLUME_STANDBY, "standby"), (VOLUME_FAILOVER_MAX_LOSS, "failover"))
-        if label.name not in service.spec.labels and label.value_in(before) is not None
+        f"service {service.spec.name} no longer has a {label.rollback.noun}: "
+        f"the {cause} has removed its label {label.name}"
+        for label in LABELS
+        if isinstance(label.rollback, WarnsOfRemoval)
+        and label.name not in service.spec.labels
+        and label.value_in(before) is not None
     ]
 
 

@@ -1,12 +1,12 @@
 """Parses and validates ``ServiceSpec``."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 from common.encoding.codec import encode
 from common.errors import InvalidInputError, NotImplementedHereError, TooLargeError
-from common.labels.table import CANARY, PREFIX, ROUTE
+from common.labels.needs import Stage
+from common.labels.table import PREFIX, SCHEDULE
 from common.labels.validation import check_service_labels
 from common.labels.values import REPLICAS_MAX
 from common.model.endpoint import (
@@ -25,15 +25,14 @@ from common.network.host_ports import ports_at
 from common.routes.labels import routes_of
 from common.routes.update_order import starts_first_by_default
 from common.services import depends_on
-from common.services.disconnect import STOP_AFTER_LABEL, check_replace, check_stop_after
-from common.services.jobs import is_job_mode, is_labelled_migration
-from common.services.rollout_labels import canary_count
+from common.services.jobs import is_job_mode
+from common.services.schedule import next_instant
 from common.services.service_labels import client_address_of
 from manager.api.parse.annotations import check_name
-from manager.api.parse.jobs import check_job
 from manager.api.parse.limits import check_lists, check_placeholders
 from manager.api.parse.raw import body_object, member, with_member
 from manager.api.parse.task_template import check_task_template
+from manager.orchestrator.label_needs import check_needs
 
 SPEC_MAX_BYTES = 1024 * 1024
 """The largest encoded spec in the Raft log."""
@@ -111,14 +110,12 @@ def _check(spec: ServiceSpec) -> None:
     has_options = any(name.startswith(PREFIX) for name in spec.labels)
     if has_options:
         check_service_labels(spec.labels)
-        check_stop_after(spec.labels, spec.task_template.container_spec)
-        check_replace(spec.labels)
         _check_dependencies(spec)
-        _check_canaries(spec.labels)
         _check_routes(spec)
+        check_needs(spec, Stage.PARSE)
     check_task_template(spec.task_template)
     _check_mode(spec.mode)
-    check_job(spec)
+    _check_job(spec)
     for config in (spec.update_config, spec.rollback_config):
         if config is not None:
             _check_update(config)
@@ -129,28 +126,21 @@ def _check(spec: ServiceSpec) -> None:
     check_host_ports(spec)
 
 
-def _check_canaries(labels: Mapping[str, str]) -> None:
-    if canary_count(labels) and STOP_AFTER_LABEL in labels:
-        raise InvalidInputError(
-            f"{CANARY.name} and {STOP_AFTER_LABEL} are mutually exclusive",
-            hint="a canary is a second copy of a task",
-        )
-
-
 def _check_routes(spec: ServiceSpec) -> None:
     try:
-        routes = routes_of(spec.labels)
+        routes_of(spec.labels)
     except ValueError as error:
         raise InvalidInputError(str(error)) from None
-    if not routes:
-        return
-    if is_job_mode(spec.mode) or is_labelled_migration(spec.labels):
-        raise InvalidInputError(f"{ROUTE.name}: a job cannot have a route")
-    networks = spec.task_template.networks or spec.networks
-    if apart := next((one.target for one in networks if one.target in ("host", "none")), ""):
-        raise InvalidInputError(
-            f"{ROUTE.name}: a service on the network {apart} cannot have a route"
-        )
+
+
+def _check_job(spec: ServiceSpec) -> None:
+    if is_job_mode(spec.mode) and spec.update_config is not None:
+        raise InvalidInputError("Jobs may not have an update config")
+    if SCHEDULE.name in spec.labels:
+        try:
+            next_instant(spec.labels, 0.0)
+        except ValueError as error:
+            raise InvalidInputError(str(error)) from None
 
 
 def _with_route_defaults(spec: ServiceSpec, body: dict[str, Any]) -> ServiceSpec:

@@ -12,7 +12,8 @@ from common.services.revisions import current_revision, is_paused, revision_numb
 from common.services.scaling import autoscale_of, shown_spec
 from common.services.written_data import may_share, written_data
 from manager.orchestrator import runs, transitions
-from manager.orchestrator.schedules import suspension_warnings, with_suspension_of
+from manager.orchestrator.label_rollback import Occasion, with_kept_labels
+from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
 from manager.services.stacks.history import (
     History,
@@ -56,7 +57,7 @@ def _warnings(state: State, member: Member) -> Iterator[str]:
             f"service {spec.name} is scaled from {old.replicas} back to {new.replicas}; "
             f"`swarmctl service scale {spec.name}={old.replicas}` undoes that"
         )
-    yield from suspension_warnings(with_suspension_of(spec, service.spec))
+    yield from suspension_warnings(with_kept_labels(spec, service.spec, Occasion.STACK))
 
 
 def advance(state: State, history: History, now: float, new_id: NewId) -> Verdict:
@@ -150,7 +151,7 @@ def _restored(
 ) -> Service:
     """The service with the spec and image of the release; tasks that have both already keep running."""
     tasks, current = state.tasks_of_service(service.id), current_revision(service)
-    cause, spec = "rollback of the stack", with_suspension_of(spec, service.spec)
+    cause, spec = "rollback of the stack", with_kept_labels(spec, service.spec, Occasion.STACK)
     is_own = service.id == member.service_id
     revision = revision_numbered(service, member.revision) if is_own else None
     image = revision.image if revision else member.image

@@ -2,8 +2,6 @@
 
 import pytest
 
-from common.errors import InvalidInputError
-from common.labels.validation import check_service_labels
 from common.model.backup import Consistency
 from common.services.backup_labels import consistency_of, freeze_seconds, is_backed_up, stop_seconds
 
@@ -32,8 +30,3 @@ def test_a_mount_overrides_its_service(service, mount, expected) -> None:
 )
 def test_the_mode_and_its_limits(labels, expected) -> None:
     assert (consistency_of(labels), freeze_seconds(labels), stop_seconds(labels)) == expected
-
-
-def test_a_dump_that_would_not_run_is_refused() -> None:
-    with pytest.raises(InvalidInputError, match="cannot be combined"):
-        check_service_labels({"swarmd.backup.mode": "stop", "swarmd.backup.dump": "pg_dumpall"})

@@ -1,8 +1,7 @@
-"""Tasks on a node that is lost: which leases there can be, when a task surely runs no more, and which ones stay."""
+"""Tasks on a node that is lost: when a task surely runs no more, and which ones stay."""
 
 import pytest
 
-from common.errors import InvalidInputError
 from common.model.container_spec import ContainerSpec, Mount, MountType
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus
 from common.services.disconnect import (
@@ -10,22 +9,9 @@ from common.services.disconnect import (
     REPLACE_LABEL,
     SLACK_SECONDS,
     STOP_AFTER_LABEL,
-    check_replace,
-    check_stop_after,
     silence_seconds_until_stopped,
     stays_while_down,
 )
-
-
-def test_refuses_a_lease_with_too_long_a_stop_grace_period() -> None:
-    container = ContainerSpec(image="x", stop_grace_period_seconds=3601.0)
-    with pytest.raises(InvalidInputError, match="must stop within 1h"):
-        check_stop_after({STOP_AFTER_LABEL: "1m"}, container)
-
-
-@pytest.mark.parametrize("labels", [{}, {STOP_AFTER_LABEL: "1s"}, {STOP_AFTER_LABEL: "12h"}])
-def test_takes_any_other(labels: dict[str, str]) -> None:
-    check_stop_after(labels, None)
 
 
 def test_a_task_surely_runs_no_more_after_lease_grace_and_slack() -> None:
@@ -34,17 +20,6 @@ def test_a_task_surely_runs_no_more_after_lease_grace_and_slack() -> None:
     expected = 32.0 * (1 + CLOCK_DRIFT) + SLACK_SECONDS
     assert silence_seconds_until_stopped(task) == expected
     assert silence_seconds_until_stopped(Task(id="t", spec=spec)) is None
-
-
-@pytest.mark.parametrize(
-    ("labels", "error"),
-    [
-        ({REPLACE_LABEL: "true", STOP_AFTER_LABEL: "30s"}, "mutually exclusive"),
-    ],
-)
-def test_refuses_what_it_cannot_do_about_replacing(labels: dict[str, str], error: str) -> None:
-    with pytest.raises(InvalidInputError, match=error):
-        check_replace(labels)
 
 
 DATA = Mount(source="data", target="/data")
