@@ -30,7 +30,6 @@ from common.errors import (
 from common.ids import id_source
 from common.labels.table import UPDATE_ACTION
 from common.labels.values import Action
-from common.model.node import NodeState
 from common.model.service import (
     Global,
     GlobalJob,
@@ -40,7 +39,7 @@ from common.model.service import (
     Service,
     ServiceSpec,
 )
-from common.model.task import TaskState
+from common.model.task import TaskState, is_known_to_run
 from common.services.jobs import is_of_run, last_run
 from common.services.scaling import wanted_replicas, without_shown_count
 from common.system.clock import Clock
@@ -50,7 +49,6 @@ from manager.allocator.service_networks import lacks_virtual_ips, uses_ingress
 from manager.api.client_store import ClientStore, state_of
 from manager.api.filters import SERVICE_FILTERS, check_service_filters, shows_service
 from manager.api.interfaces import LocalEngine, ReadOnlyStore, SwarmNode
-from manager.api.jobs import check_job_feature
 from manager.api.manager_access import manager_of
 from manager.api.parse import no_effect
 from manager.api.parse.limits import values_of_update
@@ -60,7 +58,7 @@ from manager.api.render.redaction import for_client
 from manager.api.rollouts import (
     acted,
     changes_of,
-    check_rollout_labels,
+    check_features,
     revision_field,
     split_action,
 )
@@ -196,8 +194,7 @@ class Services:
         elif taken(spec.name) is not None:
             raise _name_taken(spec.name)
         spec = store.with_network_ids(spec, self._engine)
-        check_rollout_labels(state, spec.labels)
-        check_job_feature(state, spec)
+        check_features(state, spec)
         store.unfiltered(lambda whole: check_service(whole, spec), PORT_OR_DEPENDENCY)
         return transitions.created(self._new_id(), spec, self._clock.now(), image, store.author())
 
@@ -215,8 +212,7 @@ class Services:
         parse = partial(_spec_and_warnings, stored=stored)
         spec, ignored = await parse_body(request, parse, values_needed)
         before = store.state.find_service(before.id)
-        check_rollout_labels(store.state, spec.labels)
-        check_job_feature(store.state, spec)
+        check_features(store.state, spec)
         spec, warnings = await with_registry_facts(spec, request, self._engine, before)
         spec = store.with_network_ids(
             replace(spec, name=spec.name or before.spec.name), self._engine
@@ -371,14 +367,12 @@ def _is_rollback(query: Mapping[str, str]) -> bool:
 def service_status(state: State, service: Service) -> ServiceStatus:
     """The number of tasks as in ``docker service ls``."""
     running = desired = completed = 0
-    is_down = _nodes_down(state)
     run = last_run(service)
     for task in state.tasks_of_service(service.id):
         if service.job_status is not None and not is_of_run(task, run):
             continue
-        observed = task.status.state
-        running += observed == TaskState.RUNNING and not is_down(task.node_id)
-        is_finished = observed == TaskState.COMPLETE and service.job_status is not None
+        running += is_known_to_run(task, state.nodes)
+        is_finished = task.status.state == TaskState.COMPLETE and service.job_status is not None
         completed += is_finished
         desired += task.desired_state == TaskState.RUNNING and not is_finished
     match service.spec.mode:
@@ -392,14 +386,6 @@ def service_status(state: State, service: Service) -> ServiceStatus:
             return ServiceStatus(running=running, desired=concurrent, completed=completed)
         case Global() | GlobalJob():
             return ServiceStatus(running=running, desired=desired, completed=completed)
-
-
-def _nodes_down(state: State) -> Callable[[str], bool]:
-    def is_down(node_id: str) -> bool:
-        node = state.nodes.get(node_id)
-        return node is None or node.status.state is NodeState.DOWN
-
-    return is_down
 
 
 def _name_taken(name: str) -> ConflictError:
