@@ -1,4 +1,4 @@
-"""A pipeline with one credential file, as an unprivileged user outside of the swarm. The tests are steps, in order."""
+"""A pipeline with one credential file, as an unprivileged user outside of the swarm."""
 
 import base64
 import json
@@ -50,9 +50,6 @@ service = client.services.get("shop_web")
 service.update(image="shop-web:sdk")
 print(*(one.name for one in client.services.list()))
 """
-needs_docker = pytest.mark.skipif(
-    not (DOCKER and BUILDX), reason="there is no buildx: see ./test.sh integration"
-)
 
 
 @pytest.fixture(scope="module")
@@ -97,7 +94,7 @@ def audit(cluster: Cluster, through: str) -> list[dict]:
     return [json.loads(line) for line in lines]
 
 
-def test_swarmctl_builds_and_deploys(cluster: Cluster, runner: Runner) -> None:
+def swarmctl_builds_and_deploys(cluster: Cluster, runner: Runner) -> None:
     assert runner.run("swarmctl", "-H", cluster["m1"].socket, "ps", check=False).returncode == 1
     encoded = base64.encodebytes((runner.home / "shop-ci.tar").read_bytes()).decode()
     job = {"SWARM_ACCESS": encoded, "BUILD": "1", "GITHUB_SHA": "c0ffee" * 6 + "c0ff"}
@@ -111,7 +108,7 @@ def test_swarmctl_builds_and_deploys(cluster: Cluster, runner: Runner) -> None:
         assert "c0ffee" in history
 
 
-def test_its_own_tasks_are_reachable_on_any_node(runner: Runner) -> None:
+def its_own_tasks_are_reachable_on_any_node(runner: Runner) -> None:
     assert "started" in runner.run("swarmctl", "service", "logs", "shop_web", env=CI).stdout
     read = ("/bin/busybox", "cat", "/run/secrets/key")
     assert runner.run("swarmctl", "exec", "shop_web.1", *read, env=CI).stdout == "secret"
@@ -119,27 +116,26 @@ def test_its_own_tasks_are_reachable_on_any_node(runner: Runner) -> None:
     assert runner.run(*one_off, env=CI).stdout == "hello\n"
 
 
-@pytest.mark.parametrize(
-    ("command", "message"),
-    [
-        ("service update -d --mount-add type=bind,src=/,dst=/host shop_web", "--allow-bind /"),
-        ("service update -d --publish-add 22:80 shop_web", "--allow-port 22"),
-        ("service update -d --cap-add SYS_ADMIN shop_web", "--allow-capability"),
-        ("service rm billing", "billing"),
-        ("run --node w1 --privileged shop-web", "not allowed"),
-        ("volume create --node w1 -o type=none -o o=bind -o device=/ shop_root", "not allowed"),
-        ("tag shop-web hello:1", "--allow-image hello"),
-        ("swarm snapshot save all.snapshot", "not allowed"),
-        ("access create mine --role admin -o mine.tar", "not allowed"),
-    ],
-)
-def test_deploy_is_not_root(runner: Runner, command: str, message: str) -> None:
+REFUSED = [
+    ("service update -d --mount-add type=bind,src=/,dst=/host shop_web", "--allow-bind /"),
+    ("service update -d --publish-add 22:80 shop_web", "--allow-port 22"),
+    ("service update -d --cap-add SYS_ADMIN shop_web", "--allow-capability"),
+    ("service rm billing", "billing"),
+    ("run --node w1 --privileged shop-web", "not allowed"),
+    ("volume create --node w1 -o type=none -o o=bind -o device=/ shop_root", "not allowed"),
+    ("tag shop-web hello:1", "--allow-image hello"),
+    ("swarm snapshot save all.snapshot", "not allowed"),
+    ("access create mine --role admin -o mine.tar", "not allowed"),
+]
+
+
+def deploy_is_not_root(runner: Runner, command: str, message: str) -> None:
     refused = runner.run("swarmctl", *command.split(), env=CI, check=False)
-    assert refused.returncode in (1, 125)
-    assert message in refused.stderr
+    assert refused.returncode in (1, 125), command
+    assert message in refused.stderr, command
 
 
-def test_another_stacks_container_is_out_of_reach(cluster: Cluster, runner: Runner) -> None:
+def another_stacks_container_is_out_of_reach(cluster: Cluster, runner: Runner) -> None:
     cluster["m1"].wait_running("billing")
     (task,) = cluster["m1"].running("billing")
     container = task["Status"]["ContainerStatus"]["ContainerID"]
@@ -149,7 +145,7 @@ def test_another_stacks_container_is_out_of_reach(cluster: Cluster, runner: Runn
     assert runner.run("swarmctl", "ps", "-q", "--node", "m2", env=CI).stdout == ""
 
 
-def test_view_sees_state_but_no_secrets(runner: Runner) -> None:
+def view_sees_state_but_no_secrets(runner: Runner) -> None:
     service = runner.run("swarmctl", "service", "inspect", "shop_web", env=VIEW).stdout
     container = runner.run("swarmctl", "ps", "-q", "--node", "w1", env=VIEW).stdout.split()[0]
     inspect = ("swarmctl", "container", "inspect", "--node", "w1", container)
@@ -160,8 +156,7 @@ def test_view_sees_state_but_no_secrets(runner: Runner) -> None:
     assert (token.returncode, "SWMTKN" in token.stdout) == (1, False)
 
 
-@needs_docker
-def test_the_docker_cli_and_buildx_use_the_same_file(cluster: Cluster, runner: Runner) -> None:
+def the_docker_cli_and_buildx_use_the_same_file(cluster: Cluster, runner: Runner) -> None:
     runner.run("docker", "context", "import", "prod", "shop-ci.tar")
     build = ("docker", "buildx", "build", "--build-arg", "BUILD=docker", "-t", "shop-web", ".")
     runner.run(*build, env=CONTEXT)
@@ -170,15 +165,13 @@ def test_the_docker_cli_and_buildx_use_the_same_file(cluster: Cluster, runner: R
     assert "shop-ci" in runner.run("swarmctl", "access", "whoami", env=CONTEXT).stdout
 
 
-@needs_docker
-def test_compose_builds_with_it(runner: Runner) -> None:
+def compose_builds_with_it(runner: Runner) -> None:
     runner.run("docker", "compose", "-p", "shop", "build", env=CONTEXT | {"BUILD": "compose"})
     history = runner.run("docker", "history", "--no-trunc", "shop-web", env=CONTEXT).stdout
     assert "BUILD=compose" in history
 
 
-@needs_docker
-def test_docker_py_builds_and_deploys(cluster: Cluster, runner: Runner) -> None:
+def docker_py_builds_and_deploys(cluster: Cluster, runner: Runner) -> None:
     runner.run(
         "docker", "context", "use", "prod"
     )  # docker-py finds no context without a config.json
@@ -186,7 +179,7 @@ def test_docker_py_builds_and_deploys(cluster: Cluster, runner: Runner) -> None:
     serves(cluster, "build sdk")
 
 
-def test_a_credential_is_no_node_certificate(cluster: Cluster, runner: Runner) -> None:
+def a_credential_is_no_node_certificate(cluster: Cluster, runner: Runner) -> None:
     runner.run("tar", "-xf", "shop-ci.tar")
     identity = ("--cert", "tls/docker/cert.pem", "--key", "tls/docker/key.pem")
     for port, path in ((2377, "/ca/renew"), (2377, "/dispatch"), (7946, "/blobs")):
@@ -195,7 +188,7 @@ def test_a_credential_is_no_node_certificate(cluster: Cluster, runner: Runner) -
         assert runner.run(*curl, *identity, url, check=False).stdout in ("000", "401")
 
 
-def test_the_audit_log_is_read_through_any_manager(cluster: Cluster) -> None:
+def the_audit_log_is_read_through_any_manager(cluster: Cluster) -> None:
     records = audit(cluster, "m3")
     text = json.dumps(records)
     assert PASSWORD not in text
@@ -221,7 +214,7 @@ def test_the_audit_log_is_read_through_any_manager(cluster: Cluster) -> None:
     assert "needs --allow-port" in table
 
 
-def test_a_job_logs_in_without_a_stored_secret(cluster: Cluster, runner: Runner) -> None:
+def a_job_logs_in_without_a_stored_secret(cluster: Cluster, runner: Runner) -> None:
     """Only m1 can reach the issuer, which is on its loopback."""
     sock = in_namespace(cluster["m1"].namespace)
     with mock_issuer(time.time, sock=sock) as issuer:
@@ -247,7 +240,7 @@ def test_a_job_logs_in_without_a_stored_secret(cluster: Cluster, runner: Runner)
     assert "credential shop-job was revoked" in refused.stderr
 
 
-def test_a_deploy_survives_the_loss_of_its_manager(cluster: Cluster, runner: Runner) -> None:
+def a_deploy_survives_the_loss_of_its_manager(cluster: Cluster, runner: Runner) -> None:
     name = runner.run("swarmctl", "info", "--format", "{{.Name}}", env=CI).stdout.strip()
     job = CI | {"BUILD": "2", "MONITOR": "3s"}
     with runner.start("swarmctl", "stack", "deploy", "--build", "shop", env=job) as deploy:
@@ -258,7 +251,7 @@ def test_a_deploy_survives_the_loss_of_its_manager(cluster: Cluster, runner: Run
     cluster.start(name)
 
 
-def test_revoking_ends_streams_and_requests(cluster: Cluster, runner: Runner) -> None:
+def revoking_ends_streams_and_requests(cluster: Cluster, runner: Runner) -> None:
     with runner.start("swarmctl", "service", "logs", "-f", "shop_web", env=CI) as logs:
         assert "started" in logs.stdout.readline()
         cluster["m2"].ctl("access", "revoke", "shop-ci")
@@ -266,3 +259,25 @@ def test_revoking_ends_streams_and_requests(cluster: Cluster, runner: Runner) ->
     refused = runner.run("swarmctl", "service", "ls", env=CI, check=False)
     assert (refused.returncode, "credential shop-ci was revoked" in refused.stderr) == (1, True)
     assert runner.run("swarmctl", "node", "ls", "-q", env=VIEW).stdout.count("\n") == 4
+
+
+def test_a_credential_from_its_first_deploy_to_its_revocation(
+    cluster: Cluster, runner: Runner
+) -> None:
+    swarmctl_builds_and_deploys(cluster, runner)
+    its_own_tasks_are_reachable_on_any_node(runner)
+    for command, message in REFUSED:
+        deploy_is_not_root(runner, command, message)
+    another_stacks_container_is_out_of_reach(cluster, runner)
+    view_sees_state_but_no_secrets(runner)
+    if DOCKER and BUILDX:
+        the_docker_cli_and_buildx_use_the_same_file(cluster, runner)
+        compose_builds_with_it(runner)
+        docker_py_builds_and_deploys(cluster, runner)
+    a_credential_is_no_node_certificate(cluster, runner)
+    the_audit_log_is_read_through_any_manager(cluster)
+    a_job_logs_in_without_a_stored_secret(cluster, runner)
+    a_deploy_survives_the_loss_of_its_manager(cluster, runner)
+    revoking_ends_streams_and_requests(cluster, runner)
+    if not (DOCKER and BUILDX):
+        pytest.skip("there is no buildx, so only the steps without Docker's clients ran")

@@ -156,7 +156,7 @@ def test_each_mode_saves_what_it_promises(host: Host, tmp_path: Path) -> None:
     assert sorted(volumes) == ["graceful", "pair-a", "pair-b"]
     first, second = (saved(name, "files", "/_data/n") for name in ("pair-a", "pair-b"))
     assert second.startswith(before)
-    assert first.count("\n") - second.count("\n") in (0, 1)
+    assert int(first.split()[-1]) - int(second.split()[-1]) in (0, 1)
     assert saved("pair-a", "dump", "/dump") == "rows of north\n"
     assert saved("graceful", "files", "/_data/log") == "started\nstopped\n"
     assert_unharmed(host, pid)

@@ -78,7 +78,7 @@ def swarm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Swarm]:
         yield made
 
 
-def test_restic_alone_restores_the_files_the_image_and_the_state(swarm: Swarm) -> None:
+def restic_alone_restores_the_files_the_image_and_the_state(swarm: Swarm) -> None:
     section = MANUAL.read_text().partition("## Restore files with restic alone")[2]
     script = section.partition("```sh\n")[2].partition("```")[0]
     dump = 'restic -r "$REPO/state" --password-file backup-key dump'
@@ -114,7 +114,7 @@ def test_a_wrong_password_changes_nothing(swarm: Swarm) -> None:
     assert swarm.backup("status", "--format", "{{.PasswordSecret}}").stdout == "backup-key\n"
 
 
-def test_a_partial_backup_fails_the_command_and_check_finds_deleted_data(swarm: Swarm) -> None:
+def a_partial_backup_fails_the_command_and_check_finds_deleted_data(swarm: Swarm) -> None:
     [first] = json.loads(swarm.backup("inspect", "latest").stdout)
     assert "No errors found in 1 backup" in swarm.backup("check").stdout
     series = first["Volumes"][0]["Series"]
@@ -133,3 +133,8 @@ def test_a_partial_backup_fails_the_command_and_check_finds_deleted_data(swarm: 
     damaged = swarm.backup("check", check=False)
     assert (damaged.returncode, "a snapshot is missing" in damaged.stdout) == (1, True)
     assert "backup-damaged" in swarm.problems()
+
+
+def test_a_backup_is_restored_by_hand_and_then_damaged(swarm: Swarm) -> None:
+    restic_alone_restores_the_files_the_image_and_the_state(swarm)
+    a_partial_backup_fails_the_command_and_check_finds_deleted_data(swarm)

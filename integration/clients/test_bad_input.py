@@ -165,9 +165,9 @@ def test_a_hostile_archive_is_refused_and_leaves_nothing(
 def test_absolute_paths_and_devices_of_an_image_reach_nothing_of_the_host(still: Host) -> None:
     path = still.directory / "odd.tar"
     disk = member("disk", type=tarfile.BLKTYPE, devmajor=254, devminor=0)
-    path.write_bytes(archive(member("/etc/evil", size=1), disk))
+    path.write_bytes(archive(member("/etc/absolute", size=1), disk))
     still.ctl("image", "import", str(path), "odd:1")
-    assert not Path("/etc/evil").exists()
+    assert not Path("/etc/absolute").exists()
     found = {one.name for one in still.data_root.glob("images/layers/*/fs/*")}
     assert "etc" in found
     assert "disk" not in found

@@ -21,18 +21,21 @@ SUBNET, SUBNET6 = "10.77.0.0/24", "fd77::/64"
 ADDRESS, MAC = "10.77.0.9", "02:42:0a:4d:00:09"
 
 
+def init(host: Host) -> None:
+    host.init()
+    listed = ("network", "ls", "--format", "{{.Name}}")
+    wait_for("ingress", lambda: "ingress" in host.docker(*listed).stdout.split())
+
+
 @pytest.fixture(scope="module")
 def node() -> Iterator[Host]:
-    """A manager with one image, a network of its own and one of the cluster."""
+    """A manager with one image and a network of its own."""
     with lone_host() as host:
-        host.init()
+        init(host)
         host.docker(
             "network", "create", "--subnet", SUBNET, "--ipv6", "--subnet", SUBNET6,
             "--label", "of=app", "app",
         )  # fmt: skip
-        host.docker("network", "create", "-d", "overlay", "--attachable", "far")
-        listed = ("network", "ls", "--format", "{{.Name}}")
-        wait_for("ingress", lambda: "ingress" in host.docker(*listed).stdout.split())
         yield host
         host.ctl("swarm", "leave", "--force")
 
@@ -61,11 +64,12 @@ def until_served(node: Host, name: str, *command: str) -> None:
 
 
 def test_one_list_of_both(node: Host) -> None:
+    node.docker("network", "create", "-d", "overlay", "listed")
     lines = node.docker("network", "ls", "--format", "{{.Name}} {{.Driver}} {{.Scope}}").stdout
     listed = dict(line.split(" ", 1) for line in lines.splitlines())
     assert listed["app"] == listed["bridge"] == "bridge local"
     assert (listed["host"], listed["none"]) == ("host local", "null local")
-    assert listed["far"] == listed["ingress"] == "overlay swarm"
+    assert listed["listed"] == listed["ingress"] == "overlay swarm"
     shown = inspected(node, "network", "app")
     for wanted in ("label=of=app", "name=^app$"):
         found = node.docker("network", "ls", "-q", "--filter", wanted, "--no-trunc").stdout
@@ -78,9 +82,10 @@ def test_one_list_of_both(node: Host) -> None:
 
 def test_what_cannot_be_made_or_removed(node: Host) -> None:
     make = ("network", "create")
+    node.docker(*make, "-d", "overlay", "taken")
     said = refused(node.docker(*make, "--subnet", SUBNET, "other", check=False))
     assert "Pool overlaps with other one on this address space" in said
-    for driver, name in itertools.product(("bridge", "overlay"), ("app", "far")):
+    for driver, name in itertools.product(("bridge", "overlay"), ("app", "taken")):
         said = refused(node.docker(*make, "-d", driver, name, check=False))
         assert f"network with name {name} already exists" in said
     said = refused(node.docker("network", "rm", "bridge", check=False))
@@ -249,6 +254,7 @@ def test_a_network_made_after_a_configuration(node: Host) -> None:
 
 
 def test_a_container_on_a_network_of_the_cluster(node: Host) -> None:
+    node.docker("network", "create", "-d", "overlay", "--attachable", "far")
     node.docker("service", "create", "-d", "--name", "srv", "--network", "far", "hello:1")
     wait_for("the service", lambda: node.running("srv"))
     node.docker("run", "-d", "--name", "guest", "--network", "far", "hello:1")
@@ -314,19 +320,22 @@ def test_the_host_has_an_address_for_containers_and_for_tasks(node: Host) -> Non
         "service", "create", "-d", "--name", "s1", "--host", f"{name}:host-gateway", "hello:1"
     )
     wait_for("the task", lambda: node.running("s1"))
-    task = node.docker("ps", "-q", "--filter", "name=s1.").stdout.strip()
+    task = node.docker(
+        "ps", "-q", "--filter", "label=com.docker.swarm.service.name=s1"
+    ).stdout.strip()
     assert line in node.docker("exec", task, "cat", "/etc/hosts").stdout.splitlines()
     node.docker("service", "rm", "s1")
 
 
 def test_prune_and_events(node: Host) -> None:
+    node.docker("run", "--rm", "--network", "app", "hello:1", "true")
     node.docker("network", "create", "idle")
     node.docker("network", "create", "-d", "overlay", "new")
     node.docker("network", "prune", "-f", "--filter", "until=1h")
     left = node.docker("network", "ls", "--format", "{{.Name}}").stdout.split()
     assert {"idle", "new"} <= set(left)
     assert "idle" in node.docker("network", "prune", "-f", "--filter", "label!=of").stdout
-    expected = {"create app", "create far", "connect app", "disconnect app", "destroy idle"}
+    expected = {"create idle", "create new", "connect app", "disconnect app", "destroy idle"}
 
     def told() -> set[str]:
         lines = node.docker(
@@ -485,8 +494,6 @@ def test_an_interface_of_an_ipv4_network_has_ipv6_disabled(node: Host) -> None:
 
 
 def test_leaving_the_swarm_disconnects_containers_from_its_networks(node: Host) -> None:
-    """It makes a new swarm, so it is the last test of this module."""
-
     def run_on_an_overlay(*networks: str) -> None:
         options = ("-d", "overlay", "--attachable", "-o", f"{VNI_OPTION}=77")
         node.docker("network", "create", *options, "leaving")
@@ -511,4 +518,4 @@ def test_leaving_the_swarm_disconnects_containers_from_its_networks(node: Host) 
         node.docker("rm", "-f", "stays")
         node.docker("swarm", "leave", "--force")
         node.docker("network", "rm", "docker_gwbridge")
-    node.init()
+    init(node)

@@ -126,7 +126,7 @@ def test_exit_codes_of_run(shared_host: Host, words: tuple[str, ...], code: int)
     before = containers(shared_host)
     done = shared_host.ctl(*words, check=False)
     assert done.returncode == code, done.stderr
-    wait_for("--rm", lambda: containers(shared_host) == before)
+    wait_for("--rm", lambda: set(containers(shared_host)) <= set(before))
 
 
 def test_an_image_that_cannot_be_had_is_told(shared_host: Host) -> None:

@@ -2,13 +2,14 @@
 
 import json
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from common.engine_client.client import ApiError
-from integration.support.host import NOT_PULLED, Host, wait_for
+from integration.support.host import NOT_PULLED, Host, wait_for, wait_until_gone
 
 ODD = 'a "b" = \\n {{x}}\nnameserver 192.0.2.1\r\ttime=now level=fatal\u2028\x1b[31m%d * ; #'
 MIB = 1024 * 1024
@@ -123,10 +124,14 @@ def test_a_network_of_the_swarm_with_all_the_labels_that_it_may_have_works(
             "the network to be free",
             lambda: shared_host.ctl("network", "rm", "large", check=False).returncode == 0,
         )
+    wait_until_gone("its container", lambda: shared_host.engine.get("/containers/json", all="1"))
+    shared_host.wait_networks()
 
 
-def test_each_line_of_the_log_is_a_record(shared_host: Host) -> None:
-    """Runs last: by now swarmd has logged what the other tests sent."""
+@pytest.fixture(scope="module", autouse=True)
+def each_line_of_the_log_is_a_record(shared_host: Host) -> Iterator[None]:
+    """Checked in the end, when swarmd has logged what the tests sent."""
+    yield
     field = re.compile(r'[\w.-]+=("(?:[^"\\]|\\.)*"|[^ "]*)( |$)')
     for line in shared_host.log.read_text().splitlines():
         assert line.startswith("time="), line

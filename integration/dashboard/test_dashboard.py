@@ -19,7 +19,7 @@ from common.model.engine_json import render
 from common.operation import BYTES, OperationState, Row
 from integration.support.browser import SHELL_FIRST, SWARMCTL, Dashboard, chromium, dashboard
 from integration.support.cluster import Cluster, lab
-from integration.support.host import REPOSITORY, wait_for
+from integration.support.host import REPOSITORY, wait_for, wait_until_gone
 from integration.support.links import run
 from manager.data.backups.last_good import VolumeAge
 from tests.support import statuses
@@ -92,6 +92,23 @@ def shared_page(browser: Browser, served: Dashboard) -> Iterator[Page]:
     with opened(browser, served.link) as made:
         expect(made.get_by_text("Live from m1")).to_be_visible()
         yield made
+
+
+@pytest.fixture(autouse=True)
+def swarm_is_empty_again(cluster: Cluster) -> Iterator[None]:
+    """Each test finds a healthy swarm without services and volumes."""
+    yield
+    m1 = cluster["m1"]
+    m1.remove_services()
+
+    def remove_volumes() -> list[dict]:
+        for host in cluster.hosts.values():
+            for volume in host.engine.get("/volumes")["Volumes"]:
+                host.ctl("volume", "rm", volume["Name"], check=False)
+        return m1.engine.get("/swarmd/volumes")["Volumes"]
+
+    wait_for("all nodes to be ready", lambda: cluster.ready(m1) == set(MANAGERS))
+    wait_until_gone("the volumes", remove_volumes)
 
 
 @pytest.fixture
@@ -272,7 +289,6 @@ def test_logs_are_filtered_by_task_and_time_and_downloaded(cluster: Cluster, pag
     expect(lines).to_have_count(3)
     page.get_by_label("From", exact=True).fill("2199-01-01T00:00")
     expect(lines).to_have_count(0)
-    cluster["m1"].ctl("service", "rm", "pair")
 
 
 def test_a_problem_leads_to_why_a_task_is_waiting(cluster: Cluster, page: Page):
@@ -292,7 +308,6 @@ def test_a_scaling_decision_is_shown_with_its_reason(cluster: Cluster, page: Pag
     follow(page, "Services", "busy")
     expect(page.get_by_text("2 replicas, autoscaled from 1 to 2")).to_be_visible()
     expect(page.get_by_role("row").filter(has_text="1 → 2")).to_contain_text("target 5%")
-    cluster["m1"].ctl("service", "rm", "busy")
 
 
 def test_a_job_is_triggered_and_each_run_has_its_logs(cluster: Cluster, page: Page):
@@ -367,6 +382,7 @@ def test_a_stack_is_rolled_back_and_its_node_drained(cluster: Cluster, page: Pag
     expect_state(page, "Ready")
     follow(page, "Data")
     expect(volume.filter(has_text="In use").locator("[data-label=Node]")).not_to_have_text(node)
+    m1.ctl("stack", "rm", "shop")
 
 
 def poisoned(value, key=""):
@@ -495,7 +511,6 @@ def test_hostile_text_stays_text_in_every_view(
         )
         check_routes(page, served, overview["Services"][ids["evil"]])
         page.unroute_all(behavior="ignoreErrors")
-    m1.ctl("service", "rm", "evil", "crash")
 
 
 def test_the_cells_of_a_large_swarm_are_drawn_when_they_are_scrolled_to(
@@ -662,7 +677,6 @@ def test_installed_from_a_git_url_it_opens_a_read_only_page_over_ssh(
 
 
 def test_charts_have_a_cursor_and_a_range(page: Page):
-    """It comes late, so that the nodes have samples."""
     follow(page, "m2")
     page.get_by_role("button", name="1h").click()
     expect(page).to_have_url(re.compile(r"\?range=1h$"))

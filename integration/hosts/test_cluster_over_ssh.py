@@ -1,4 +1,4 @@
-"""``swarmctl cluster`` over real ssh, with the real installer and real daemons. Each test continues from the last."""
+"""``swarmctl cluster`` over real ssh, with the real installer and real daemons."""
 
 import json
 import stat
@@ -44,7 +44,7 @@ def on(lab: SshHosts, name: str, *words: str) -> str:
     return lab[name].run("/usr/local/bin/swarmctl", *words).stdout.strip()
 
 
-def test_all_problems_are_reported_together_and_nothing_changes(lab: SshHosts) -> None:
+def all_problems_are_reported_together_and_nothing_changes(lab: SshHosts) -> None:
     lab["m2"].run(
         "nft",
         f"{INPUT} tcp dport 2377 reject with tcp reset; add rule inet test in udp dport 4789 drop",
@@ -73,7 +73,7 @@ def test_all_problems_are_reported_together_and_nothing_changes(lab: SshHosts) -
     assert not any(host.path("/opt/swarmd").exists() for host in lab.hosts.values())
 
 
-def test_a_dry_run_prints_the_plan(lab: SshHosts) -> None:
+def a_dry_run_prints_the_plan(lab: SshHosts) -> None:
     plan = output(lab.swarmctl(*CREATE, "--dry-run"))
     assert f"create the swarm at {lab.addresses['m1']}" in plan
     assert f"join as a manager at {lab.addresses['m3']}" in plan
@@ -81,7 +81,7 @@ def test_a_dry_run_prints_the_plan(lab: SshHosts) -> None:
     assert not lab.workstation.path(CLUSTERS).exists()
 
 
-def test_create_resumes_after_an_interrupt(lab: SshHosts) -> None:
+def create_resumes_after_an_interrupt(lab: SshHosts) -> None:
     lab["m2"].path(HOLD_BUILD).touch()
     with ThreadPoolExecutor() as pool:
         running = pool.submit(lab.swarmctl, *CREATE)
@@ -109,7 +109,7 @@ def test_create_resumes_after_an_interrupt(lab: SshHosts) -> None:
     assert sorted(nodes.splitlines()) == ["Ready Leader", "Ready Reachable", "Ready Reachable"]
 
 
-def test_add_reports_a_path_that_drops_full_size_packets(lab: SshHosts) -> None:
+def add_reports_a_path_that_drops_full_size_packets(lab: SshHosts) -> None:
     lab["w1"].run(
         "nft", f"{INPUT} ip saddr {lab.addresses['m2']} udp dport 4789 meta length gt 1499 drop"
     )
@@ -126,7 +126,7 @@ def test_add_reports_a_path_that_drops_full_size_packets(lab: SshHosts) -> None:
     assert not on(lab, "w1", "ps", "-aq") + on(lab, "w1", "images", "-q")
 
 
-def test_a_second_create_changes_nothing(lab: SshHosts) -> None:
+def a_second_create_changes_nothing(lab: SshHosts) -> None:
     saved = lab.workstation.path(f"{CLUSTERS}/default.json")
     before = json.loads(saved.read_text())
     assert before["Managers"] == [f"root@{name}" for name in MANAGERS]
@@ -135,7 +135,7 @@ def test_a_second_create_changes_nothing(lab: SshHosts) -> None:
     assert json.loads(saved.read_text()) == before
 
 
-def test_another_swarm_is_left_alone(lab: SshHosts) -> None:
+def another_swarm_is_left_alone(lab: SshHosts) -> None:
     report = output(
         lab.swarmctl("cluster", "create", "--name=other", "--manager=root@m1", "--worker=root@w1"),
         1,
@@ -143,7 +143,7 @@ def test_another_swarm_is_left_alone(lab: SshHosts) -> None:
     assert report.count("is a member of another swarm") == 2
 
 
-def test_upgrade_stops_at_the_first_failure_and_resumes(lab: SshHosts) -> None:
+def upgrade_stops_at_the_first_failure_and_resumes(lab: SshHosts) -> None:
     on(lab, "m1", "swarm", "update", "--autolock")
     listed = on(lab, "m1", "node", "ls", "--format", "{{.ManagerStatus}} {{.Hostname}}")
     leader = next(line.split()[1] for line in listed.splitlines() if line.startswith("Leader"))
@@ -168,7 +168,7 @@ def test_upgrade_stops_at_the_first_failure_and_resumes(lab: SshHosts) -> None:
     assert json.loads(saved)["Objects"]["node"] == 4
 
 
-def test_no_token_or_key_is_in_a_command_line_or_a_log(lab: SshHosts) -> None:
+def no_token_or_key_is_in_a_command_line_or_a_log(lab: SshHosts) -> None:
     commands = (lab.shared / "commands").read_text()
     assert "dial-stdio" in commands
     logs = [
@@ -180,3 +180,14 @@ def test_no_token_or_key_is_in_a_command_line_or_a_log(lab: SshHosts) -> None:
     for text in (commands, saved, *logs):
         assert "SWMTKN" not in text
         assert "SWMKEY" not in text
+
+
+def test_a_cluster_is_checked_created_extended_and_upgraded(lab: SshHosts) -> None:
+    all_problems_are_reported_together_and_nothing_changes(lab)
+    a_dry_run_prints_the_plan(lab)
+    create_resumes_after_an_interrupt(lab)
+    add_reports_a_path_that_drops_full_size_packets(lab)
+    a_second_create_changes_nothing(lab)
+    another_swarm_is_left_alone(lab)
+    upgrade_stops_at_the_first_failure_and_resumes(lab)
+    no_token_or_key_is_in_a_command_line_or_a_log(lab)

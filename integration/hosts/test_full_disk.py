@@ -209,6 +209,8 @@ def test_every_removal_works(swarm: Cluster, tmp_path: Path, name: str) -> None:
     tags = {tag for one in host.engine.get("/images/json") for tag in one["RepoTags"]}
     assert not tags & {"built:1", "unused:1"}
     assert not host.engine.get("/system/df")["BuildCache"]
+    if "hello:1" not in tags:  # the prune spares it only if a service uses it
+        host.import_hello("1")
 
 
 def test_the_only_manager_uses_its_reserve_then_waits_for_space(swarm: Cluster) -> None:
@@ -245,3 +247,4 @@ def test_the_only_manager_uses_its_reserve_then_waits_for_space(swarm: Cluster) 
     manager.ctl("volume", "rm", "large")
     wait_for("the manager to resume", lambda: not manager.ctl("node", "ls", check=False).returncode)
     assert acknowledged <= {*manager.ctl("config", "ls", "--format", "{{.Name}}").stdout.split()}
+    free(manager)

@@ -157,7 +157,7 @@ class TestLab:
         saved.write_bytes(image_archive("loaded:1"))
         lab("load", str(saved))
         for host in ("m1", "w1"):
-            assert on(host, "docker", "image", "inspect", "loaded:1").returncode == 0
+            assert on(host, "docker", "image", "rm", "loaded:1").returncode == 0
         saved.write_bytes(b"")
         assert lab("load", str(saved), "w1", check=False).returncode == 1
 
@@ -193,6 +193,7 @@ class TestLab:
         assert len(lab("logs", "-n", "1", "w1").stdout.splitlines()) == 1
         lab("stop", "w1")
         assert listed("State")["w1"] == "stopped"
+        lab("start", "w1")
 
 
 OTHER = f"{NAME}-o"

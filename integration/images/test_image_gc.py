@@ -77,3 +77,4 @@ def test_a_prune_of_all_nodes_fails_if_one_is_unreachable(cluster: Cluster) -> N
     assert pruned.returncode == 1
     assert "m1:\nDeleted Containers:" in pruned.stdout
     assert pruned.stderr.startswith("w1: Error response from daemon: ")
+    cluster.start("w1")

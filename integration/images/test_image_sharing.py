@@ -44,14 +44,15 @@ CONFIG = {
 """Its tasks run once they have found all files to be what they were when the image was made."""
 
 
-def layers(size: int = LAYER_BYTES) -> list[bytes]:
+def layers(size: int = LAYER_BYTES, *, shares_base: bool = True) -> list[bytes]:
     """Of a new image: programs, random bytes, and their sums."""
     programs = [symlink(f"bin/{name}", "busybox") for name in ("sh", "sha256sum", "sleep", "touch")]
     busybox = entry("bin/busybox", data=Path("/bin/busybox").read_bytes())
     data = {name: os.urandom(size) for name in ("one", "two")}
     sums = "".join(f"{digest(one).partition(':')[2]}  /{name}\n" for name, one in data.items())
+    salt = [] if shares_base else [file("salt", os.urandom(16))]
     return [
-        tar(directory("bin"), busybox, *programs),
+        tar(directory("bin"), busybox, *programs, *salt),
         *(tar(file(name, one)) for name, one in data.items()),
         tar(file("sums", sums.encode())),
     ]
@@ -63,6 +64,17 @@ def cluster() -> Iterator[Cluster]:
         made.start()
         made.form(MANAGERS, WORKERS, HEARTBEAT_EACH_SECOND)
         yield made
+
+
+@pytest.fixture(autouse=True)
+def all_hosts_are_ready(cluster: Cluster, manager: Host) -> None:
+    """Brings back lost and removed hosts before a test, so that the last test spends no time on it."""
+    for name in {*HOSTS} - {*cluster.running}:
+        cluster.start(name)
+    for name in {*HOSTS} - {one["Description"]["Hostname"] for one in manager.engine.get("/nodes")}:
+        cluster[name].ctl("swarm", "leave", "--force")
+        cluster.join(name, manager.engine.get("/swarm")["JoinTokens"]["Worker"], manager)
+    wait_for("all hosts to be ready", lambda: cluster.ready(manager) == {*HOSTS})
 
 
 @pytest.fixture(scope="module")
@@ -172,17 +184,17 @@ def limited(cluster: Cluster, rate: str) -> Iterator[None]:
         run(*queue, "del", "dev", "br0", "root")
 
 
-def push(registry: Registry, place: Path, name: str, size: int = LAYER_BYTES) -> str:
+def push(registry: Registry, place: Path, name: str, content: list[bytes]) -> str:
     """A new image; gives its id."""
     layout = Layout(place / "layout")
-    registry.push(layout.name(layout.image(layers(size), config=CONFIG), "new"), name)
+    registry.push(layout.name(layout.image(content, config=CONFIG), "new"), name)
     return str(registry.manifest(name)["config"]["digest"])
 
 
 def test_a_registry_sends_each_layer_once(
     cluster: Cluster, manager: Host, registry: Registry, tmp_path: Path
 ) -> None:
-    image_id = push(registry, tmp_path, "team/app:1")
+    image_id = push(registry, tmp_path, "team/app:1", layers(shares_base=False))
     with limited(cluster, "40mbit"):
         create(manager, "pulled", registry.name("team/app:1"))
         wait_everywhere(cluster, "pulled", image_id)
@@ -195,7 +207,7 @@ def test_a_registry_sends_each_layer_once(
 # ------------------------------------------------------------------------------- no registry
 
 
-def test_an_image_that_is_loaded_on_a_worker_runs_everywhere(
+def an_image_that_is_loaded_on_a_worker_runs_everywhere(
     cluster: Cluster, manager: Host, load: Load
 ) -> None:
     image_id = load("w1", "app")
@@ -203,7 +215,7 @@ def test_an_image_that_is_loaded_on_a_worker_runs_everywhere(
     wait_everywhere(cluster, "app", image_id)
 
 
-def test_another_image_with_the_same_tag_replaces_it(
+def another_image_with_the_same_tag_replaces_it(
     cluster: Cluster, manager: Host, load: Load
 ) -> None:
     image_id = load("w1", "app")
@@ -271,7 +283,7 @@ def test_managers_run_create_pull_and_build_on_what_only_a_worker_has(
 
 
 def test_workers_do_not_and_say_what_to_do(cluster: Cluster) -> None:
-    refused = cluster["w2"].docker("run", "one:1", check=False)
+    refused = cluster["w2"].docker("run", "own:1", check=False)
     assert refused.returncode == 125
     assert (
         "(other nodes have it: run this command on a manager, or create a service)"
@@ -282,7 +294,7 @@ def test_workers_do_not_and_say_what_to_do(cluster: Cluster) -> None:
 def test_hosts_give_an_image_of_a_registry_to_those_whom_it_lets_have_it(
     cluster: Cluster, manager: Host, registry: Registry, tmp_path: Path
 ) -> None:
-    image_id = push(registry, tmp_path, "team/private:1")
+    image_id = push(registry, tmp_path, "team/private:1", layers())
     image, other = registry.name("team/private:1"), cluster["m2"]
     manager.docker("pull", image)
     blobs = [one for one in registry.requests() if one.is_blob]
@@ -320,18 +332,26 @@ class Curl:
         return int(done.stdout)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def curl(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Curl:
     certificates = tmp_path_factory.mktemp("w2") / "certificates"
     shutil.copytree(cluster["w2"].data_root / "swarm/certificates", certificates)
     return Curl(cluster, certificates)
 
 
-def test_a_host_gets_only_images_of_its_own_tasks(cluster: Cluster, curl: Curl, own: str) -> None:
+def a_host_gets_only_images_of_its_own_tasks(cluster: Cluster, curl: Curl, own: str) -> None:
     app = id_of(cluster["w1"], "app")
     assert curl("w1", app) == HTTPStatus.PARTIAL_CONTENT
     assert curl("w3", own) == HTTPStatus.FORBIDDEN
     assert curl("w1", app, has_certificate=False) == HTTPStatus.UNAUTHORIZED
+
+
+def test_a_loaded_image_is_shared_with_the_hosts_of_its_tasks(
+    cluster: Cluster, manager: Host, load: Load, curl: Curl, own: str
+) -> None:
+    an_image_that_is_loaded_on_a_worker_runs_everywhere(cluster, manager, load)
+    another_image_with_the_same_tag_replaces_it(cluster, manager, load)
+    a_host_gets_only_images_of_its_own_tasks(cluster, curl, own)
 
 
 # ------------------------------------------------------------------------------------ faults
@@ -384,7 +404,7 @@ def test_a_host_without_room_says_so_and_the_others_run(
     manager.docker("service", "rm", "room")
 
 
-def test_the_image_of_a_lost_host_is_not_lost(cluster: Cluster, manager: Host, own: str) -> None:
+def the_image_of_a_lost_host_is_not_lost(cluster: Cluster, manager: Host, own: str) -> None:
     def copies() -> list[str]:
         return [
             name
@@ -404,11 +424,11 @@ def downloaded(host: Host) -> int:
     return bytes_below(host.data_root / "images/partial")
 
 
-def test_hosts_go_on_when_the_one_that_fetches_is_lost(
+def hosts_go_on_when_the_one_that_fetches_is_lost(
     cluster: Cluster, manager: Host, registry: Registry, tmp_path: Path
 ) -> None:
     """It loses its power, and another one its cable, both in the middle."""
-    image_id = push(registry, tmp_path, "team/big:1", 3 * LAYER_BYTES)
+    image_id = push(registry, tmp_path, "team/big:1", layers(3 * LAYER_BYTES))
     image = registry.name("team/big:1")
     others = [cluster[name] for name in ("m1", "m2", "w2")]
     later = "node.labels.may==begin"  # the CLI asks the registry for the digest before it is slow
@@ -427,8 +447,18 @@ def test_hosts_go_on_when_the_one_that_fetches_is_lost(
     wait_everywhere(cluster, "all", image_id, {*MANAGERS, "w2"})
 
 
-def test_a_removed_host_gets_nothing(cluster: Cluster, manager: Host, curl: Curl) -> None:
+def a_removed_host_gets_nothing(cluster: Cluster, manager: Host, curl: Curl) -> None:
     blob = images_run(cluster, "all")["w2"]
     assert curl("m1", blob) == HTTPStatus.PARTIAL_CONTENT
     manager.docker("node", "rm", "--force", "w2")
     wait_for("it to be refused", lambda: curl("m1", blob) == HTTPStatus.FORBIDDEN)
+
+
+def test_the_workers_are_lost_one_by_one(
+    cluster: Cluster, registry: Registry, curl: Curl, own: str, tmp_path: Path
+) -> None:
+    manager = cluster["m1"]
+    the_image_of_a_lost_host_is_not_lost(cluster, manager, own)
+    hosts_go_on_when_the_one_that_fetches_is_lost(cluster, manager, registry, tmp_path)
+    a_removed_host_gets_nothing(cluster, manager, curl)
+    manager.docker("service", "rm", "first", "all")

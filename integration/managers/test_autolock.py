@@ -103,8 +103,10 @@ def test_locked_managers_live_through_restarts_and_a_rotation_that_one_of_them_m
     restarted(three, "m1", "m2")
     wait_for("both to be managers", lambda: reachable(m1) == 2)
 
+    a_locked_manager_keeps_serving_ports_and_names(three)
 
-def test_a_locked_manager_keeps_serving_ports_and_names(three: Cluster) -> None:
+
+def a_locked_manager_keeps_serving_ports_and_names(three: Cluster) -> None:
     host = three["m3"]
     host.ctl("swarm", "leave", "--force", check=False)
     host.ctl("swarm", "init", "--autolock", "--advertise-addr", host.address)

@@ -40,7 +40,7 @@ def secrets(host: Host) -> list[str]:
     return [one["Spec"]["Name"] for one in host.engine.get("/secrets")]
 
 
-def test_only_managers_have_snapshots_and_a_failure_is_a_problem(cluster: Cluster) -> None:
+def only_managers_have_snapshots_and_a_failure_is_a_problem(cluster: Cluster) -> None:
     m1, w1 = cluster["m1"], cluster["w1"]
     assert "not a swarm manager" in w1.ctl("swarm", "snapshot", "ls", check=False).stderr
     m1.ctl("node", "promote", "w1")
@@ -71,7 +71,7 @@ def test_only_managers_have_snapshots_and_a_failure_is_a_problem(cluster: Cluste
     wait_for("the snapshots to be removed", lambda: not directory(w1).exists())
 
 
-def test_a_rollback_brings_back_a_removed_service(cluster: Cluster) -> None:
+def a_rollback_brings_back_a_removed_service(cluster: Cluster) -> None:
     m1, w1 = cluster["m1"], cluster["w1"]
     w1.import_hello("1")
     m1.create_hello(*NOT_PULLED, "--constraint", "node.hostname==w1")
@@ -88,7 +88,7 @@ def test_a_rollback_brings_back_a_removed_service(cluster: Cluster) -> None:
     wait_for("the service to answer", lambda: m1.page(check=False))
 
 
-def test_a_lost_log_does_not_send_a_service_back_to_an_old_copy(cluster: Cluster) -> None:
+def a_lost_log_does_not_send_a_service_back_to_an_old_copy(cluster: Cluster) -> None:
     m1, w1 = cluster["m1"], cluster["w1"]
     m1.import_hello("1")
     script = "echo $NODE >>/data/log; exec sleep 1000"
@@ -115,7 +115,7 @@ def test_a_lost_log_does_not_send_a_service_back_to_an_old_copy(cluster: Cluster
     wait_for("its container to be removed", lambda: "db." not in w1.ctl("ps").stdout)
 
 
-def test_a_locked_manager_recovers_from_a_damaged_log(cluster: Cluster, tmp_path: Path) -> None:
+def a_locked_manager_recovers_from_a_damaged_log(cluster: Cluster, tmp_path: Path) -> None:
     m1, w1 = cluster["m1"], cluster["w1"]
     m1.ctl("secret", "create", "kept", "-", text="value")
     before_autolock = next_snapshot(m1)
@@ -152,3 +152,10 @@ def test_a_locked_manager_recovers_from_a_damaged_log(cluster: Cluster, tmp_path
 
     m1.ctl("swarm", "leave", "--force")
     assert not directory(m1).exists()
+
+
+def test_snapshots_are_taken_and_bring_back_what_was_lost(cluster: Cluster, tmp_path: Path) -> None:
+    only_managers_have_snapshots_and_a_failure_is_a_problem(cluster)
+    a_rollback_brings_back_a_removed_service(cluster)
+    a_lost_log_does_not_send_a_service_back_to_an_old_copy(cluster)
+    a_locked_manager_recovers_from_a_damaged_log(cluster, tmp_path)

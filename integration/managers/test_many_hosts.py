@@ -62,11 +62,16 @@ def test_containers_go_on_without_any_manager_and_nothing_is_restarted_on_return
     seven: Cluster,
 ) -> None:
     before, known = containers(seven), tasks(seven)
+
+    def complaints(name: str) -> int:
+        return seven[name].log.read_text().count("cannot reach any manager")
+
+    earlier = {name: complaints(name) for name in WORKERS}
     for name in MANAGERS:
         seven[name].stop(signal.SIGKILL)
     wait_for(
         "the workers to have noticed",
-        lambda: all("cannot reach any manager" in seven[name].tail(400) for name in WORKERS),
+        lambda: all(complaints(name) > earlier[name] for name in WORKERS),
     )
     assert containers(seven) == before
     seven.start(*MANAGERS)

@@ -25,6 +25,12 @@ def cluster() -> Iterator[Cluster]:
     with lab(f"swarmd-r{os.getpid()}", HOSTS) as made:
         made.start()
         made.form(HOSTS[:3], HOSTS[3:])
+        for host in made.hosts.values():
+            host.import_hello("1")
+        made["m1"].ctl(
+            "service", "create", "--detach", "--name", SERVICE, "--mode", "global", "hello:1"
+        )
+        made["m1"].wait_running(SERVICE)
         yield made
 
 
@@ -97,11 +103,7 @@ def becomes(host: Host, role: str, through: Host) -> None:
 
 
 def test_every_manager_in_turn_is_demoted_and_promoted_under_load(cluster: Cluster) -> None:
-    for host in cluster.hosts.values():
-        host.import_hello("1")
     m1, w1 = cluster["m1"], cluster["w1"]
-    m1.ctl("service", "create", "--detach", "--name", SERVICE, "--mode", "global", "hello:1")
-    m1.wait_running(SERVICE)
     before = containers(cluster)
     ids = {name: node_id(m1, name) for name in HOSTS}
     writer = Writer(cluster)

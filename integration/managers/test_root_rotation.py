@@ -103,7 +103,7 @@ def rotated_by_docker(host: Host) -> subprocess.CompletedProcess[str]:
     return asked[-1]
 
 
-def test_dockers_client_changes_it_and_sees_the_end(cluster: Cluster) -> None:
+def dockers_client_changes_it_and_sees_the_end(cluster: Cluster) -> None:
     m1 = cluster["m1"]
     before = m1.ctl("swarm", "ca").stdout
     done = rotated_by_docker(m1)
@@ -116,8 +116,14 @@ def test_dockers_client_changes_it_and_sees_the_end(cluster: Cluster) -> None:
     assert late.engine.get("/info")["Swarm"]["LocalNodeState"] == "active"
 
 
-def test_a_removed_node_is_told_so_and_its_certificate_is_refused(cluster: Cluster) -> None:
+def a_removed_node_is_told_so_and_its_certificate_is_refused(cluster: Cluster) -> None:
     m1, late = cluster["m1"], cluster[LATE]
     m1.ctl("node", "rm", "--force", LATE)
     wait_for("it to hear", lambda: late.engine.get("/info")["Swarm"]["LocalNodeState"] == "error")
     assert "not part of this swarm" in late.engine.get("/info")["Swarm"]["Error"]
+
+
+def test_a_node_joins_under_a_new_root_and_is_removed(cluster: Cluster) -> None:
+    dockers_client_changes_it_and_sees_the_end(cluster)
+    a_removed_node_is_told_so_and_its_certificate_is_refused(cluster)
+    cluster[LATE].ctl("swarm", "leave", "--force")

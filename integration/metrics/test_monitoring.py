@@ -1,4 +1,4 @@
-"""Debian's Prometheus with the example configuration, and a webhook, against one lab. The tests are steps, in order."""
+"""Debian's Prometheus with the example configuration, and a webhook, against one lab."""
 
 import json
 import os
@@ -180,9 +180,7 @@ def test_the_example_rules_fire_when_they_should() -> None:
     )
 
 
-def test_one_job_scrapes_every_node_as_its_own_instance(
-    shop: Cluster, prometheus: Prometheus
-) -> None:
+def one_job_scrapes_every_node_as_its_own_instance(shop: Cluster, prometheus: Prometheus) -> None:
     prometheus.wait_for("sum(up)", len(HOSTS) + 1)
     instances = prometheus.api("label/instance/values")
     assert sorted(name.partition("@")[0] for name in instances) == sorted([*HOSTS, "swarm"])
@@ -199,12 +197,12 @@ def test_one_job_scrapes_every_node_as_its_own_instance(
     )
 
 
-def test_queries_of_existing_dashboards_work(shop: Cluster, prometheus: Prometheus) -> None:
+def queries_of_existing_dashboards_work(shop: Cluster, prometheus: Prometheus) -> None:
     for query, expected in (DASHBOARD_QUERIES | SWARM_QUERIES).items():
         prometheus.wait_for(query, expected)
 
 
-def test_metrics_addr_serves_the_swarm_once_and_nothing_else(shop: Cluster) -> None:
+def metrics_addr_serves_the_swarm_once_and_nothing_else(shop: Cluster) -> None:
     texts = {name: own_metrics(shop[name]) for name in HOSTS}
     assert [name for name in HOSTS if "swarmd_service_desired" in texts[name]] == [shop.leader()]
     assert f'{SERVICE}="shop_web"' in texts["w1"]
@@ -230,7 +228,7 @@ def test_metrics_addr_serves_the_swarm_once_and_nothing_else(shop: Cluster) -> N
     assert "page not found" in shop["w1"].inside("curl", "-s", f"{METRICS_ADDR}/info").stdout
 
 
-def test_stats_show_tasks_and_nodes(shop: Cluster, prometheus: Prometheus) -> None:
+def stats_show_tasks_and_nodes(shop: Cluster, prometheus: Prometheus) -> None:
     def stats(*command: str) -> list[dict]:
         return [
             *map(json.loads, prometheus.host.ctl(*command, "--format", "json").stdout.splitlines())
@@ -246,14 +244,12 @@ def test_stats_show_tasks_and_nodes(shop: Cluster, prometheus: Prometheus) -> No
     assert [row["Name"] for row in stats("node", "stats")] == list(HOSTS)
 
 
-def test_prometheus_picks_up_a_renewed_credential(shop: Cluster, prometheus: Prometheus) -> None:
+def prometheus_picks_up_a_renewed_credential(shop: Cluster, prometheus: Prometheus) -> None:
     prometheus.install_credential("renew", "prometheus")
     prometheus.wait_for(f'count(container_last_seen{{id="/"}} > {time.time() + 1})', len(HOSTS))
 
 
-def test_the_webhook_and_the_series_survive_a_failover(
-    shop: Cluster, prometheus: Prometheus
-) -> None:
+def the_webhook_and_the_series_survive_a_failover(shop: Cluster, prometheus: Prometheus) -> None:
     manager, leader = prometheus.host, shop.leader()
     stuck = ("service", "create", "--detach", *NOT_PULLED, "--constraint", "node.labels.gpu==1")
     sock = in_namespace(manager.namespace)
@@ -283,3 +279,12 @@ def test_the_webhook_and_the_series_survive_a_failover(
     shown = manager.ctl("webhook", "inspect").stdout + manager.ctl("audit", check=False).stdout
     assert receiver.origin in shown
     assert SECRET not in shown + "".join(host.log.read_text() for host in shop.hosts.values())
+
+
+def test_a_swarm_is_monitored_through_a_failover(shop: Cluster, prometheus: Prometheus) -> None:
+    one_job_scrapes_every_node_as_its_own_instance(shop, prometheus)
+    queries_of_existing_dashboards_work(shop, prometheus)
+    metrics_addr_serves_the_swarm_once_and_nothing_else(shop)
+    stats_show_tasks_and_nodes(shop, prometheus)
+    prometheus_picks_up_a_renewed_credential(shop, prometheus)
+    the_webhook_and_the_series_survive_a_failover(shop, prometheus)

@@ -168,7 +168,7 @@ def test_a_container_of_nobody_joins_an_attachable_network(cluster: Cluster, web
     assert "back" in refused.stderr
 
 
-def test_a_container_leaves_by_name_what_it_joined_by_an_id(cluster: Cluster) -> None:
+def test_a_container_leaves_by_name_what_it_joined_by_an_id(cluster: Cluster, web: str) -> None:
     worker = cluster["w1"]
     front = cluster["m1"].docker("network", "inspect", "-f", "{{.Id}}", "front").stdout.strip()
     worker.docker("run", "-d", "--name", "moving", "--network", front[:12], "hello:1")

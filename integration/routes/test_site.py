@@ -65,7 +65,7 @@ def test_the_page_does_what_it_says(site: Site) -> None:
     check_page(PAGE, site.printed)
 
 
-def test_requests_at_a_worker_are_visible_at_the_manager(site: Site) -> None:
+def requests_at_a_worker_are_visible_at_the_manager(site: Site) -> None:
     assert site.get("/missing?token=s3cret")[0] == 404
 
     def counts() -> dict[str, float]:
@@ -90,7 +90,7 @@ def test_requests_at_a_worker_are_visible_at_the_manager(site: Site) -> None:
     ]  # fmt: skip
 
 
-def test_options_apply_when_the_update_returns_and_restart_no_task(site: Site) -> None:
+def options_apply_when_the_update_returns_and_restart_no_task(site: Site) -> None:
     def update(*flags: str) -> None:
         site.manager.ctl("service", "update", "--quiet", *flags, SERVICE)
 
@@ -105,3 +105,8 @@ def test_options_apply_when_the_update_returns_and_restart_no_task(site: Site) -
     update("--route-rm", f"{SITE}/admin")
     assert site.get("/admin")[0] == 404
     assert {task["ID"] for task in site.manager.running(SERVICE)} == tasks
+
+
+def test_requests_are_counted_and_options_change_the_route(site: Site) -> None:
+    requests_at_a_worker_are_visible_at_the_manager(site)
+    options_apply_when_the_update_returns_and_restart_no_task(site)

@@ -1,7 +1,4 @@
-"""Routes on three hosts: the short form of ``./test.sh chaos --only routes``, and what needs a real swarm.
-
-The tests share the swarm, and run in order.
-"""
+"""Routes on three hosts: the short form of ``./test.sh chaos --only routes``, and what needs a real swarm."""
 
 import contextlib
 import json
@@ -53,14 +50,14 @@ def is_served(swarm, node: str, route: str = CHAT) -> bool:
     return False
 
 
-def test_no_request_fails(swarm):
+def no_request_fails(swarm):
     chaos.run_steps(swarm, 1, [(title, chaos.STEPS[title][1]) for title in STEPS])
     assert swarm.clients.counts["long uploads"] == 3
     assert swarm.clients.counts["uploads"]
     assert swarm.clients.counts["websocket messages"]
 
 
-def test_a_routed_service_publishes_no_port_and_reaches_no_other(swarm):
+def a_routed_service_publishes_no_port_and_reaches_no_other(swarm):
     home = swarm.cluster[HOME]
     assert not home.engine.get("/services/shop")["Endpoint"].get("Ports")
     (chat,), port = home.running("chat"), swarm.sites["shop"].port
@@ -88,7 +85,7 @@ def test_a_routed_service_publishes_no_port_and_reaches_no_other(swarm):
     assert pages(source, [*addresses, *stand_ins]) == ""
 
 
-def test_a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
+def a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
     swarm.ctl("swarm", "update", "--api-port=2376")
     swarm.ctl(
         "access", "create", "ci", "--role=deploy", "--stack=pr1", "--allow-host=*.preview.test",
@@ -133,14 +130,14 @@ def test_a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
     swarm.ctl("stack", "rm", "pr1")
 
 
-def test_a_deploy_warns_while_a_name_waits_for_its_order(swarm):
+def a_deploy_warns_while_a_name_waits_for_its_order(swarm):
     swarm.ctl("swarm", "update", "--acme-email=ops@shop.test", "--acme-directory=https://[::1]:9/")
     done = swarm.ctl("service", "update", "--quiet", "--route-add=waits.test:80", "chat")
     swarm.ctl("swarm", "update", "--acme-email=none")
     assert "WARNING: waits.test has a certificate of the local CA" in done.stderr
 
 
-def test_the_proxy_is_unprivileged_outlives_swarmd_and_is_restarted(swarm):
+def the_proxy_is_unprivileged_outlives_swarmd_and_is_restarted(swarm):
     host = swarm.cluster["w1"]
     (pid,) = wait_for("one proxy", lambda: len(found := proxies(host)) == 1 and found)
     status = dict(
@@ -158,7 +155,7 @@ def test_the_proxy_is_unprivileged_outlives_swarmd_and_is_restarted(swarm):
     swarm.wait_for_nodes()
 
 
-def test_only_routers_have_keys(swarm):
+def only_routers_have_keys(swarm):
     host = swarm.cluster["w1"]
     directory = host.exec_root / "router"
     (key, *_) = files_with_keys(directory / "certificates")
@@ -175,7 +172,7 @@ def test_only_routers_have_keys(swarm):
     swarm.cluster[HOME].wait_networks()
 
 
-def test_requests_for_a_lost_host_go_to_another_task(swarm):
+def requests_for_a_lost_host_go_to_another_task(swarm):
     shop, home = swarm.sites["shop"], swarm.cluster[HOME]
     swarm.ctl("service", "update", "--replicas=3", "--force", "--update-parallelism=0", "shop")
     on_workers = {one["NodeID"] for one in home.running("shop")} - {
@@ -187,9 +184,20 @@ def test_requests_for_a_lost_host_go_to_another_task(swarm):
         assert swarm.ask(HOME, SHOP, "POST") == Answer(200, "shop", shop.build)
 
 
-def test_the_proxy_is_gone_with_the_last_route(swarm):
+def the_proxy_is_gone_with_the_last_route(swarm):
     home = swarm.cluster[HOME]
     swarm.ctl("service", "rm", *swarm.sites)
     wait_until_gone("the proxy and its keys", lambda: proxy_and_keys(home))
     with pytest.raises(ConnectionRefusedError):
         swarm.ask(HOME, CHAT)
+
+
+def test_routes_from_changes_under_load_to_the_removal_of_the_last(swarm, tmp_path):
+    no_request_fails(swarm)
+    a_routed_service_publishes_no_port_and_reaches_no_other(swarm)
+    a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path)
+    a_deploy_warns_while_a_name_waits_for_its_order(swarm)
+    the_proxy_is_unprivileged_outlives_swarmd_and_is_restarted(swarm)
+    only_routers_have_keys(swarm)
+    requests_for_a_lost_host_go_to_another_task(swarm)
+    the_proxy_is_gone_with_the_last_route(swarm)

@@ -90,7 +90,7 @@ def lingering(cluster: Cluster) -> subprocess.Popen[str]:
 
 def jobs(cluster: Cluster) -> set[str]:
     names = (service["Spec"]["Name"] for service in cluster["m1"].api("GET", "/services"))
-    return {name for name in names if "-run-" in name}
+    return {name for name in names if name.startswith("web-run-")}
 
 
 def test_a_running_command_is_not_behind_the_names_of_the_service(cluster: Cluster) -> None:
@@ -116,7 +116,8 @@ def test_it_gets_the_settings_and_the_volume_of_the_service(cluster: Cluster) ->
     )
     assert done.stderr.splitlines()[-1] == "12"
     assert not jobs(cluster)
-    (copy,) = cluster["m1"].api("GET", "/swarmd/volumes")["Volumes"]
+    copies = cluster["m1"].api("GET", "/swarmd/volumes")["Volumes"]
+    (copy,) = (one for one in copies if one["Name"].startswith("web"))
     assert (copy["Name"], copy["Services"]) == ("web-1", ["web"])
 
 
@@ -150,7 +151,7 @@ def test_a_signal_reaches_the_command(cluster: Cluster) -> None:
 def test_a_stopped_command_has_not_succeeded_and_leaves_nothing(cluster: Cluster) -> None:
     def containers() -> list[str]:
         found = cluster["w1"].api("GET", "/containers/json?all=1")
-        return [one["Id"] for one in found if "-run-" in one["Names"][0]]
+        return [one["Id"] for one in found if one["Names"][0].startswith("/web-run-")]
 
     with lingering(cluster) as client:
         cluster["m1"].ctl("service", "rm", *jobs(cluster))

@@ -22,11 +22,13 @@ DSN = '{{env "ROLE"}}:{{secret "token" -}}\n @db {{config "/etc/app/conf.ini"}}'
 @pytest.fixture(scope="module")
 def host() -> Iterator[Host]:
     made = make_swarm()
-    made.ctl("secret", "create", "key", "-", text=SECRET)
-    made.ctl("config", "create", "--template-driver", "golang", "conf", "-", text=CONFIG)
-    made.ctl("config", "create", "--template-driver", "golang", "dsn", "-", text=DSN)
     yield made
     made.remove()
+
+
+def create_key_and_conf(host: Host) -> None:
+    host.ctl("secret", "create", "key", "-", text=SECRET)
+    host.ctl("config", "create", "--template-driver", "golang", "conf", "-", text=CONFIG)
 
 
 def create(host: Host, name: str, *arguments: str) -> None:
@@ -60,7 +62,7 @@ def content(path: Path) -> bytes:
         return b""
 
 
-def test_containers_get_their_files_and_nobody_else_sees_them(host: Host) -> None:
+def containers_get_their_files_and_nobody_else_sees_them(host: Host) -> None:
     create(
         host, "web", "--secret", "source=key,target=token,uid=123,gid=456,mode=0400",
         "--secret", "key", "--config", "source=conf,target=/etc/app/conf.ini", "--read-only",
@@ -92,7 +94,7 @@ def test_containers_get_their_files_and_nobody_else_sees_them(host: Host) -> Non
     assert "secret 'key' is in use by the following service: web" in used.stderr
 
 
-def test_they_stay_with_a_container_through_kill_9_of_swarmd(host: Host) -> None:
+def they_stay_with_a_container_through_kill_9_of_swarmd(host: Host) -> None:
     (before,) = host.running("web")
     host.stop(signal.SIGKILL)
     assert inner(before, "/run/secrets/token").read_text() == SECRET
@@ -108,7 +110,7 @@ def test_they_stay_with_a_container_through_kill_9_of_swarmd(host: Host) -> None
     assert inner(fresh, "/run/secrets/token").read_text() == SECRET
 
 
-def test_a_rotation_replaces_one_secret_by_another(host: Host) -> None:
+def a_rotation_replaces_one_secret_by_another(host: Host) -> None:
     host.ctl("secret", "create", "key2", "-", text=ROTATED)
     host.ctl(
         "service", "update", "--detach", "--secret-rm", "key",
@@ -127,7 +129,7 @@ def test_a_rotation_replaces_one_secret_by_another(host: Host) -> None:
     host.ctl("secret", "create", "key", "-", text=SECRET)
 
 
-def test_a_power_cut_leaves_nothing_of_them_and_tasks_get_them_again(host: Host) -> None:
+def a_power_cut_leaves_nothing_of_them_and_tasks_get_them_again(host: Host) -> None:
     (before,) = host.running("web")
     host.power_cut()
     assert places_with(host, SECRET[:20]) == places_with(host, ROTATED[:20]) == []
@@ -142,6 +144,7 @@ def test_a_power_cut_leaves_nothing_of_them_and_tasks_get_them_again(host: Host)
 def test_a_hostile_image_gains_nothing_by_links(host: Host) -> None:
     """The image's directories lead elsewhere; the files come to lie within the container all the same."""
     import_hostile(host)
+    create_key_and_conf(host)
     host.ctl(
         "service", "create", "--detach", "--name", "hostile", "--secret", "key", "--config",
         "source=conf,target=/escape/conf", "--restart-condition", "none",
@@ -154,6 +157,8 @@ def test_a_hostile_image_gains_nothing_by_links(host: Host) -> None:
     assert inner(task, "/outside/conf").exists()
     assert not Path("/outside").exists()
     host.ctl("service", "rm", "hostile")
+    host.ctl("secret", "rm", "key")
+    host.ctl("config", "rm", "conf")
 
 
 def import_hostile(host: Host) -> None:
@@ -171,9 +176,19 @@ def import_hostile(host: Host) -> None:
     host.ctl("image", "import", str(archive), "hostile:1")
 
 
-def test_the_last_service_takes_them_along(host: Host) -> None:
+def the_last_service_takes_them_along(host: Host) -> None:
     host.ctl("service", "rm", "web")
     wait_for("its containers to go", lambda: not host.api("GET", "/containers/json?all=1"))
     host.ctl("secret", "rm", "key", "key2")
     host.ctl("config", "rm", "conf", "dsn")
     assert host.ctl("secret", "ls", "-q").stdout == host.ctl("config", "ls", "-q").stdout == ""
+
+
+def test_secrets_and_configs_from_creation_to_removal(host: Host) -> None:
+    create_key_and_conf(host)
+    host.ctl("config", "create", "--template-driver", "golang", "dsn", "-", text=DSN)
+    containers_get_their_files_and_nobody_else_sees_them(host)
+    they_stay_with_a_container_through_kill_9_of_swarmd(host)
+    a_rotation_replaces_one_secret_by_another(host)
+    a_power_cut_leaves_nothing_of_them_and_tasks_get_them_again(host)
+    the_last_service_takes_them_along(host)

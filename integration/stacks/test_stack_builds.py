@@ -65,14 +65,15 @@ def test_compose_builds_what_is_missing_and_again_when_it_is_asked_to(
 
 
 def test_a_stack_builds_images_that_have_no_name(host: Host, file: str, tmp_path: Path) -> None:
-    deploy = ("stack", "deploy", "-c", file, "shop")
+    Path(file).write_text(SHOP.replace("name: shop", "name: mall"))  # images are named after it
+    deploy = ("stack", "deploy", "-c", file, "mall")
     (tmp_path / ".env").write_text("V=3\n")
     host.ctl(*deploy, "--build")
     assert "built-3" in host.page()
     assert "No changes" in host.ctl(*deploy).stdout
-    assert host.ctl("stack", "plan", "-c", file, "shop").stdout == "No changes.\n"
-    template = host.engine.get("/services/shop_web")["Spec"]["TaskTemplate"]
-    assert "shop-web:latest@sha256:" in template["ContainerSpec"]["Image"], (
+    assert host.ctl("stack", "plan", "-c", file, "mall").stdout == "No changes.\n"
+    template = host.engine.get("/services/mall_web")["Spec"]["TaskTemplate"]
+    assert "mall-web:latest@sha256:" in template["ContainerSpec"]["Image"], (
         "it is the same on all nodes"
     )
     assert not template.get("Placement", {}).get("Constraints")
@@ -80,4 +81,4 @@ def test_a_stack_builds_images_that_have_no_name(host: Host, file: str, tmp_path
     failed = host.ctl(*deploy, "--build", check=False)
     assert (failed.returncode, "exit 3" in failed.stderr) == (1, True)
     assert "built-3" in host.page()
-    host.ctl("stack", "rm", "shop")
+    host.ctl("stack", "rm", "mall")

@@ -12,7 +12,7 @@ import pytest
 
 from integration.clients.test_newer_clients import DOCKER, client_of
 from integration.conftest import make_swarm
-from integration.support.host import Host, wait_for
+from integration.support.host import Host, wait_for, wait_until_gone
 
 NOT_ASKED = ("--resolve-image", "never")
 SHOP = """
@@ -442,3 +442,4 @@ def test_managers_hold_tasks_back_that_no_client_waits_for(host: Host) -> None:
     host.wait_running("late", least=1)
     assert started(host, "late") < started(host, "first")
     host.ctl("service", "rm", "late", "first")
+    wait_until_gone("their containers", lambda: host.engine.get("/containers/json"))

@@ -1,4 +1,4 @@
-"""The promises of docs/guides/standby.md, on one swarm. The tests are steps, in order.
+"""The promises of docs/guides/standby.md, on one swarm.
 
 The service has no lease and is idle, so that a starved machine neither stops it nor lengthens the interval.
 """
@@ -130,7 +130,7 @@ def task_ids(cluster):
     return [task["ID"] for task in cluster["m1"].running("db")]
 
 
-def test_the_manuals_command_creates_a_standby_without_a_restart(cluster):
+def the_manuals_command_creates_a_standby_without_a_restart(cluster):
     cluster["m1"].ctl(*documented("service update")[0])
     wait_for_pass(cluster, "w2", since=0)
 
@@ -141,7 +141,7 @@ def test_the_manuals_command_creates_a_standby_without_a_restart(cluster):
     assert received_bytes(cluster["w2"]) > TABLE_BYTES
 
 
-def test_the_image_and_the_standby_survive_a_prune_on_the_target(cluster):
+def the_image_and_the_standby_survive_a_prune_on_the_target(cluster):
     target = cluster["w2"]
     [image] = wait_for("the image", lambda: target.engine.get("/images/json"))
 
@@ -155,13 +155,12 @@ def test_the_image_and_the_standby_survive_a_prune_on_the_target(cluster):
         run_a_pass(cluster, "w2")
 
 
-@pytest.mark.parametrize("command", ["export", "rm"])
-def test_a_command_for_volumes_says_that_the_node_has_only_a_standby(cluster, command):
+def a_command_for_volumes_says_that_the_node_has_only_a_standby(cluster, command):
     done = cluster["m1"].ctl("volume", command, "--node", "w2", "pgdata", check=False)
     assert (done.returncode, "has only its standby" in done.stderr) == (1, True)
 
 
-def test_an_idle_volume_is_not_frozen(cluster):
+def an_idle_volume_is_not_frozen(cluster):
     changed_at = (data(cluster, "w1") / "table").stat().st_ctime
     wait_for("the last change to settle", lambda: time.time() > changed_at + SETTLE_SECONDS)
     is_frozen = freeze_probe(cluster["w1"], "db")
@@ -172,8 +171,7 @@ def test_an_idle_volume_is_not_frozen(cluster):
     assert passing.result()["FrozenSeconds"] == 0
 
 
-@pytest.mark.parametrize("node", ["w1", "w2"], ids=["source", "target"])
-def test_only_the_difference_is_sent_after_a_power_cut(cluster, node):
+def only_the_difference_is_sent_after_a_power_cut(cluster, node):
     change_a_page(cluster, "w1")
     cluster.power_cut(node)
     cluster.start(node)
@@ -183,7 +181,7 @@ def test_only_the_difference_is_sent_after_a_power_cut(cluster, node):
         run_a_pass(cluster, "w2")
 
 
-def test_a_pass_goes_through_the_leader_when_the_port_is_closed(cluster):
+def a_pass_goes_through_the_leader_when_the_port_is_closed(cluster):
     change_a_page(cluster, "w1")
     chain = f"type filter hook input priority 0; tcp dport {SHARE_PORT} reject;"
     cluster["w1"].inside("nft", f"table inet closed {{ chain input {{ {chain} }}; }}")
@@ -194,7 +192,7 @@ def test_a_pass_goes_through_the_leader_when_the_port_is_closed(cluster):
     assert "is relayed by the leader" in cluster["w2"].log.read_text()
 
 
-def test_node_recover_takes_the_standby_and_the_old_copy_keeps_the_lost_writes(cluster):
+def node_recover_takes_the_standby_and_the_old_copy_keeps_the_lost_writes(cluster):
     manager, copied = cluster["m1"], table(cluster, "w1")
     change_a_page(cluster, "w1")
     latest = table(cluster, "w1")
@@ -218,12 +216,7 @@ def test_node_recover_takes_the_standby_and_the_old_copy_keeps_the_lost_writes(c
     manager.ctl("volume", "forget", "pgdata", listed(cluster, "Volumes")["w1"]["History"])
 
 
-@pytest.mark.parametrize(
-    ("source", "target", "command"),
-    [("w2", "w1", "volume move pgdata w1"), ("w1", "w2", "node drain w1")],
-    ids=["move", "drain"],
-)
-def test_a_move_to_the_standby_sends_only_the_difference_and_loses_nothing(
+def a_move_to_the_standby_sends_only_the_difference_and_loses_nothing(
     cluster, source, target, command
 ):
     wait_for_pass(cluster, target, since=0)
@@ -239,7 +232,7 @@ def test_a_move_to_the_standby_sends_only_the_difference_and_loses_nothing(
     wait_for("the task", lambda: log(cluster, target) == f"{log(cluster, source)}started\n")
 
 
-def test_turning_it_off_deletes_the_standby(cluster):
+def turning_it_off_deletes_the_standby(cluster):
     def copies():
         return sum("table" in files for _, _, files in os.walk(cluster["w1"].data_root / "volumes"))
 
@@ -255,7 +248,7 @@ def test_turning_it_off_deletes_the_standby(cluster):
     wait_for("the standby to go", lambda: not listed(cluster, "Standbys") and not copies())
 
 
-def test_the_manuals_failover_restarts_the_task_and_a_lower_limit_is_refused(cluster):
+def the_manuals_failover_restarts_the_task_and_a_lower_limit_is_refused(cluster):
     manager, page, before = cluster["m1"], PAGE.read_text(), log(cluster, "w2")
     command = re.search(r"swarmctl (service update --failover-max-loss 5m .*)", page)[1]
     least = re.search(r"up to (\S+) in this example", page)[1]
@@ -268,7 +261,7 @@ def test_the_manuals_failover_restarts_the_task_and_a_lower_limit_is_refused(clu
     wait_for("the restart", lambda: log(cluster, "w2").startswith(f"{before}stopped\nstarted\n"))
 
 
-def test_two_busy_volumes_are_from_the_same_instant(cluster):
+def two_busy_volumes_are_from_the_same_instant(cluster):
     """Unlike the throttled databases, this writer never pauses, so a pass needs the freeze."""
     manager, names = cluster["m1"], ("first", "second")
     manager.ctl(
@@ -296,7 +289,7 @@ def test_two_busy_volumes_are_from_the_same_instant(cluster):
     assert first - second in (0, 1)
 
 
-def test_swarm_leave_keeps_the_standby_as_a_volume(cluster):
+def swarm_leave_keeps_the_standby_as_a_volume(cluster):
     wait_for_pass(cluster, "w1", since=0)
     cluster.kill("m1")
 
@@ -305,3 +298,25 @@ def test_swarm_leave_keeps_the_standby_as_a_volume(cluster):
     [name] = cluster["w1"].ctl("volume", "ls", "--quiet", "--filter", "name=pgdata").stdout.split()
     assert re.fullmatch(r"pgdata-standby-\d+-\d+", name)
     assert table(cluster, "w1", name) == table(cluster, "w2")
+
+
+def test_a_standby_from_its_creation_to_the_end_of_the_swarm(cluster):
+    the_manuals_command_creates_a_standby_without_a_restart(cluster)
+    the_image_and_the_standby_survive_a_prune_on_the_target(cluster)
+    a_command_for_volumes_says_that_the_node_has_only_a_standby(cluster, "export")
+    a_command_for_volumes_says_that_the_node_has_only_a_standby(cluster, "rm")
+    an_idle_volume_is_not_frozen(cluster)
+    only_the_difference_is_sent_after_a_power_cut(cluster, "w1")  # the source
+    only_the_difference_is_sent_after_a_power_cut(cluster, "w2")  # the target
+    a_pass_goes_through_the_leader_when_the_port_is_closed(cluster)
+    node_recover_takes_the_standby_and_the_old_copy_keeps_the_lost_writes(cluster)
+    a_move_to_the_standby_sends_only_the_difference_and_loses_nothing(
+        cluster, "w2", "w1", "volume move pgdata w1"
+    )
+    a_move_to_the_standby_sends_only_the_difference_and_loses_nothing(
+        cluster, "w1", "w2", "node drain w1"
+    )
+    turning_it_off_deletes_the_standby(cluster)
+    the_manuals_failover_restarts_the_task_and_a_lower_limit_is_refused(cluster)
+    two_busy_volumes_are_from_the_same_instant(cluster)
+    swarm_leave_keeps_the_standby_as_a_volume(cluster)

@@ -56,6 +56,18 @@ def cluster() -> Iterator[Cluster]:
         yield made
 
 
+@pytest.fixture(autouse=True)
+def db_runs(cluster):
+    """Restarts a stopped manager and the service before a test, so that the last test spends no time on it."""
+    manager = cluster["m1"]
+    if manager.process is None:
+        manager.start()
+        wait_for("all nodes to be ready", lambda: cluster.ready(manager) == {*cluster.hosts})
+        wait_for("the stale copy to go", lambda: len(states(cluster)) == 1)
+        manager.ctl("service", "update", "--detach", "--replicas", "1", "db")
+        manager.wait_running("db")
+
+
 def data(cluster, node):
     return cluster[node].data_root / "volumes/db/_data"
 
@@ -89,7 +101,7 @@ def states(cluster):
 
 def holder(cluster):
     """The node with the current copy, and the other worker."""
-    return ("w1", "w2") if states(cluster)["w1"] == "current" else ("w2", "w1")
+    return ("w1", "w2") if states(cluster).get("w1") == "current" else ("w2", "w1")
 
 
 def begin_move(cluster, node):
