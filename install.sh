@@ -162,8 +162,7 @@ build_environment() {
     "$(find_python)" -P -m venv "$directory"
     rm -rf "$directory/source"
     cp -r "$directory/share/source" "$directory/source" # pip writes there
-    "$directory/bin/pip" install --quiet --disable-pip-version-check --no-warn-script-location "$directory/source" \
-        >"$directory/pip.log" 2>&1 || { cat "$directory/pip.log" >&2; die "pip could not install swarmd"; }
+    install_swarmd "$directory" "$directory/source" run
     rm -rf "$directory/source"
     "$directory/bin/python" -P -m cli.swarmd.main --version >/dev/null || die "the new release does not start"
     # The environment links to the host's python3. Another version of that finds none of these packages.
@@ -187,13 +186,13 @@ build_release() {
     trap 'rm -rf "$directory"' EXIT
     # Only these: what an earlier build has left in the source's own directory must not come along.
     mkdir -p "$directory/share/source"
-    for part in pyproject.toml README.md CHANGELOG.md LICENSE install.sh scripts docs examples manager worker common cli; do
+    for part in pyproject.toml README.md CHANGELOG.md SECURITY.md LICENSE install.sh scripts docs examples manager worker common cli; do
         cp -r "$here/$part" "$directory/share/source/"
     done
     find "$directory/share/source" -name __pycache__ -prune -exec rm -r {} +
     build_environment
-    mkdir -p "$directory/share/doc/swarmd"
-    cp -R "$here/README.md" "$here/CHANGELOG.md" "$here/LICENSE" "$here"/docs/* "$directory/share/doc/swarmd/"
+    mkdir "$directory/share/doc"
+    ln -s ../swarmd "$directory/share/doc/swarmd" # pip has put the manual there, in the layout that its links need
     cp "$here"/examples/host/* "$directory/share/"
     "$directory/bin/python" -I -c 'from common.features import SUPPORTED; print(*SUPPORTED, sep="\n")' >"$directory/share/features"
     can_manage "$release" || die "not installed: nothing was changed"

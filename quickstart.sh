@@ -49,16 +49,6 @@ must_not_be_installed() {
         die "$data contains data from an earlier installation; nothing was changed. To remove it: sudo ./install.sh uninstall --purge"
 }
 
-install_python() {
-    stamp=$venv/.quickstart
-    if [ -x "$venv/bin/swarmd" ] && cmp -s "$here/pyproject.toml" "$stamp"; then return; fi
-    say "installing swarmd and its Python dependencies into $venv"
-    [ -x "$venv/bin/python" ] || "$(find_python)" -m venv "$venv"
-    "$venv/bin/pip" install --quiet --disable-pip-version-check --editable "$here" 2>"$venv/pip.log" ||
-        { cat "$venv/pip.log" >&2; die "pip could not install the dependencies"; }
-    cp "$here/pyproject.toml" "$stamp"
-}
-
 start_swarmd() {
     if swarmd_runs; then say "swarmd is already running (pid $(cat "$run/swarmd.pid"))"; return; fi
     say "starting swarmd; its log is $log"
@@ -187,7 +177,7 @@ up() {
     need $requirements busybox
     want_haproxy
     need_kernel
-    install_python
+    need_checkout "$venv" "$here" run
     start_swarmd
     init_swarm
     import_images

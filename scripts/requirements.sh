@@ -1,5 +1,6 @@
 # shellcheck shell=sh
 # What a host must have for swarmd: each thing is looked for itself, for every distribution names its packages otherwise.
+# Also installs swarmd into a Python environment, from the lock files.
 # Sourced by install.sh, quickstart.sh and test.sh, which define say and die.
 
 # shellcheck disable=SC2034 # for those who source this
@@ -190,4 +191,72 @@ for name, number in (call.split("=") for call in sys.argv[1:]):
         print("", name, end="")
 ' $kernel_calls) || die "cannot check the kernel's system calls"
     [ -z "$missing" ] || die "this kernel ($(uname -r)) lacks system calls that swarmd needs:$missing. Use Linux 5.14 or newer"
+}
+
+# Prints the ABI of a Python, such as cpython-311-x86_64-linux-gnu, and the version of its glibc if it has one.
+# uname would not do: a 64-bit kernel may run a 32-bit Python, and a free-threaded build needs wheels of its own.
+platform_of() {
+    "$1" -I -c '
+import platform, sysconfig
+library, version = platform.libc_ver()
+release = ".".join(version.split(".")[:2])  # Fedora has versions such as 2.41.9000
+print(sysconfig.get_config_var("SOABI"), *(("glibc", release) if library == "glibc" else ()))'
+}
+
+# is_covered LOCKS PLATFORM: whether the lock files in that directory have wheels for the platform.
+is_covered() {
+    least=$(sed -n "s/^${2%% *} 2\.//p" "$1/platforms.txt")
+    case $2 in
+        *" glibc 2."*) [ -n "$least" ] && [ "${2##*.}" -ge "$least" ] ;;
+        *) false ;;
+    esac
+}
+
+# pip_install ENVIRONMENT ARGUMENT…
+pip_install() {
+    pip=$1/bin/pip pip_log=$1/pip.log
+    shift
+    "$pip" install --quiet --disable-pip-version-check --no-warn-script-location "$@" >"$pip_log" 2>&1 && return
+    cat "$pip_log" >&2
+    die "pip could not install swarmd and its dependencies"
+}
+
+# install_swarmd ENVIRONMENT SOURCE run|dev [--editable]: installs swarmd with the libraries that SOURCE has locked.
+install_swarmd() {
+    environment=$1 project=$2 locks=$2/scripts/locks lock=$3 editable=${4:-}
+    # A checkout is compiled on first import, and so are its libraries: most of their modules are never imported.
+    no_compile=${editable:+--no-compile}
+    platform=$(platform_of "$environment/bin/python") || die "cannot run $environment/bin/python"
+    rm -f "$environment/unlocked"
+    if [ ! -d "$locks" ]; then # a repair of a release before 0.4.0
+        unlocked="this release has no lock files"
+    elif [ ! -r "$locks/platforms.txt" ]; then
+        die "cannot read $locks/platforms.txt"
+    elif ! is_covered "$locks" "$platform"; then
+        unlocked="the lock files do not cover this platform ($platform)"
+    else
+        # Build isolation would download a setuptools that no hash has checked.
+        pip_install "$environment" --require-hashes --no-deps --no-compile --requirement "$locks/build.txt"
+        pip_install "$environment" --require-hashes --no-deps --no-build-isolation --use-pep517 ${no_compile:+"$no_compile"} \
+            --requirement "$locks/$lock.txt"
+        pip_install "$environment" --no-index --no-deps --no-build-isolation ${editable:+"$editable"} "$project"
+        return
+    fi
+    warning="$unlocked: pip chooses the versions of the libraries, which may differ from those on other hosts"
+    say "warning: $warning"
+    echo "$warning" >"$environment/unlocked" # swarmctl cluster shows it
+    [ "$lock" = run ] || project="${project}[$lock]"
+    pip_install "$environment" ${no_compile:+"$no_compile"} ${editable:+"$editable"} "$project"
+}
+
+# need_checkout ENVIRONMENT CHECKOUT run|dev: creates the environment, and installs the checkout unless that is up to date.
+need_checkout() {
+    stamp=$1/.installed
+    checksum=$(cd "$2" && cat pyproject.toml common/version.py scripts/build_backend.py scripts/swarmd_entry.py scripts/locks/*.txt | cksum)
+    if [ -x "$1/bin/python" ] && [ -x "$1/bin/swarmd" ] && grep -qsxF -e "$checksum $3" -e "$checksum dev" "$stamp"; then return; fi
+    say "installing swarmd and its dependencies into $1"
+    rm -f "$stamp"
+    [ -x "$1/bin/python" ] || "$(find_python)" -m venv "$1" || die "could not create the Python environment $1"
+    install_swarmd "$1" "$2" "$3" --editable
+    echo "$checksum $3" >"$stamp"
 }

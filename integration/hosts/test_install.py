@@ -1,9 +1,12 @@
 """``install.sh``: what it puts where, below a directory that stands for a host; systemd itself reads the unit."""
 
 import os
+import re
 import shlex
 import shutil
 import subprocess
+import sys
+import sysconfig
 from pathlib import Path
 
 import pytest
@@ -12,25 +15,63 @@ from cli.swarmctl.cluster.release import own_release
 from common.features import SUPPORTED
 from integration.support.host import REPOSITORY
 from integration.support.links import run
+from tests.support.locks import locked_versions, pinned_versions
 
 SCRIPT = REPOSITORY / "install.sh"
 UNIT = "etc/systemd/system/swarmd.service"
 INSTALL_SECONDS_MAX = 900
 """It asks a registry of Python packages, which may be slow."""
+OLD_UNIT = "[Unit]\nDocumentation=file:///where/an/earlier/release/had/the/manual\n"
+WITHOUT_PIP = f"""
+find_python() {{ echo python_without_pip; }}
+python_without_pip() {{ {sys.executable} "$@" --without-pip; }}
+pip_install() {{
+    printf '%s\\n' {REPOSITORY} {sysconfig.get_path("purelib")} >"$(echo "$1"/lib/python*/site-packages)/swarmd.pth"
+    for name in swarmd swarmctl; do
+        sed "1c#!$1/bin/python" {sysconfig.get_path("scripts")}/$name >"$1/bin/$name"
+    done
+}}
+install
+"""
+"""An installation that gets the programs and the libraries of these tests."""
 
 
-@pytest.fixture(scope="module")
-def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A host with swarmd installed over releases that were there before, and with settings of its own."""
-    root = tmp_path_factory.mktemp("host")
+def _host_with_earlier_releases(root: Path) -> Path:
     releases = root / "opt/swarmd/releases"
     for name in ("0.0.1-20200101000000", "0.0.2-20210101000000", "0.0.3-20220101000000"):
         (releases / name / "share").mkdir(parents=True)
     (root / "opt/swarmd/current").symlink_to("releases/0.0.3-20220101000000")
-    (root / "etc/swarmd").mkdir(parents=True)
-    (root / "etc/swarmd/swarmd.yaml").write_text("log-level: debug\n")
+    for path, text in {"etc/swarmd/swarmd.yaml": "log-level: debug\n", UNIT: OLD_UNIT}.items():
+        (root / path).parent.mkdir(parents=True)
+        (root / path).write_text(text)
+    return root
+
+
+@pytest.fixture(scope="module")
+def installed_with_pip(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    root = _host_with_earlier_releases(tmp_path_factory.mktemp("host"))
     run(SCRIPT, "--root", root, seconds=INSTALL_SECONDS_MAX)
     return root
+
+
+@pytest.fixture(scope="module")
+def installed_without_pip(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    root = _host_with_earlier_releases(tmp_path_factory.mktemp("host"))
+    script = SCRIPT.read_text().replace('\n"$what"\n', WITHOUT_PIP)
+    assert WITHOUT_PIP in script
+    run("sh", "-c", script, "install.sh", "--root", root, cwd=REPOSITORY)
+    return root
+
+
+@pytest.fixture(params=["without_pip", pytest.param("with_pip", marks=pytest.mark.exhaustive)])
+def root(request: pytest.FixtureRequest) -> Path:
+    """A host with swarmd installed over earlier releases, and with settings of its own. To change it, take a copy."""
+    return request.getfixturevalue(f"installed_{request.param}")
+
+
+def _copy(root: Path, directory: Path) -> Path:
+    run("cp", "-a", root, directory / "host")
+    return directory / "host"
 
 
 def test_the_new_release_is_current_and_the_one_before_is_kept(root: Path) -> None:
@@ -53,10 +94,38 @@ def test_its_programs_run_from_where_they_will_be(root: Path) -> None:
         assert "usage" in run(python, "-m", module, "--help", cwd="/").stdout.lower()
 
 
-def test_its_swarmctl_ships_the_same_release_as_the_checkout(root: Path) -> None:
+def test_it_keeps_the_source_for_a_repair(root: Path) -> None:
+    source = root / "opt/swarmd/current/share/source"
+    assert [name for name in own_release().files if not (source / name).is_file()] == []
+
+
+@pytest.mark.exhaustive
+def test_its_swarmctl_ships_the_same_release_as_the_checkout(installed_with_pip: Path) -> None:
     program = "from cli.swarmctl.cluster.release import own_release; print(own_release().digest)"
-    shipped = run(root / "opt/swarmd/current/bin/python", "-I", "-c", program).stdout.strip()
-    assert shipped == own_release().digest
+    python = installed_with_pip / "opt/swarmd/current/bin/python"
+    assert run(python, "-I", "-c", program).stdout.strip() == own_release().digest
+
+
+@pytest.mark.exhaustive
+def test_it_has_the_locked_libraries_and_no_others(installed_with_pip: Path) -> None:
+    pip = (installed_with_pip / "opt/swarmd/current/bin/python", "-I", "-m", "pip")
+    listed = run(*pip, "list", "--format=freeze", "--exclude=pip", "--exclude=swarmd").stdout
+    assert pinned_versions(listed) == locked_versions("build") | locked_versions("run")
+    run(*pip, "check")
+
+
+@pytest.mark.exhaustive
+def test_it_has_the_whole_manual_and_the_unit_points_at_it(installed_with_pip: Path) -> None:
+    manual = installed_with_pip / "opt/swarmd/current/share/doc/swarmd"
+    run("diff", "-rq", REPOSITORY / "docs", manual / "docs")
+    for name in ("README.md", "CHANGELOG.md", "SECURITY.md", "LICENSE"):
+        assert (manual / name).is_file()
+    [page] = re.findall(r"Documentation=file:///(.*)", (installed_with_pip / UNIT).read_text())
+    assert (installed_with_pip / page).is_file()
+
+
+def test_an_upgrade_replaces_the_unit(root: Path) -> None:
+    assert (root / UNIT).read_text() == (REPOSITORY / "examples/host/swarmd.service").read_text()
 
 
 def test_settings_that_are_there_are_kept(root: Path) -> None:
@@ -275,7 +344,7 @@ def test_after_a_change_of_python_the_programs_name_the_repair(root: Path) -> No
 
 
 def test_repair_rebuilds_the_current_release_in_place(tmp_path: Path) -> None:
-    """The short form of the next test: the build, which the installation has run, is a stand-in."""
+    """The short form of the next test: the build is a stand-in."""
     _upgraded_host(tmp_path, {"opt/swarmd/current/pyvenv.cfg": ""})
     release = (tmp_path / "opt/swarmd/current").resolve()
     (release / "share/source").mkdir()
@@ -290,10 +359,14 @@ def test_repair_rebuilds_the_current_release_in_place(tmp_path: Path) -> None:
 
 
 @pytest.mark.exhaustive
-def test_repair_rebuilds_the_environment_from_the_source_that_it_kept(root: Path) -> None:
-    """The interpreter and swarmd's own package are gone; the dependencies stay, to save their download."""
+def test_repair_rebuilds_the_environment_from_the_source_that_it_kept(
+    installed_with_pip: Path, tmp_path: Path
+) -> None:
+    """The interpreter, pip and swarmd's own package are gone; the dependencies stay, to save their download."""
+    root = _copy(installed_with_pip, tmp_path)
     release = (root / "opt/swarmd/current").resolve()
-    for path in release.glob("lib/*/site-packages/cli"):
+    [packages] = release.glob("lib/*/site-packages")
+    for path in (packages / "cli", *packages.glob("pip*")):
         shutil.rmtree(path)
     (release / "bin/python").unlink()
     (release / "bin/python").symlink_to("/usr/bin/python3.0")
@@ -304,8 +377,8 @@ def test_repair_rebuilds_the_environment_from_the_source_that_it_kept(root: Path
     assert "swarmd" in run(release / "bin/python", release / "bin/swarmd", "--version").stdout
 
 
-def test_rollback_and_uninstall(root: Path) -> None:
-    """Last in this file: it takes away what the other tests look at."""
+def test_rollback_and_uninstall(root: Path, tmp_path: Path) -> None:
+    root = _copy(root, tmp_path)
     refused = _install("rollback", "--root", str(root))
     assert refused.returncode == 1  # the release before is an empty directory: nothing to put back
     assert "no previous release to roll back to" in refused.stderr

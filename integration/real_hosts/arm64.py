@@ -10,7 +10,6 @@ import socket
 import subprocess
 import sys
 import tempfile
-import tomllib
 import urllib.request
 from pathlib import Path
 
@@ -93,31 +92,17 @@ def _debian() -> Path:
 
 def _libraries() -> Path:
     """swarmd's dependencies from their arm64 wheels; cached."""
-    wanted = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]["dependencies"]
-    place = PLACE / f"libraries-{hashlib.sha256(repr(wanted).encode()).hexdigest()[:12]}"
+    lock = carried.LOCKS / "run.txt"
+    place = PLACE / f"libraries-{hashlib.sha256(lock.read_bytes()).hexdigest()[:12]}"
     if not place.exists():
         print("==> fetching arm64 wheels", flush=True)
         new = PLACE / "libraries.new"
         shutil.rmtree(new, ignore_errors=True)
-        pip = (sys.executable, "-m", "pip", "--quiet")
-        with tempfile.TemporaryDirectory(dir=PLACE) as built:
-            # Pure Python, but published as source only.
-            sources = [one for one in wanted if one.startswith("pysyncobj")]
-            run(
-                *pip,
-                "wheel",
-                "--use-pep517",
-                "--no-deps",
-                "--wheel-dir",
-                built,
-                *sources,
-                seconds=600,
-            )
-            run(
-                *pip, "install", "--target", new, "--only-binary=:all:", "--find-links", built, "--no-compile",
-                f"--python-version={PYTHON}", *(f"--platform={one}_aarch64" for one in PLATFORMS), *wanted,
-                seconds=BUILD_SECONDS_MAX,
-            )  # fmt: skip
+        run(
+            sys.executable, "-m", "pip", "install", *carried.AS_LOCKED, "--target", new, "--no-compile",
+            f"--python-version={PYTHON}", *(f"--platform={one}_aarch64" for one in PLATFORMS), "--requirement", lock,
+            seconds=BUILD_SECONDS_MAX,
+        )  # fmt: skip
         _compile(new, new)
         new.rename(place)
     return place

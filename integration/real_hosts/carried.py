@@ -6,14 +6,16 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-import tomllib
 from pathlib import Path
 
-from integration.real_hosts.image import DEBIAN_13, SUITE
+from integration.real_hosts.image import DEBIAN_12, DEBIAN_13, SUITE
 from integration.support.former_release import V0_1_0
 from integration.support.host import REPOSITORY
 from integration.support.links import run
 
+LOCKS = REPOSITORY / "scripts/locks"
+AS_LOCKED = ("--quiet", "--require-hashes", "--no-deps", "--no-build-isolation", "--use-pep517")
+"""Options of pip, as in ``install_swarmd`` of scripts/requirements.sh."""
 TESTS = {"integration", "tests", "docs", "test.sh"}
 DISK_SIZE = "1G"
 """Always the same: machines that go on from memory know their disks' sizes."""
@@ -73,32 +75,20 @@ def pack(directory: Path) -> Path:
 
 
 def _wheels(directory: Path) -> Path:
-    """swarmd's libraries, and what builds it: pip installs from them as from an index."""
-    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
-    wanted = [*project["build-system"]["requires"], *project["project"]["dependencies"]]
-    key = hashlib.sha256(f"{wanted}{DEBIAN_13.python}".encode()).hexdigest()
+    """swarmd's libraries and what builds it, as published: a wheel that was built here would not have a locked hash."""
+    locks = (LOCKS / "build.txt", LOCKS / "run.txt")
+    pythons = (DEBIAN_12.python, DEBIAN_13.python)
+    key = hashlib.sha256(f"{[lock.read_text() for lock in locks]}{pythons}".encode()).hexdigest()
     place = directory / f"wheels-{key[:12]}"
     if not place.exists():
         print("==> fetching the libraries of swarmd", flush=True)
         made = directory / "wheels.new"
         shutil.rmtree(made, ignore_errors=True)
-        run(
-            sys.executable,
-            "-m",
-            "pip",
-            "wheel",
-            "--quiet",
-            "--use-pep517",
-            "--wheel-dir",
-            made,
-            *wanted,
-            seconds=MAKE_SECONDS_MAX,
-        )
-        # What is published only as source is pure Python, and was built above.
-        run(
-            sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:", "--find-links", made,
-            f"--python-version={DEBIAN_13.python}", "--dest", made, *wanted, seconds=MAKE_SECONDS_MAX,
-        )  # fmt: skip
+        for python in pythons:
+            run(
+                sys.executable, "-m", "pip", "download", *AS_LOCKED, f"--python-version={python}", "--dest", made,
+                *(f"--requirement={lock}" for lock in locks), seconds=MAKE_SECONDS_MAX,
+            )  # fmt: skip
         made.rename(place)
     return place
 

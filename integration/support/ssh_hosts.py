@@ -33,6 +33,7 @@ _PYTHON = """#!/bin/sh
 {python} -m venv --without-pip "$4" && cp {shared}/pip "$4/bin/pip"
 """
 _PIP = """#!/bin/sh -e
+case $* in *--require-hashes*) exit ;; esac # the libraries are those of the tests
 for source; do :; done
 release=${{source%/source}}
 echo "$release" >>{builds}

@@ -64,17 +64,17 @@ def check_quorum(session: Session) -> None:
         client.get("/swarm")
 
 
-def prepare(session: Session, release: Release) -> None:
-    """Builds the release beside the one that is running."""
-    _run_installer(session, release, "prepare")
+def prepare(session: Session, release: Release) -> str:
+    """Builds the release beside the one that is running. Returns a warning if the lock files do not cover the host."""
+    return _run_installer(session, release, "prepare")
 
 
-def activate(session: Session, release: Release) -> None:
-    """Starts the release, after building it if necessary."""
-    _run_installer(session, release, "activate")
+def activate(session: Session, release: Release) -> str:
+    """Starts the release, after building it if necessary. Returns the same warning as ``prepare``."""
+    return _run_installer(session, release, "activate")
 
 
-def _run_installer(session: Session, release: Release, goal: str) -> None:
+def _run_installer(session: Session, release: Release, goal: str) -> str:
     arguments = shlex.join([release.digest, goal])
     line = (
         "source=$(mktemp -d) || exit; "
@@ -82,6 +82,7 @@ def _run_installer(session: Session, release: Release, goal: str) -> None:
         'code=$?; rm -rf "$source"; exit $code'
     )
     try:
-        session.run(line, release.archive, seconds=INSTALL_SECONDS_MAX)
+        output = session.run(line, release.archive, seconds=INSTALL_SECONDS_MAX)
     except HostError as error:
         raise HostError(f"the installer failed:\n{error}") from error
+    return output.partition("warning=")[2]  # a login script may print something before it

@@ -181,7 +181,8 @@ def _plan(found: Survey, release: Release, request: JoinRequest) -> Iterator[str
 def _install(fleet: Fleet, release: Release, target: Target) -> None:
     if not target.facts.runs(release.digest):
         fleet.show(target.name, f"installing {release}")
-        activate(fleet.sessions[target.name], release)
+        if warning := activate(fleet.sessions[target.name], release):
+            fleet.say(f"WARNING: {target.name}: {warning}")
     fleet.show(target.name, "installed")
 
 

@@ -132,7 +132,8 @@ class _Upgrade:
     def build(self, name: str) -> None:
         """Builds the release on a host; nothing is restarted."""
         self._fleet.show(name, f"building {self._release}")
-        prepare(self._fleet.sessions[name], self._release)
+        if warning := prepare(self._fleet.sessions[name], self._release):
+            self._fleet.say(f"WARNING: {name}: {warning}")
         self._fleet.show(name, "built, waiting")
 
     def save_snapshot(self, cluster: str, outdated: Collection[str]) -> Path:

@@ -37,7 +37,7 @@ any_python=$(find_python || command -v python3)
 fact python "$any_python"
 if [ -n "$any_python" ]; then
     fact python_version "$("$any_python" -I -c 'import sys; print("%d.%d" % sys.version_info[:2])')"
-    # shellcheck disable=SC2317 # need_kernel calls it
+    # shellcheck disable=SC2317,SC2329 # need_kernel calls it
     fact kernel_problem "$(find_python() { echo "$any_python"; } && need_kernel)"
 fi
 find_installer

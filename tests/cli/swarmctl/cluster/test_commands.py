@@ -2,6 +2,7 @@
 
 import io
 import tarfile
+from pathlib import Path
 
 import pytest
 
@@ -105,3 +106,9 @@ def test_the_archive_has_the_installer_and_no_tests_or_bytecode():
         "cli/lab/serve",
     } <= set(modes)
     assert not [name for name in modes if name.startswith(("tests/", ".")) or name.endswith(".pyc")]
+
+
+def test_the_archive_has_the_whole_manual_and_all_lock_files():
+    root = Path(__file__).parents[4]
+    paths = [*root.glob("*.md"), *root.glob("docs/**/*.*"), *root.glob("scripts/locks/*")]
+    assert {str(path.relative_to(root)) for path in paths} <= set(own_release().files)

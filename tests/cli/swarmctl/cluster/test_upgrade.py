@@ -236,6 +236,14 @@ def test_a_failed_installation_of_haproxy_is_a_warning(hosts, capsys):
     assert len(hosts.restarted) == 4
 
 
+def test_a_host_that_the_lock_files_do_not_cover_is_a_warning(hosts, monkeypatch, capsys):
+    monkeypatch.setattr(upgrade, "prepare", lambda session, _: {"n2": "unlocked"}.get(session.id))
+    hosts.run()
+    warnings = [line for line in capsys.readouterr().out.splitlines() if "unlocked" in line]
+    assert warnings == ["WARNING: root@h2: unlocked"]
+    assert len(hosts.restarted) == 4
+
+
 def test_a_failed_installation_of_restic_is_a_warning(hosts, capsys):
     hosts.has_restic = False
     hosts.run()
