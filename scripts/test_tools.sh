@@ -21,16 +21,7 @@ why_no_clusters() {
     fi
 }
 
-need_python() {
-    stamp=$venv/.test
-    if [ -x "$venv/bin/pytest" ] && cmp -s pyproject.toml "$stamp"; then return; fi
-    say "installing swarmd, its dependencies and its test tools into $venv"
-    [ -x "$venv/bin/python" ] || "$(find_python)" -m venv "$venv"
-    "$venv/bin/pip" install --quiet --disable-pip-version-check --editable '.[dev]' 2>"$venv/pip.log" ||
-        { cat "$venv/pip.log" >&2; die "pip could not install the dependencies"; }
-    cp pyproject.toml "$stamp"
-    cp pyproject.toml "$venv/.quickstart"
-}
+need_python() { need_checkout "$venv" "$here" dev; }
 
 # Runs an installer. One that fails has said why, and the run continues without its tool.
 try() { ("$@") || true; }
@@ -81,13 +72,7 @@ need_conda() {
 }
 
 # The newest Python, with swarmd, for a smoke test.
-need_newest_python() {
-    ! cmp -s pyproject.toml "$venv/newest/.test" || return 0
-    need_conda newest pip python pip || return
-    "$venv/newest/bin/pip" install --quiet --no-compile --editable . >"$venv/newest.log" 2>&1 ||
-        { rm -rf "$venv/newest"; die "could not install swarmd for the newest Python: see $venv/newest.log"; }
-    cp pyproject.toml "$venv/newest/.test"
-}
+need_newest_python() { need_conda newest pip python pip && need_checkout "$venv/newest" "$here" run; }
 
 has_page_tools() { [ "$(cat "$venv/page-tools/installed" 2>/dev/null)" = "$page_tools" ]; }
 
