@@ -68,11 +68,11 @@ def main() -> None:
     print("chaos: nothing broke", flush=True)
 
 
-def run_unit_tests(path: str, *options: str, **environment: object) -> None:
+def run_unit_tests(*arguments: str, **environment: object) -> None:
     """Runs pytest with these environment variables. If it fails, says how to repeat that and exits."""
     variables = {name: str(value) for name, value in environment.items()}
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", *options, path],
+        [sys.executable, "-m", "pytest", "-q", *arguments],
         env=os.environ | variables,
         cwd=REPOSITORY,
         check=False,
@@ -115,10 +115,11 @@ def simulate_agents(seed: int, rounds: int) -> None:
 
 
 def run_exhaustive_forms(_seed: int, _rounds: int) -> None:
-    """The integration tests of which CI runs a short form."""
-    for path in exhaustive.FILES:
-        print(f"==> exhaustive: {path}", flush=True)
-        run_unit_tests(path, SWARMD_EXHAUSTIVE=1)
+    """The tests that CI shortens or leaves out. They run one at a time, because some have wall-clock bounds."""
+    for suite in ("tests", "integration"):  # apart: tests/conftest.py disables fsync
+        paths = exhaustive.files(REPOSITORY, suite)
+        print(f"==> exhaustive: {len(paths)} files in {suite}/; keep the machine idle", flush=True)
+        run_unit_tests(*paths, SWARMD_EXHAUSTIVE=1)
 
 
 def kill_for_real(seed: int, rounds: int) -> None:
