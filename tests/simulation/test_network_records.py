@@ -175,3 +175,33 @@ def _check_that_all_know(cluster: Stage) -> None:
     expected = ExpectedRecords(state)
     for agent in cluster.fleet.agents.values():
         assert agent.records == expected.of(agent.node_id), agent.node_id
+
+
+async def test_all_nodes_know_within_a_second_that_the_tasks_of_a_down_node_are_lost() -> None:
+    async with stage(0, 3, "192.0.2.1") as cluster:
+        await cluster.store.propose(
+            [Create(object=Network(id="app", spec=NetworkSpec(name="app")))]
+        )
+        networks = (NetworkAttachmentConfig(target="app"),)
+        template = TaskSpec(container_spec=ContainerSpec(image="web:1"), networks=networks)
+        web = service(6, name="web")
+        await cluster.store.propose(
+            [Create(object=replace(web, spec=replace(web.spec, task_template=template)))]
+        )
+        await cluster.clock.advance(SETTLE_SECONDS)
+        lost, *others = cluster.fleet.agents.values()
+        keys = [f"endpoint/app/{task_id}" for task_id in lost.inbox.tasks]
+
+        def known() -> set[tuple[bool, bool]]:
+            records = [agent.records[key] for agent in others for key in keys]
+            return {(one.is_serving, one.is_lost) for one in records}
+
+        assert known() == {(True, False)}
+        cluster.fleet.silence(lost, 2 * DOWN_SECONDS_MAX)
+        for _ in range(int(DOWN_SECONDS_MAX / STEP_SECONDS)):
+            await cluster.clock.advance(STEP_SECONDS)
+            if cluster.downs:
+                break
+        [(down_at, _)] = cluster.downs
+        await cluster.clock.advance(down_at + 1.0 - cluster.clock.monotonic())
+        assert known() == {(False, True)}

@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -13,7 +14,7 @@ from aiohttp import ClientConnectionError, ClientSession, UnixConnector, web
 
 from cli.swarmd import listeners
 from cli.swarmd.listeners import Listeners, all_addresses
-from cli.swarmd.local_api import LocalApi
+from cli.swarmd.local_api import SHUTDOWN_SECONDS, LocalApi
 from cli.swarmd.options import Options
 from cli.swarmd.service_manager import unix_sockets
 
@@ -102,6 +103,33 @@ async def test_a_full_listener_does_not_lock_out_another(tmp_path, monkeypatch):
         with pytest.raises(ClientConnectionError):
             await ask(full)
         assert await ask(other) == "here"
+
+
+@pytest.mark.usefixtures("idle_time")
+async def test_open_streams_and_half_sent_requests_delay_a_stop_briefly(tmp_path: Path) -> None:
+    begun = asyncio.Semaphore(0)
+
+    async def endless(request: web.Request) -> None:
+        await web.StreamResponse().prepare(request)
+        begun.release()
+        await request.read()
+        await asyncio.Event().wait()
+
+    path, application = tmp_path / "api.sock", web.Application()
+    application.router.add_route("*", "/", endless)
+    options = Options(exec_root=tmp_path, host=(f"unix://{path}",))
+    stream = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
+    half = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n{"
+    async with AsyncExitStack() as stack:
+        async with Listeners(application, options, LocalApi()):
+            for request in (b"", stream, stream, stream, half):
+                _, writer = await asyncio.open_unix_connection(str(path))
+                stack.callback(writer.close)
+                writer.write(request)
+                if request:
+                    await begun.acquire()
+            began = time.monotonic()
+        assert SHUTDOWN_SECONDS <= time.monotonic() - began < 5
 
 
 MALFORMED = {

@@ -1,4 +1,5 @@
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -96,6 +97,21 @@ async def test_without_a_majority_nothing_is_proposed_and_it_is_said_in_dockers_
     await three.until(lambda: not leader.log.is_leader)
     with pytest.raises(NoLeaderError, match=r"The swarm does not have a leader\. It's possible"):
         await three.propose(leader, b"x")
+
+
+async def test_long_after_the_leader_was_lost_nothing_waits_for_one(three: RaftCluster) -> None:
+    leader = await three.leader()
+    for member in three.members.values():
+        if member is not leader:
+            await member.log.stop()
+    await three.until(lambda: not leader.log.is_leader)
+    await asyncio.sleep(QUICK.leader_wait_seconds)
+    began = time.monotonic()
+    with pytest.raises(NoLeaderError):
+        await three.propose(leader, b"x")
+    with pytest.raises(NoLeaderError):
+        await leader.log.up_to_date()
+    assert time.monotonic() - began < QUICK.leader_wait_seconds / 10
 
 
 async def test_all_at_once_stopped_and_started_again(three: RaftCluster) -> None:

@@ -1,11 +1,14 @@
+import asyncio
 import socket
 from collections.abc import Mapping
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from common.model.endpoint import Protocol
-from worker.balancer.published_ports import _forwardings, _stale_flows, merged
+from tests.support.fake_clock import FakeClock
+from worker.balancer.published_ports import PublishedPorts, _forwardings, _stale_flows, merged
 from worker.balancer.stale_connections import StaleConnections
 from worker.balancer.table import Backend, PublishedPort
 from worker.kernel.net.conntrack import Server
@@ -65,3 +68,19 @@ def test_what_goes_on_to_who_was_taken_out(
     assert addresses == ({socket.inet_aton(B.address)} if is_known else None)
     assert (socket.IPPROTO_UDP in protocols) is not is_known, "no UDP port has changed"
     assert socket.IPPROTO_TCP in protocols
+
+
+@pytest.mark.parametrize("taken_seconds", [0.1, 3.0, 60.0])
+async def test_a_lost_port_is_retried_within_seconds(monkeypatch, taken_seconds: float) -> None:
+    clock = FakeClock()
+    ports, free_at = PublishedPorts(None, None, clock), clock.monotonic() + taken_seconds
+
+    async def apply(_wanted):
+        return [SimpleNamespace(reason="in use")] if clock.monotonic() < free_at else []
+
+    monkeypatch.setattr(ports, "_apply", apply)
+    restoring = asyncio.ensure_future(ports._restore_proxy())
+    await clock.advance(taken_seconds - 0.01)
+    assert not restoring.done()
+    await clock.advance(6)
+    assert restoring.result() is None

@@ -123,6 +123,9 @@ async def test_nor_for_one_that_has_another_name_in_a_registry(node: Node) -> No
 async def test_an_image_by_its_digest_is_not_asked_for_again(node: Node) -> None:
     known = node.registry.add("1", [OLD])
     await node.supply.ensure(f"{NAME}@{known}", policy=None, auth="")
+    asked = node.registry.asked.total()
+    await node.supply.ensure(f"{NAME}@{known}", policy=None, auth="")
+    assert node.registry.asked.total() == asked
     node.registry.is_away = True
 
     await node.supply.ensure(f"{NAME}@{known}", policy=None, auth="")
