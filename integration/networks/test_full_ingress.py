@@ -13,10 +13,15 @@ REPLICAS = 12
 """More than an ingress network of 8 addresses has for tasks."""
 
 
-@pytest.fixture
-def cluster() -> Iterator[Cluster]:
+@pytest.fixture(
+    params=[
+        pytest.param(former_release.V0_2_0, id="0.2.0"),
+        pytest.param(former_release.FIRST, id="0.1.0", marks=pytest.mark.exhaustive),
+    ]
+)
+def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """A manager with small networks and a worker of the former release."""
-    former = former_release.checkout(former_release.FIRST)
+    former = former_release.checkout(request.param)
     with lab(f"swarmd-i{os.getpid()}", hosts=("m1", "w1")) as made:
         made["w1"].release = former
         made.start()

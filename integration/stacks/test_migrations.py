@@ -174,6 +174,7 @@ def old_host() -> Iterator[Host]:
         yield cluster["m1"]
 
 
+@pytest.mark.exhaustive
 def test_an_upgrade_does_not_run_a_completed_migration_again(
     old_host: Host, tmp_path: Path
 ) -> None:

@@ -1,4 +1,4 @@
-"""A swarm of release 0.1.0 is upgraded host by host. The tests are the steps, in order."""
+"""A swarm of release 0.1.0 is upgraded host by host."""
 
 import os
 from collections.abc import Iterator
@@ -15,12 +15,12 @@ from integration.support.host import NOT_PULLED, TODAY, Host, Release, wait_for
 TOO_OLD = "cannot be a manager: its swarmd is too old for features that this swarm has enabled"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def previous() -> Release:
     return former_release.checkout(V0_1_0)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(previous: Release) -> Iterator[Cluster]:
     """Two managers with a service that has a volume, and a spare host: all of the previous release."""
     with lab(f"swarmd-g{os.getpid()}", ("m1", "m2", "spare")) as made:
@@ -79,7 +79,7 @@ def wait_ready(cluster: Cluster, *names: str) -> None:
     wait_for("the nodes to be Ready", lambda: cluster.ready(cluster["m2"]) == set(names))
 
 
-def test_the_gate_stays_closed_while_an_old_manager_remains(cluster: Cluster) -> None:
+def step_the_gate_stays_closed_while_an_old_manager_remains(cluster: Cluster) -> None:
     old, new = cluster["m1"], cluster["m2"]
     switch(new, TODAY)
     if cluster.leader(["m2"]) != "m2":
@@ -104,7 +104,7 @@ def test_the_gate_stays_closed_while_an_old_manager_remains(cluster: Cluster) ->
     cluster["spare"].ctl("swarm", "leave", "--force")
 
 
-def test_the_gate_opens_after_the_last_upgrade(cluster: Cluster) -> None:
+def step_the_gate_opens_after_the_last_upgrade(cluster: Cluster) -> None:
     first, second = cluster["m1"], cluster["m2"]
     containers = first.ctl("ps", "--quiet").stdout
     first.ctl("node", "update", "--label-add", "a=b", "m2")  # the old release drops m2's features
@@ -115,7 +115,7 @@ def test_the_gate_opens_after_the_last_upgrade(cluster: Cluster) -> None:
     assert set(containers.split()) < set(first.ctl("ps", "--quiet").stdout.split())
 
 
-def test_a_service_of_the_previous_release_gets_revisions_without_a_restart(
+def step_a_service_of_the_previous_release_gets_revisions_without_a_restart(
     cluster: Cluster,
 ) -> None:
     manager = cluster["m1"]
@@ -136,7 +136,7 @@ def test_a_service_of_the_previous_release_gets_revisions_without_a_restart(
     assert release_of(manager) == ["RELEASE=2", "RELEASE=2"]
 
 
-def test_an_old_node_joins_as_a_worker_only(cluster: Cluster) -> None:
+def step_an_old_node_joins_as_a_worker_only(cluster: Cluster) -> None:
     manager, old = cluster["m1"], cluster["spare"]
     tokens = manager.engine.get("/swarm")["JoinTokens"]
     join = ("swarm", "join", "--advertise-addr", old.address, f"{manager.address}:2377", "--token")
@@ -158,7 +158,7 @@ def test_an_old_node_joins_as_a_worker_only(cluster: Cluster) -> None:
     manager.wait_running("plain")
 
 
-def test_a_node_that_is_downgraded_during_its_promotion_is_not_added_to_raft(
+def step_a_node_that_is_downgraded_during_its_promotion_is_not_added_to_raft(
     cluster: Cluster, previous: Release
 ) -> None:
     manager, node = cluster["m1"], cluster["spare"]
@@ -176,7 +176,7 @@ def test_a_node_that_is_downgraded_during_its_promotion_is_not_added_to_raft(
     wait_for("the features", lambda: recorded(node) == sorted(SUPPORTED))
 
 
-def test_a_downgraded_manager_leaves_its_log_alone_and_resumes_after_the_upgrade(
+def step_a_downgraded_manager_leaves_its_log_alone_and_resumes_after_the_upgrade(
     cluster: Cluster, previous: Release
 ) -> None:
     host = cluster["m1"]
@@ -194,7 +194,7 @@ def test_a_downgraded_manager_leaves_its_log_alone_and_resumes_after_the_upgrade
     wait_ready(cluster, "m1", "m2", "spare")
 
 
-def test_a_demoted_manager_can_be_rolled_back(cluster: Cluster, previous: Release) -> None:
+def step_a_demoted_manager_can_be_rolled_back(cluster: Cluster, previous: Release) -> None:
     host = cluster["spare"]
     cluster["m2"].ctl("node", "demote", "spare")
     wait_for("it to be a worker", lambda: not (host.data_root / "swarm/raft").exists())
@@ -204,7 +204,7 @@ def test_a_demoted_manager_can_be_rolled_back(cluster: Cluster, previous: Releas
     wait_ready(cluster, "m1", "m2", "spare")
 
 
-def test_a_saved_swarm_of_the_previous_release_gets_the_features(cluster: Cluster) -> None:
+def step_a_saved_swarm_of_the_previous_release_gets_the_features(cluster: Cluster) -> None:
     host = cluster["spare"]
     host.ctl("swarm", "leave")
     switch(host, TODAY)
@@ -212,3 +212,15 @@ def test_a_saved_swarm_of_the_previous_release_gets_the_features(cluster: Cluste
     host.ctl("swarm", "snapshot", "restore", "--advertise-addr", host.address, saved)
     assert [service["Spec"]["Name"] for service in host.engine.get("/services")] == ["before"]
     wait_for("the features", lambda: features(host) == list(SUPPORTED))
+
+
+@pytest.mark.exhaustive
+def test_a_swarm_is_upgraded_host_by_host(cluster: Cluster, previous: Release) -> None:
+    step_the_gate_stays_closed_while_an_old_manager_remains(cluster)
+    step_the_gate_opens_after_the_last_upgrade(cluster)
+    step_a_service_of_the_previous_release_gets_revisions_without_a_restart(cluster)
+    step_an_old_node_joins_as_a_worker_only(cluster)
+    step_a_node_that_is_downgraded_during_its_promotion_is_not_added_to_raft(cluster, previous)
+    step_a_downgraded_manager_leaves_its_log_alone_and_resumes_after_the_upgrade(cluster, previous)
+    step_a_demoted_manager_can_be_rolled_back(cluster, previous)
+    step_a_saved_swarm_of_the_previous_release_gets_the_features(cluster)

@@ -60,8 +60,15 @@ def free_port() -> int:
         return int(found.getsockname()[1])
 
 
-def test_connections_and_names_go_on_through_an_upgrade_and_back(root: Path) -> None:
-    former, port = former_release.checkout(former_release.FIRST).source, free_port()
+@pytest.mark.parametrize(
+    "commit",
+    [
+        pytest.param(former_release.V0_2_0, id="0.2.0"),
+        pytest.param(former_release.FIRST, id="0.1.0", marks=pytest.mark.exhaustive),
+    ],
+)
+def test_connections_and_names_go_on_through_an_upgrade_and_back(root: Path, commit: str) -> None:
+    former, port = former_release.checkout(commit).source, free_port()
 
     def lead(source: Path, backend: int) -> int:
         """By the swarmd of a release; the doorkeeper's pid."""

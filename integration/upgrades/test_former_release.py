@@ -22,7 +22,7 @@ LOGGED_IN = {"auths": {"https://index.docker.io/v1/": {"auth": "dXNlcjpwYXNzd29y
 """The config.json of a user who has logged in to the hub; no test asks it."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def former() -> Release:
     return former_release.checkout(former_release.FIRST)
 
@@ -123,7 +123,7 @@ def update(host: Host, service: str, *words: str, ends: str = "completed") -> No
     wait_for(f"the update to be {ends}", has_ended)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def upgraded(former: Release) -> Iterator[Upgraded]:
     with lab(f"swarmd-f{os.getpid()}", ("m1", "m2", "w1")) as cluster:
         host = cluster["m1"]
@@ -168,7 +168,7 @@ def without_empty(value: Any) -> Any:
     return value
 
 
-def test_everything_is_there_and_goes_on(upgraded: Upgraded) -> None:
+def step_everything_is_there_and_goes_on(upgraded: Upgraded) -> None:
     assert upgraded.failures == []
     assert images_of(upgraded.host) == upgraded.images
     assert {"hello:1", "hello:2", "app:1", "team/app:1", "made:1"} <= upgraded.images.keys()
@@ -178,7 +178,7 @@ def test_everything_is_there_and_goes_on(upgraded: Upgraded) -> None:
     assert without_empty(upgraded.host.tasks("hello")) == without_empty(upgraded.tasks)
 
 
-def test_containers_are_used_as_before(upgraded: Upgraded) -> None:
+def step_containers_are_used_as_before(upgraded: Upgraded) -> None:
     ctl = upgraded.host.ctl
     assert ctl("exec", "steady", "cat", "/data/file", "/changed").stdout == "kept\nchanged\n"
     assert ctl("logs", "ended").stdout == "last words\n"
@@ -191,7 +191,7 @@ def test_containers_are_used_as_before(upgraded: Upgraded) -> None:
     assert ctl("exec", "steady", "cat", "/changed").stdout == "changed\n"
 
 
-def test_services_are_scaled_updated_and_rolled_back(upgraded: Upgraded) -> None:
+def step_services_are_scaled_updated_and_rolled_back(upgraded: Upgraded) -> None:
     host = upgraded.host
     before = {task["ID"] for task in host.running("hello")}
     host.ctl("service", "scale", "--detach", "hello=3")
@@ -209,7 +209,7 @@ def test_services_are_scaled_updated_and_rolled_back(upgraded: Upgraded) -> None
     assert "version 1" in host.page()
 
 
-def test_the_former_swarmctl_commands_the_swarmd_of_today(
+def step_the_former_swarmctl_commands_the_swarmd_of_today(
     upgraded: Upgraded, former: Release
 ) -> None:
     host = upgraded.host
@@ -223,7 +223,7 @@ def test_the_former_swarmctl_commands_the_swarmd_of_today(
         host.release = TODAY
 
 
-def test_images_run_and_are_tagged_and_removed(upgraded: Upgraded) -> None:
+def step_images_run_and_are_tagged_and_removed(upgraded: Upgraded) -> None:
     ctl = upgraded.host.ctl
     assert ctl("run", "--rm", "app:1").stdout == "from a loaded image"
     assert ctl("run", "--rm", "made:1").stdout == "committed\n"
@@ -233,7 +233,7 @@ def test_images_run_and_are_tagged_and_removed(upgraded: Upgraded) -> None:
     assert not {"made:1", "made:2"} & images_of(upgraded.host).keys()
 
 
-def test_an_image_is_saved_and_pushed_once_it_is_loaded_again(
+def step_an_image_is_saved_and_pushed_once_it_is_loaded_again(
     upgraded: Upgraded, tmp_path: Path
 ) -> None:
     """The former release stored unpacked layers only, not the archives that registries have."""
@@ -251,7 +251,7 @@ def test_an_image_is_saved_and_pushed_once_it_is_loaded_again(
     assert upgraded.elsewhere.ctl("run", "--rm", "app:1").stdout == "from a loaded image"
 
 
-def test_a_saved_swarm_is_restored(upgraded: Upgraded) -> None:
+def step_a_saved_swarm_is_restored(upgraded: Upgraded) -> None:
     elsewhere = upgraded.elsewhere
     elsewhere.import_hello("1")
     elsewhere.ctl(
@@ -270,7 +270,7 @@ def test_a_saved_swarm_is_restored(upgraded: Upgraded) -> None:
     assert elsewhere.ctl("exec", container, "cat", "/run/secrets/password").stdout == SECRET
 
 
-def test_containers_start_again_after_a_power_cut(upgraded: Upgraded) -> None:
+def step_containers_start_again_after_a_power_cut(upgraded: Upgraded) -> None:
     host = upgraded.host
     host.power_cut()
     host.start()
@@ -297,7 +297,7 @@ def go_back(upgraded: Upgraded, former: Release) -> None:
     host.wait_networks()
 
 
-def test_the_former_release_starts_again(upgraded: Upgraded, former: Release) -> None:
+def step_the_former_release_starts_again(upgraded: Upgraded, former: Release) -> None:
     """It finds containers that today's supervisor runs."""
     host = upgraded.host
     assert host.engine.get("/swarm")["SwarmdFeatures"] == list(SUPPORTED)
@@ -315,12 +315,9 @@ def test_the_former_release_starts_again(upgraded: Upgraded, former: Release) ->
 # ------------------------------------------------------------------ one swarm of both releases
 
 
-@pytest.fixture(scope="module")
-def mixed(upgraded: Upgraded, former: Release) -> Cluster:
+def form_mixed(upgraded: Upgraded) -> Cluster:
     """The first manager is of the former release, another one and a worker are of today's."""
     cluster, first = upgraded.cluster, upgraded.host
-    if first.release is not former:
-        go_back(upgraded, former)
     for name in ("m2", "w1"):
         cluster[name].ctl("swarm", "leave", "--force", check=False)
         cluster[name].import_hello("1")
@@ -350,12 +347,12 @@ def check_rolling_update(cluster: Cluster, version: str, through: Host) -> None:
         assert f"version {version}" in host.page(8081)
 
 
-def test_a_former_leader_has_nodes_of_today(mixed: Cluster) -> None:
+def step_a_former_leader_has_nodes_of_today(mixed: Cluster) -> None:
     assert mixed.leader() == "m1"
     check_rolling_update(mixed, "2", through=mixed["m2"])
 
 
-def test_a_former_leader_knows_no_images_and_todays_managers_ask_registries_at_once(
+def step_a_former_leader_knows_no_images_and_todays_managers_ask_registries_at_once(
     mixed: Cluster,
 ) -> None:
     began = time.monotonic()
@@ -363,10 +360,11 @@ def test_a_former_leader_knows_no_images_and_todays_managers_ask_registries_at_o
     assert refused.stderr.strip().endswith(
         "cannot reach registry 127.0.0.1:5000: Connection refused"
     )
+    # Its cause: test_a_manager_of_a_former_release_is_not_asked_for_images in tests/worker/agent/test_session.py.
     assert time.monotonic() - began < 3
 
 
-def test_a_stack_that_a_former_manager_does_not_understand_is_refused_with_the_reason(
+def step_a_stack_that_a_former_manager_does_not_understand_is_refused_with_the_reason(
     mixed: Cluster, tmp_path: Path
 ) -> None:
     file = tmp_path / "compose.yaml"
@@ -380,7 +378,7 @@ def test_a_stack_that_a_former_manager_does_not_understand_is_refused_with_the_r
     mixed["m2"].ctl("stack", "rm", "shop")
 
 
-def test_a_manager_is_rolled_back_while_another_is_not_upgraded(
+def step_a_manager_is_rolled_back_while_another_is_not_upgraded(
     mixed: Cluster, former: Release
 ) -> None:
     host = mixed["m2"]
@@ -394,7 +392,7 @@ def test_a_manager_is_rolled_back_while_another_is_not_upgraded(
         assert host.ctl(*running).stdout == container
 
 
-def test_a_leader_of_today_has_a_former_follower(mixed: Cluster) -> None:
+def step_a_leader_of_today_has_a_former_follower(mixed: Cluster) -> None:
     """It ignores fields of a service that it does not know."""
     former, leader = mixed["m1"], mixed["m2"]
     if mixed.leader() != "m2":
@@ -410,13 +408,13 @@ def test_a_leader_of_today_has_a_former_follower(mixed: Cluster) -> None:
     check_rolling_update(mixed, "3", through=former)
 
 
-def test_a_leader_of_today_has_a_former_worker(mixed: Cluster) -> None:
+def step_a_leader_of_today_has_a_former_worker(mixed: Cluster) -> None:
     mixed["m2"].ctl("node", "demote", "m1")
     wait_for("the other to lead", lambda: mixed.leader(["m2"]) == "m2")
     check_rolling_update(mixed, "4", through=mixed["m2"])
 
 
-def test_a_former_worker_runs_an_image_whose_digest_the_client_has_added(mixed: Cluster) -> None:
+def step_a_former_worker_runs_an_image_whose_digest_the_client_has_added(mixed: Cluster) -> None:
     """It knows the image by its tag."""
     leader = mixed["m2"]
     leader.docker(
@@ -428,7 +426,7 @@ def test_a_former_worker_runs_an_image_whose_digest_the_client_has_added(mixed: 
     leader.ctl("service", "rm", "pinned")
 
 
-def test_a_former_worker_gets_no_task_whose_port_it_would_not_publish(mixed: Cluster) -> None:
+def step_a_former_worker_gets_no_task_whose_port_it_would_not_publish(mixed: Cluster) -> None:
     leader = mixed["m2"]
     leader.ctl(
         "service", "create", "--detach", "--no-resolve-image", "--name", "private", "--constraint",
@@ -438,3 +436,29 @@ def test_a_former_worker_gets_no_task_whose_port_it_would_not_publish(mixed: Clu
     wait_for("the reason", lambda: reason in str(leader.tasks("private")))
     assert reason in leader.ctl("service", "ps", "--no-trunc", "private").stdout
     leader.ctl("service", "rm", "private")
+
+
+@pytest.mark.exhaustive
+def test_a_host_is_upgraded_and_rolled_back_and_then_joined_by_nodes_of_today(
+    upgraded: Upgraded, former: Release, tmp_path: Path
+) -> None:
+    step_everything_is_there_and_goes_on(upgraded)
+    step_containers_are_used_as_before(upgraded)
+    step_services_are_scaled_updated_and_rolled_back(upgraded)
+    step_the_former_swarmctl_commands_the_swarmd_of_today(upgraded, former)
+    step_images_run_and_are_tagged_and_removed(upgraded)
+    step_an_image_is_saved_and_pushed_once_it_is_loaded_again(upgraded, tmp_path)
+    step_a_saved_swarm_is_restored(upgraded)
+    step_containers_start_again_after_a_power_cut(upgraded)
+    step_the_former_release_starts_again(upgraded, former)
+    mixed = form_mixed(upgraded)
+    step_a_former_leader_has_nodes_of_today(mixed)
+    step_a_former_leader_knows_no_images_and_todays_managers_ask_registries_at_once(mixed)
+    step_a_stack_that_a_former_manager_does_not_understand_is_refused_with_the_reason(
+        mixed, tmp_path
+    )
+    step_a_manager_is_rolled_back_while_another_is_not_upgraded(mixed, former)
+    step_a_leader_of_today_has_a_former_follower(mixed)
+    step_a_leader_of_today_has_a_former_worker(mixed)
+    step_a_former_worker_runs_an_image_whose_digest_the_client_has_added(mixed)
+    step_a_former_worker_gets_no_task_whose_port_it_would_not_publish(mixed)

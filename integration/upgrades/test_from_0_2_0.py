@@ -1,4 +1,4 @@
-"""A swarm that 0.2.0 created is partly upgraded, rolled back, and upgraded. The tests are the steps, in order.
+"""A swarm that 0.2.0 created is partly upgraded, rolled back, and upgraded.
 
 Every step checks that the stored objects and the containers are unchanged, and uses the swarm across the releases.
 """
@@ -124,7 +124,7 @@ def shop_file(swarm: Swarm, revision: int) -> str:
         "environment": {"REVISION": str(revision)},
         "ports": [f"{SHOP_PORT}:80"],
         "secrets": [{"source": "password", "target": "/www/password"}],
-        "configs": [{"source": "site", "target": "/www/site"}],
+        "configs": [{"source": "site", "target": "/www/index.html"}],
         "deploy": FAST | {"mode": "global"},
     }
     stack = {
@@ -200,7 +200,7 @@ def containers_of(cluster: Cluster) -> dict[str, Any]:
     return found
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def swarm() -> Iterator[Swarm]:
     old = former_release.checkout(V0_2_0)
     with lab(f"swarmd-v{os.getpid()}", HOSTS) as cluster:
@@ -231,7 +231,7 @@ def check_unchanged(swarm: Swarm, features: tuple[str, ...] = OLD_FEATURES) -> N
         assert features_of(manager) == features
     for node in HOSTS:
         swarm.wait_page(node, SHOP_PORT, "password", "s3cret")
-        swarm.wait_page(node, SHOP_PORT, "site", "blue")
+        swarm.wait_page(node, SHOP_PORT, "index.html", "blue")
 
 
 def check_deploy(swarm: Swarm, release: Release, manager: str) -> None:
@@ -306,8 +306,10 @@ def outdated(manager: Host) -> dict[str, list[str]]:
 # ----------------------------------------------------------------------------------- steps
 
 
-def test_an_old_leader_has_an_upgraded_follower(swarm: Swarm) -> None:
-    swarm.switch("m2", TODAY)
+def step_an_old_leader_has_an_upgraded_follower(swarm: Swarm) -> None:
+    with swarm.cluster["m2"].load(SHOP_PORT, connections=2) as load:
+        swarm.switch("m2", TODAY)
+    assert load.failures == []
     swarm.elect(swarm.old)
     check_unchanged(swarm)
     together(
@@ -321,23 +323,21 @@ def test_an_old_leader_has_an_upgraded_follower(swarm: Swarm) -> None:
     swarm.ctl(swarm.old, "m1", "swarm", "snapshot", "save", swarm.file("old.snapshot"))
 
 
-@pytest.mark.parametrize(
-    "command",
-    [
+def step_errors_are_the_same_across_releases(swarm: Swarm) -> None:
+    pairs = ((swarm.old, "m1"), (swarm.old, "m2"), (TODAY, "m1"))
+    for command in (
         ("service", "inspect", "missing"),
         ("network", "create", "--driver", "overlay", "shop_default"),
         ("secret", "rm", "shop_password"),
         ("volume", "move", "missing", "m3"),
-    ],
-    ids=" ".join,
-)
-def test_errors_are_the_same_across_releases(swarm: Swarm, command: tuple[str, ...]) -> None:
-    pairs = ((swarm.old, "m1"), (swarm.old, "m2"), (TODAY, "m1"))
-    results = [swarm.ctl(*pair, *command, check=False) for pair in pairs]
-    assert {(one.returncode, one.stderr) for one in results} == {(1, results[0].stderr)}
+    ):
+        results = [swarm.ctl(*pair, *command, check=False) for pair in pairs]
+        assert {(one.returncode, one.stderr) for one in results} == {(1, results[0].stderr)}, (
+            command
+        )
 
 
-def test_an_upgraded_leader_has_an_old_follower(swarm: Swarm) -> None:
+def step_an_upgraded_leader_has_an_old_follower(swarm: Swarm) -> None:
     swarm.switch("m3", TODAY)
     swarm.elect(TODAY)
     check_unchanged(swarm)
@@ -350,25 +350,21 @@ def test_an_upgraded_leader_has_an_old_follower(swarm: Swarm) -> None:
     assert outdated(swarm.cluster["m2"]) == {"m1": BLOCKS}
 
 
-@pytest.mark.parametrize("manager", ["m1", "m2"])
-@pytest.mark.parametrize(
-    ("feature", "label", "flags"),
-    [
+def step_a_new_feature_is_refused_until_the_last_manager_is_upgraded(swarm: Swarm) -> None:
+    for feature, label, flags in (
         ("routes", "swarmd.route", ["--route=shop.test:80"]),
         ("standby", "swarmd.volume.standby", ["--standby=1m", "--mount=src=data,dst=/data"]),
         ("standby", "swarmd.volume.standby", ["--standby=off"]),
         ("requests", "swarmd.autoscale", ["--autoscale=1:2"]),
-    ],
-)
-def test_a_new_feature_is_refused_until_the_last_manager_is_upgraded(
-    swarm: Swarm, manager: str, feature: str, label: str, flags: list[str]
-) -> None:
-    refused = swarm.ctl(TODAY, manager, "service", "create", "-d", *flags, "hello:1", check=False)
-    assert refused.returncode == 1
-    assert (f"the feature {feature}" if manager == "m2" else label) in refused.stderr
+    ):
+        create = ("service", "create", "-d", *flags, "hello:1")
+        for manager, reason in (("m1", label), ("m2", f"the feature {feature}")):
+            refused = swarm.ctl(TODAY, manager, *create, check=False)
+            assert refused.returncode == 1, (manager, flags)
+            assert reason in refused.stderr
 
 
-def test_the_upgraded_hosts_are_rolled_back(swarm: Swarm) -> None:
+def step_the_upgraded_hosts_are_rolled_back(swarm: Swarm) -> None:
     """Possible until the last manager is upgraded."""
     swarm.ctl(TODAY, "m2", "swarm", "snapshot", "save", swarm.file("new.snapshot"))
     for node in ("m2", "m3"):
@@ -383,7 +379,7 @@ def test_the_upgraded_hosts_are_rolled_back(swarm: Swarm) -> None:
     assert [one["Outcome"] for one in backups] == ["complete"] * 2
 
 
-def test_the_last_upgraded_manager_enables_the_new_features(swarm: Swarm) -> None:
+def step_the_last_upgraded_manager_enables_the_new_features(swarm: Swarm) -> None:
     for node in HOSTS:
         swarm.switch(node, TODAY)
     for host in swarm.cluster.hosts.values():
@@ -398,7 +394,7 @@ def test_the_last_upgraded_manager_enables_the_new_features(swarm: Swarm) -> Non
     wait_for("the webhook", lambda: "m1 outdated" in swarm.receiver.changes("cleared"))
 
 
-def test_the_moved_volume_and_its_backups_are_adopted_as_one_history(swarm: Swarm) -> None:
+def step_the_moved_volume_and_its_backups_are_adopted_as_one_history(swarm: Swarm) -> None:
     (history,) = swarm.cluster["m1"].engine.get("/swarmd/volumes/notes/histories")["Histories"]
     assert (history["Origin"], history["State"]) == ("adopted", "current")
     assert (sorted(one["Node"] for one in history["Copies"]), len(history["Backups"])) == (
@@ -407,17 +403,48 @@ def test_the_moved_volume_and_its_backups_are_adopted_as_one_history(swarm: Swar
     )
 
 
-def test_each_release_restores_the_snapshot_of_the_other(swarm: Swarm) -> None:
-    """Both were saved before the new features were enabled."""
+def step_a_downgraded_manager_leaves_its_log_alone_and_cannot_join_again(swarm: Swarm) -> None:
+    manager, host = swarm.cluster["m1"], swarm.cluster["m3"]
+    raft = host.data_root / "swarm/raft"
+    host.stop()
+    log = {path: path.read_bytes() for path in raft.iterdir()}
+    host.release = swarm.old
+    host.start()
+    assert host.engine.get("/info")["Swarm"]["LocalNodeState"] == "error"
+    assert {path: path.read_bytes() for path in raft.iterdir()} == log
+    host.engine.post("/swarm/leave", force="1")
+    token = wait_for("a leader", lambda: manager.engine.get("/swarm"))["JoinTokens"]["Manager"]
+    refused = host.ctl(
+        "swarm", "join", "--advertise-addr", host.address, "--token", token, f"{manager.address}:2377", check=False
+    )  # fmt: skip
+    assert refused.returncode == 1
+    assert "node m3 cannot be a manager: its swarmd is too old" in refused.stderr
 
-    def restore(host: Host, release: Release, snapshot: str) -> None:
-        host.engine.post("/swarm/leave", force="1")
-        if host.release is not release:
-            switch(host, release)
+
+def step_each_release_restores_the_snapshot_of_the_other(swarm: Swarm) -> None:
+    """Both were saved before the new features were enabled."""
+    new, old = swarm.cluster["m2"], swarm.cluster["m3"]
+    assert (new.release, old.release) == (TODAY, swarm.old)
+    new.engine.post("/swarm/leave", force="1")
+
+    def restore(host: Host, snapshot: str) -> None:
         host.ctl("swarm", "snapshot", "restore", "--advertise-addr", host.address, snapshot)
         assert known_fields(objects_of(host), swarm.objects) == swarm.objects
 
     together(
-        lambda: restore(swarm.cluster["m2"], TODAY, swarm.file("old.snapshot")),
-        lambda: restore(swarm.cluster["m3"], swarm.old, swarm.file("new.snapshot")),
+        lambda: restore(new, swarm.file("old.snapshot")),
+        lambda: restore(old, swarm.file("new.snapshot")),
     )
+    wait_for("the features", lambda: features_of(new) == SUPPORTED)
+
+
+def test_a_swarm_is_partly_upgraded_rolled_back_and_upgraded(swarm: Swarm) -> None:
+    step_an_old_leader_has_an_upgraded_follower(swarm)
+    step_errors_are_the_same_across_releases(swarm)
+    step_an_upgraded_leader_has_an_old_follower(swarm)
+    step_a_new_feature_is_refused_until_the_last_manager_is_upgraded(swarm)
+    step_the_upgraded_hosts_are_rolled_back(swarm)
+    step_the_last_upgraded_manager_enables_the_new_features(swarm)
+    step_the_moved_volume_and_its_backups_are_adopted_as_one_history(swarm)
+    step_a_downgraded_manager_leaves_its_log_alone_and_cannot_join_again(swarm)
+    step_each_release_restores_the_snapshot_of_the_other(swarm)

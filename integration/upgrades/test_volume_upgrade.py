@@ -1,10 +1,13 @@
-"""The short form of ``./test.sh chaos --only upgrade``: after an upgrade the database is pinned to the right copy."""
+"""One fixed case of ``./test.sh chaos --only upgrade``: after an upgrade the database is pinned to the right copy."""
+
+import pytest
 
 from integration.chaos.upgrade import upgrade
 from integration.support import former_release
 from integration.support.stateful import MANAGERS
 
 
+@pytest.mark.exhaustive
 def test_the_leader_is_upgraded_first_and_the_databases_worker_last() -> None:
     upgrade(
         former_release.V0_1_0,
