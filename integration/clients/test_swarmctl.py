@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.support.exhaustive import bound
 from integration.support.host import NOT_PULLED, REPOSITORY, Host, wait_for
 
 STARTS_MAX = 8
@@ -42,7 +43,8 @@ def test_a_bad_image_is_told_soon_and_fails(shared_host: Host) -> None:
     shared_host.ctl("service", "rm", "bad")
     assert done.returncode == 1
     assert "Error: No such image: nowhere:1 (" in done.stderr
-    assert time.monotonic() - began < 10
+    # In virtual time: test_a_new_service in tests/manager/status/progress/test_rollouts_and_releases.py.
+    assert time.monotonic() - began < bound(10)
 
 
 def test_a_program_that_ends_badly_fails(shared_host: Host) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.support.exhaustive import bound
 from integration.support.host import DEADLINE_SECONDS, Host, wait_for, wait_until_gone
 from integration.support.start_faults import changes, traces
 
@@ -98,7 +99,8 @@ def test_who_ignores_sigterm_is_killed_after_the_grace(host: Host) -> None:
     ).stdout.split()  # fmt: skip
     signals, times = events[::2], [int(one) / 1e9 for one in events[1::2]]
     assert signals == ["15", "9"]
-    assert 1 <= times[1] - times[0] < 8
+    # In virtual time: test_after_the_grace_everything_is_killed in tests/worker/containers/test_engine.py.
+    assert 1 <= times[1] - times[0] < bound(8)
 
 
 @pytest.mark.parametrize(("options", "left"), [((), 20), (("--init",), 0)])

@@ -19,6 +19,7 @@ from common.errors import (
     NotFoundError,
     SystemFailureError,
 )
+from integration.support.exhaustive import bound
 from integration.support.host import wait_for
 from integration.support.runtime_world import (
     BUSYBOX,
@@ -728,7 +729,9 @@ async def test_sigterm_stops_containers_in_their_own_way_and_ends_the_supervisor
     began = time.monotonic()
     os.kill(supervisor, signal.SIGTERM)
     assert not await lives_after_a_while(supervisor)
-    assert 1 <= time.monotonic() - began < 10
+    # In virtual time: test_each_has_its_own_signal_and_its_own_grace in
+    # tests/worker/runtime/supervisor/test_shutdown.py.
+    assert 1 <= time.monotonic() - began < bound(10)
     assert world.lines("polite") == ["ready", "bye"]
     assert await world.client.running() == frozenset()
     with pytest.raises(NotFoundError):  # it ended with the host, and of itself it did not

@@ -18,12 +18,17 @@ import pytest
 from integration.conftest import make_host
 from integration.support.certificates import Authority
 from integration.support.encrypted_hosts import in_namespace
+from integration.support.exhaustive import bound
 from integration.support.host import ADDRESS, REPOSITORY, Host, wait_for
 from integration.support.links import inside, run
 from integration.support.walk import below
 from worker.kernel.namespaces import in_network_namespace_at
 
-STOP_SECONDS = 10.0
+STOP_SECONDS = bound(10.0)
+"""In virtual time: test_open_streams_and_half_sent_requests_delay_a_stop_briefly in
+tests/cli/swarmd/test_listeners.py."""
+PORT_BACK_SECONDS = bound(10.0)
+"""In virtual time: test_a_lost_port_is_retried_within_seconds in tests/worker/balancer/test_published_ports.py."""
 PATCHED = """
 import {module} as patched
 {patch}
@@ -451,7 +456,9 @@ def test_a_new_userland_proxy_gets_a_port_that_is_released_late(host: Host) -> N
         wait_for("the refusal", lambda: "a published port was lost" in host.log.read_text())
     loopback = "http://127.0.0.1:8080/"
     wait_for(
-        "the page", lambda: host.inside("curl", "-sS", loopback, check=False).stdout, seconds=10
+        "the page",
+        lambda: host.inside("curl", "-sS", loopback, check=False).stdout,
+        seconds=PORT_BACK_SECONDS,
     )
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from integration.support.cluster import Cluster, lab
 from integration.support.debian_image import build
+from integration.support.exhaustive import bound
 from integration.support.host import Host, wait_for
 from integration.support.image_layouts import Layout
 from integration.support.links import inside
@@ -19,8 +20,11 @@ from tests.support.archives import directory, entry, file, symlink, tar
 HOSTS = ("m1", "w1", "w2")
 REPLICAS = 6
 PORT, NGINX_PORT = 8080, 8081
-AT_ONCE_SECONDS = 15.0
-"""For a new task whose image is here: less than any patience with a registry, also on a busy machine."""
+AT_ONCE_SECONDS = bound(15.0)
+"""For a new task whose image is here: less than any timeout of a registry.
+
+Its cause: test_an_image_by_its_digest_is_not_asked_for_again in tests/worker/images/test_pull_policy.py.
+"""
 
 
 @pytest.fixture(scope="module")
@@ -74,7 +78,7 @@ def containers(host: Host, service: str) -> set[str]:
     return {task["Status"]["ContainerStatus"]["ContainerID"] for task in host.running(service)}
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def web(manager: Host, registry: Registry, layout: Layout) -> Iterator[str]:
     """The image of the service "web", by its tag; it may be updated."""
     registry.push(layout["1"], "team/web:latest")
@@ -89,7 +93,7 @@ def web(manager: Host, registry: Registry, layout: Layout) -> Iterator[str]:
     manager.docker("service", "rm", "web")
 
 
-def test_every_node_gets_a_private_image(
+def step_every_node_gets_a_private_image(
     cluster: Cluster, manager: Host, registry: Registry, web: str
 ) -> None:
     digest = registry.digest("team/web:latest")
@@ -100,7 +104,7 @@ def test_every_node_gets_a_private_image(
         assert host.page(PORT) == "version 1"
 
 
-def test_a_deploy_on_three_nodes_counts_as_one_pull_and_a_redeploy_as_none(
+def step_a_deploy_on_three_nodes_counts_as_one_pull_and_a_redeploy_as_none(
     cluster: Cluster, manager: Host, registry: Registry, web: str
 ) -> None:
     """Docker Hub's limit counts the GETs of manifests."""
@@ -117,7 +121,7 @@ def test_a_deploy_on_three_nodes_counts_as_one_pull_and_a_redeploy_as_none(
     assert pulls == [manager.address]
 
 
-def test_a_node_without_credentials_cannot(manager: Host, registry: Registry, layout: Layout) -> None:  # fmt: skip
+def step_a_node_without_credentials_cannot(manager: Host, registry: Registry, layout: Layout) -> None:  # fmt: skip
     registry.push(layout["1"], "team/closed:1")
     image = registry.name("team/closed:1")
     asked = len(registry.requests())
@@ -134,7 +138,7 @@ def test_a_node_without_credentials_cannot(manager: Host, registry: Registry, la
     manager.docker("service", "rm", "closed")
 
 
-def test_an_update_to_the_same_tag_finds_what_it_is_now(
+def step_an_update_to_the_same_tag_finds_what_it_is_now(
     cluster: Cluster, manager: Host, registry: Registry, layout: Layout
 ) -> None:
     digest = registry.push(layout["2"], "team/web:latest")
@@ -149,14 +153,25 @@ def test_an_update_to_the_same_tag_finds_what_it_is_now(
         wait_for("the new version", lambda host=host: host.page(PORT, check=False) == "version 2")
 
 
-@pytest.mark.usefixtures("web")
-def test_a_silent_registry_disturbs_no_service(manager: Host, registry: Registry) -> None:
+def step_a_silent_registry_disturbs_no_service(manager: Host, registry: Registry) -> None:
     before, page = containers(manager, "web"), manager.page(PORT)
     with registry.silent():
         manager.docker("service", "scale", "--detach", f"web={REPLICAS + 1}")
         manager.wait_running("web", seconds=AT_ONCE_SECONDS, least=REPLICAS + 1)
         assert before < containers(manager, "web")
         assert manager.page(PORT) == page
+
+
+def test_a_service_with_a_private_image_is_deployed_updated_and_scaled(
+    cluster: Cluster, manager: Host, registry: Registry, layout: Layout, web: str
+) -> None:
+    step_every_node_gets_a_private_image(cluster, manager, registry, web)
+    step_a_deploy_on_three_nodes_counts_as_one_pull_and_a_redeploy_as_none(
+        cluster, manager, registry, web
+    )
+    step_a_node_without_credentials_cannot(manager, registry, layout)
+    step_an_update_to_the_same_tag_finds_what_it_is_now(cluster, manager, registry, layout)
+    step_a_silent_registry_disturbs_no_service(manager, registry)
 
 
 def test_a_deploy_that_starts_no_task_leaves_its_image_on_two_nodes(

@@ -1,18 +1,24 @@
-"""Hosts that lose their power under load, at default settings: the others lead to the tasks that are left."""
+"""Hosts that lose their power under load: the others lead to the tasks that are left."""
 
+import contextlib
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import pytest
 
 from integration.support.cluster import Cluster, lab
 from integration.support.host import Load, wait_for
+from integration.support.links import inside, run
 from integration.support.network_cluster import places, verify, virtual_ip
 
 MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1",)
 FAILED_SECONDS_MAX = 3.0
-"""From a host's end to the last request that fails."""
+"""From a host's end to the last request that fails.
+
+In virtual time: test_a_node_that_stops_to_answer_is_suspected_within_two_seconds_whenever_it_does in
+tests/worker/dataplane/test_failure_detector.py.
+"""
 PATIENCE_SECONDS = 1.0
 """Of each request."""
 WATCHED_SECONDS = 10.0
@@ -20,14 +26,17 @@ WATCHED_SECONDS = 10.0
 
 SPOKEN_SECONDS = 2.0
 """In which each kept connection is used again."""
+NEVER_DOWN = {"Dispatcher": {"HeartbeatPeriod": 600 * 10**9}}
+REQUESTS_IN_A_ROW = 32
+"""Enough for each of the four tasks to get one."""
 
 
-@pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
+@contextlib.contextmanager
+def swarm(spec: object = None) -> Iterator[Cluster]:
     """With a task of the service on each host, published and on a network of its own."""
     with lab(f"swarmd-h{os.getpid()}", (*MANAGERS, *WORKERS)) as made:
         made.start()
-        made.form(MANAGERS, WORKERS)
+        made.form(MANAGERS, WORKERS, spec)
         for host in made.hosts.values():
             host.import_hello("1")
         manager = made["m1"]
@@ -82,7 +91,7 @@ def lose(cluster: Cluster, lost: str) -> dict[str, float]:
     }
 
 
-def test_a_false_alarm_costs_no_connection(cluster: Cluster) -> None:
+def check_a_false_alarm_costs_no_connection(cluster: Cluster) -> None:
     """A cable that is unplugged for a moment: long enough to be noticed, too short to be down."""
     manager = cluster["m1"]
     manager.docker(
@@ -107,15 +116,37 @@ def test_a_false_alarm_costs_no_connection(cluster: Cluster) -> None:
     manager.docker("service", "rm", "kept")
 
 
-def test_requests_fail_for_less_than_three_seconds_when_a_worker_is_lost(cluster: Cluster) -> None:
-    found = lose(cluster, "w1")
-    print(found)
-    assert max(found.values()) < FAILED_SECONDS_MAX
+def check_requests_avoid(cluster: Cluster, lost: str) -> None:
+    """Cuts a host's power, and waits until no request fails at another: at its published port, and by its network."""
+    asked = next(name for name in MANAGERS if name != lost)
+    address = virtual_ip(cluster, "web", "app")
+    here = next(place for place in places(cluster, "web") if place.node == asked)
+    wait_until_probed(cluster, asked, lost)
+    cluster.power_cut(lost)
+
+    def all_succeed(enter: Sequence[str], target: str) -> bool:
+        curl = ("curl", "-fs", "--fail-early", "-m", "2", "-H", "Connection: close")
+        urls = f"http://{target}/?[1-{REQUESTS_IN_A_ROW}]"
+        return run(*enter, *curl, urls, check=False).returncode == 0
+
+    client, task = inside(here.host.client), ("nsenter", f"--net=/proc/{here.pid}/ns/net")
+    wait_for("the published port", lambda: all_succeed(client, f"{here.host.address}:8080"))
+    wait_for("the virtual address", lambda: all_succeed(task, address))
 
 
-def test_requests_fail_for_less_than_three_seconds_when_the_leader_is_lost(
-    cluster: Cluster,
-) -> None:
-    found = lose(cluster, cluster.leader())
-    print(found)
-    assert max(found.values()) < FAILED_SECONDS_MAX
+def test_requests_avoid_a_lost_worker_and_a_lost_leader_before_they_are_down() -> None:
+    with swarm(NEVER_DOWN) as cluster:
+        check_a_false_alarm_costs_no_connection(cluster)
+        check_requests_avoid(cluster, "w1")
+        check_requests_avoid(cluster, cluster.leader())
+
+
+@pytest.mark.exhaustive
+def test_at_default_settings_requests_fail_for_less_than_three_seconds() -> None:
+    with swarm() as cluster:
+        check_a_false_alarm_costs_no_connection(cluster)
+        worker = lose(cluster, "w1")
+        leader = lose(cluster, cluster.leader())
+        print(worker, leader)
+        assert max(worker.values()) < FAILED_SECONDS_MAX
+        assert max(leader.values()) < FAILED_SECONDS_MAX

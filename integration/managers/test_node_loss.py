@@ -11,18 +11,22 @@ from typing import Any
 import pytest
 
 from integration.support.cluster import Cluster, lab
+from integration.support.exhaustive import bound
 from integration.support.host import Host, wait_for
 
 WORKERS = ("w1", "w2")
-DOWN_SECONDS_MAX = 10.0
-"""With a heartbeat each second: after three of them, or twice as many where the manager was halted itself."""
-REPLACED_SECONDS_MAX = 5.0
-"""After that."""
+DOWN_SECONDS_MAX = bound(10.0)
+"""With a heartbeat each second: after three of them, or twice as many where the manager was halted itself.
+
+In virtual time: test_the_period_is_the_clusters in tests/manager/dispatcher/test_dispatcher.py.
+"""
+REPLACED_SECONDS_MAX = bound(5.0)
+"""After that. In virtual time: the first scene of tests/stories/node_loss.txt."""
 STOP_AFTER_SECONDS = 3
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
+def hosts() -> Iterator[Cluster]:
     with lab(f"swarmd-l{os.getpid()}", ("m1", *WORKERS)) as made:
         made.start()
         manager = made["m1"]
@@ -33,6 +37,15 @@ def cluster() -> Iterator[Cluster]:
             made.join(name, token, manager)
             made[name].import_hello("1")
         yield made
+
+
+@pytest.fixture
+def cluster(hosts: Cluster) -> Cluster:
+    """Without the services of other tests, and with all nodes Ready."""
+    manager = hosts["m1"]
+    manager.remove_services()
+    wait_for("all to be Ready", lambda: set(states(manager).values()) == {"ready"})
+    return hosts
 
 
 def beat_each_second(manager: Host) -> None:
@@ -79,7 +92,6 @@ def state(host: Host, container: str) -> dict[str, Any]:
 
 def test_tasks_of_a_worker_without_power_run_elsewhere_soon(cluster: Cluster) -> None:
     manager = cluster["m1"]
-    wait_for("all to be Ready", lambda: set(states(manager).values()) == {"ready"})
     create(manager, "web", "--replicas", "4")
     kept = containers(cluster["w2"], "web")
     assert len(kept) == 2
@@ -97,7 +109,6 @@ def test_tasks_of_a_worker_without_power_run_elsewhere_soon(cluster: Cluster) ->
     cluster.start("w1")
     wait_for("it to be back", lambda: states(manager)["w1"] == "ready")
     assert containers(cluster["w1"], "web") == set()
-    manager.ctl("service", "rm", "web")
 
 
 def test_a_worker_that_was_cut_off_has_no_surplus_and_a_lease_never_two_copies(
@@ -153,4 +164,3 @@ def test_status_and_deploy_fail_while_the_host_of_a_database_is_down(
         assert (done.returncode, "is down" in done.stderr) == (1, True), done.stderr
     cluster.start("w1")
     wait_for("no problems", lambda: manager.ctl("status", "shop_db", check=False).returncode == 0)
-    manager.ctl("service", "rm", "shop_db")

@@ -12,7 +12,7 @@ import pytest
 
 from cli.swarmctl.client import ApiError
 from integration.support.cluster import Cluster, lab
-from integration.support.exhaustive import IS_EXHAUSTIVE
+from integration.support.exhaustive import IS_EXHAUSTIVE, bound
 from integration.support.faults import FAULTS, Fault, padding_bytes
 from integration.support.host import wait_for
 from integration.support.workload import HISTORIES, LABEL, Registers, Settings, Workload, value_of
@@ -22,7 +22,9 @@ REGISTERS = 3
 BEFORE_SECONDS, DURING_SECONDS, AFTER_SECONDS = 0.5, 1.0, 0.5
 LOAD_SECONDS = 1.5
 WRITES_STAND_STILL_SECONDS_MAX = 30.0
-AT_ONCE_SECONDS = 1.0
+AT_ONCE_SECONDS = bound(1.0)
+"""In virtual time: test_long_after_the_leader_was_lost_nothing_waits_for_one in
+tests/manager/raft/test_three_members.py."""
 SEED = 1
 NO_LEADER = (
     "The swarm does not have a leader. It's possible that too few managers are online. "

@@ -14,16 +14,21 @@ import pytest
 
 from cli.lab.programs import environment
 from integration.support.cluster import Cluster, lab
-from integration.support.host import COMPILED, REPOSITORY, Host, wait_for
+from integration.support.exhaustive import bound
+from integration.support.host import COMPILED, REPOSITORY, Host, wait_for, wait_until_gone
 from integration.support.typist import AWAIT_SIZE, SHOW_SIZE, Typist
 
 MANAGERS = ("m1", "m2", "m3")
 PERIOD_SECONDS = 2
+READY_SECONDS_MAX = bound(3 * PERIOD_SECONDS)
+"""In virtual time: test_a_manager_that_does_not_answer_a_heartbeat_for_a_period_is_given_up in
+tests/worker/agent/test_session.py, then test_a_leader_that_does_not_answer_costs_half_a_second in
+tests/cli/swarmd/node/test_manager_connection.py."""
 TICKS = "i=0; while true; do i=$((i+1)); echo tick $i of $SLOT; sleep 0.5; done"
 
 
 @pytest.fixture(scope="module")
-def four() -> Iterator[Cluster]:
+def hosts() -> Iterator[Cluster]:
     with lab(f"swarmd-f{os.getpid()}", (*MANAGERS, "w1")) as cluster:
         cluster.start()
         cluster.form(
@@ -31,14 +36,33 @@ def four() -> Iterator[Cluster]:
         )
         for name in ("m1", "w1"):
             cluster[name].import_hello("1")
-        cluster["m1"].ctl(
-            "service", "create", "-d", "--name", "talk", "--replicas", "2", "--no-healthcheck",
-            "--constraint", "node.hostname!=m2", "--constraint", "node.hostname!=m3",
-            "--env", "SLOT={{.Task.Slot}}", "--log-driver", "json-file", "--log-opt", "env=SLOT",
-            "--entrypoint", "/bin/sh -c", "hello:1", TICKS,
-        )  # fmt: skip
-        cluster["m1"].wait_running("talk")
+        create_talk(cluster["m1"])
         yield cluster
+
+
+@pytest.fixture
+def four(hosts: Cluster) -> Cluster:
+    """With a task of the service talk on m1 and one on w1, also after a test that left w1 down."""
+    if "w1" not in hosts.running:
+        hosts.start("w1")
+        wait_for("all to be Ready", lambda: len(hosts.ready(hosts["m1"])) == 4)
+        hosts["m1"].remove_services()
+        for host in hosts.hosts.values():
+            wait_until_gone(
+                "the containers", lambda host=host: host.engine.get("/containers/json", all="1")
+            )
+        create_talk(hosts["m1"])
+    return hosts
+
+
+def create_talk(manager: Host) -> None:
+    manager.ctl(
+        "service", "create", "-d", "--name", "talk", "--replicas", "2", "--no-healthcheck",
+        "--constraint", "node.hostname!=m2", "--constraint", "node.hostname!=m3",
+        "--env", "SLOT={{.Task.Slot}}", "--log-driver", "json-file", "--log-opt", "env=SLOT",
+        "--entrypoint", "/bin/sh -c", "hello:1", TICKS,
+    )  # fmt: skip
+    manager.wait_running("talk")
 
 
 def node(cluster: Cluster, name: str, asked: str) -> dict[str, Any]:
@@ -248,7 +272,7 @@ def test_a_worker_that_is_cut_from_the_leader_stays_ready_through_another_manage
         wait_for(
             "w1 to be Ready",
             lambda: node(four, "w1", follower)["Status"]["State"] == "ready",
-            seconds=3 * PERIOD_SECONDS,
+            seconds=READY_SECONDS_MAX,
         )
         assert node(four, "w1", follower)["Status"]["Addr"] == four["w1"].address
         raw = four[follower].ctl("service", "logs", "--raw", "--tail", "1", "talk").stdout

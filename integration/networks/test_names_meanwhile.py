@@ -13,13 +13,21 @@ from typing import Any
 import pytest
 
 from integration.support.cluster import Cluster
+from integration.support.exhaustive import bound
 from integration.support.host import REPOSITORY, Host
 from integration.support.network_cluster import create, places, three_hosts
 
-ANSWERED_SECONDS_MAX = 1.0
-"""In a restart, or on a busy machine as long as swarmd is away; a resolver asks again after five."""
-KEPT_SECONDS_MAX = 4.5
-"""After a kill -9: until the next swarmd is there."""
+ANSWERED_SECONDS_MAX = bound(1.0)
+"""In a restart, or on a busy machine as long as swarmd is away; a resolver asks again after five.
+
+Its cause: test_it_answers_what_it_was_told_and_hands_on_other_questions in tests/worker/dataplane/test_dns_standby.py.
+"""
+KEPT_SECONDS_MAX = bound(4.5)
+"""After a kill -9: until the next swarmd is there.
+
+Its cause: test_what_an_earlier_swarmd_left_is_answered_until_the_managers_have_spoken in
+tests/worker/dns/test_server.py.
+"""
 
 LOOKUP = """
 import sys, time

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from integration.conftest import make_swarm
+from integration.support.exhaustive import bound
 from integration.support.host import Host, wait_for
 
 SHOP = """
@@ -116,7 +117,9 @@ def test_a_deploy_that_another_one_supersedes_fails(shop: Shop) -> None:
     ) as first:
         wait_for("the first deploy", lambda: "needs slow" in str(host.engine.get("/services")))
         assert shop.deploy("four", "open").returncode == 0
-        assert "superseded by release" in first.communicate(timeout=10)[1]
+        # In virtual time: test_a_newer_release_supersedes in
+        # tests/manager/status/progress/test_rollouts_and_releases.py.
+        assert "superseded by release" in first.communicate(timeout=bound(10))[1]
     assert (first.returncode, shop.pages()) == (1, ["four", "four"])
     host.ctl("stack", "rm", "shop")
     assert "nothing found" in host.ctl("stack", "history", "shop", check=False).stderr
