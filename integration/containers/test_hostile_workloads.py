@@ -69,11 +69,11 @@ def test_a_fork_bomb_stays_within_its_number_of_processes_and_is_killed_at_once(
 
 def test_a_memory_hog_is_killed_and_told_of(host: Host) -> None:
     since = str(int(time.time()))
-    run(host, "--name", "bad", "--memory", "16m", "tail /dev/zero")
+    made = run(host, "--name", "bad", "--memory", "16m", "tail /dev/zero").stdout.strip()
     found = ends(host)
     assert (found["OOMKilled"], found["ExitCode"]) == (True, 137)
     events = host.docker(
-        "events", "--since", since, "--until", str(int(time.time()) + 1), "--filter", "container=bad",
+        "events", "--since", since, "--until", str(int(time.time()) + 1), "--filter", f"container={made}",
         "--format", "{{.Action}}",
     ).stdout.split()  # fmt: skip
     assert "oom" in events
@@ -90,11 +90,11 @@ def test_a_flood_of_lines_is_kept_whole_and_in_order(host: Host) -> None:
 
 def test_who_ignores_sigterm_is_killed_after_the_grace(host: Host) -> None:
     since = str(int(time.time()))
-    run(host, "--name", "bad", "trap '' TERM; while :; do sleep 1; done")
+    made = run(host, "--name", "bad", "trap '' TERM; while :; do sleep 1; done").stdout.strip()
     host.docker("stop", "-t", "1", "bad")
     assert state(host)["ExitCode"] == 137
     events = host.docker(
-        "events", "--since", since, "--until", str(int(time.time()) + 1), "--filter", "container=bad",
+        "events", "--since", since, "--until", str(int(time.time()) + 1), "--filter", f"container={made}",
         "--filter", "event=kill", "--format", "{{.Actor.Attributes.signal}} {{.TimeNano}}",
     ).stdout.split()  # fmt: skip
     signals, times = events[::2], [int(one) / 1e9 for one in events[1::2]]
