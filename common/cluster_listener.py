@@ -109,8 +109,8 @@ class Caller:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterRoute:
-    """A route of the cluster listener."""
+class ClusterEndpoint:
+    """An endpoint of the cluster listener."""
 
     method: str
     path: str
@@ -123,14 +123,14 @@ Vouch = Callable[[PeerIdentity, Access], None]
 
 
 class ClusterListener:
-    """Serves the routes on one address. An async context: leaving it closes every connection, streams included."""
+    """Serves the endpoints on one address. An async context: leaving it closes every connection, streams included."""
 
     def __init__(  # noqa: PLR0913
         self,
         address: str,
         context: Callable[[], ssl.SSLContext],
         cluster_id: str,
-        routes: Iterable[ClusterRoute],
+        endpoints: Iterable[ClusterEndpoint],
         *,
         vouch: Vouch | None = None,
         clock: Clock | None = None,
@@ -142,14 +142,14 @@ class ClusterListener:
         """
         self._may_be_missing = may_be_missing
         self._address, self._context, self._cluster_id = address, context, cluster_id
-        self._routes = {(route.method, route.path): route for route in routes}
+        self._endpoints = {(endpoint.method, endpoint.path): endpoint for endpoint in endpoints}
         self._vouch = vouch
         self._clock = clock or SystemClock()
         application = web.Application(
             middlewares=[_answer_errors, self._guard], client_max_size=BODY_BYTES_MAX
         )
-        for route in self._routes.values():
-            application.router.add_route(route.method, route.path, self._handle)
+        for endpoint in self._endpoints.values():
+            application.router.add_route(endpoint.method, endpoint.path, self._handle)
         self._runner = HttpServer(
             application,
             keepalive_seconds=KEEPALIVE_SECONDS,
@@ -227,13 +227,13 @@ class ClusterListener:
         handler: Callable[[web.Request], Awaitable[web.StreamResponse]],
     ) -> web.StreamResponse:
         peer, expires_at = peer_of(request.transport), expiry_of(request.transport)
-        route = self._routes.get((request.method, request.path))
-        access = Access.NODE if route is None else route.access
+        endpoint = self._endpoints.get((request.method, request.path))
+        access = Access.NODE if endpoint is None else endpoint.access
         self._check(peer, access)
         if access is not Access.ANYONE and expires_at < self._clock.now():
             raise UnauthorizedError("the certificate expired after the connection was established")
-        if route is None:
-            raise NotFoundError("page not found", code=ErrorCode.UNKNOWN_ROUTE)
+        if endpoint is None:
+            raise NotFoundError("page not found", code=ErrorCode.UNKNOWN_ENDPOINT)
         # A listener on [::] sees an IPv4 client at a mapped address, to which no overlay packet can be sent.
         address = (request.remote or "").removeprefix("::ffff:")
         request[_CALLER] = Caller(peer=peer, address=address, expires_at=expires_at)
@@ -252,8 +252,8 @@ class ClusterListener:
             self._vouch(peer, access)
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
-        route = self._routes[request.method, request.path]
-        return await route.handler(request, request[_CALLER])
+        endpoint = self._endpoints[request.method, request.path]
+        return await endpoint.handler(request, request[_CALLER])
 
 
 _CALLER: Final = web.RequestKey("caller", Caller)

@@ -15,7 +15,8 @@ class ErrorCode(StrEnum):
 
     OTHER = "other"
     """The status code is all that is known; also stands for a code of a later release."""
-    UNKNOWN_ROUTE = "unknown-route"
+    UNKNOWN_ENDPOINT = "unknown-route"
+    """Released clients compare the value, which says route for endpoint."""
     NOT_A_MANAGER = "not-a-manager"
     NO_LEADER = "no-leader"
     OUT_OF_SEQUENCE = "out-of-sequence"
@@ -37,7 +38,7 @@ class ErrorCode(StrEnum):
 
 
 _LEGACY_MESSAGES: Final = {
-    ErrorCode.UNKNOWN_ROUTE: r"^page not found$",
+    ErrorCode.UNKNOWN_ENDPOINT: r"^page not found$",
     ErrorCode.NOT_A_MANAGER: r"^This node is not a swarm manager\.",
     ErrorCode.NO_LEADER: r"^The swarm does not have a leader\.",
     ErrorCode.RELEASE_ENDED: r"^(the release|release \d+ of stack \S+) is no longer active: ",

@@ -15,7 +15,7 @@ __all__ = [
     "LostConnectionError",
     "chosen_host",
     "current_client",
-    "is_unknown_route",
+    "is_unknown_endpoint",
     "use_client",
 ]
 DEFAULT_HOST = "unix:///run/swarmd/swarmd.sock"
@@ -33,26 +33,26 @@ def use_client(client: Client | Callable[[], Client]) -> None:
     _CLIENT.set(client)
 
 
-def is_unknown_route(error: ApiError) -> bool:
-    """Whether the daemon's release lacks the route, as opposed to an object that does not exist."""
-    return error.code is ErrorCode.UNKNOWN_ROUTE
+def is_unknown_endpoint(error: ApiError) -> bool:
+    """Whether the daemon's release lacks the endpoint, as opposed to an object that does not exist."""
+    return error.code is ErrorCode.UNKNOWN_ENDPOINT
 
 
 @contextmanager
-def on_unknown_route(message: str) -> Iterator[None]:
-    """Fails with this message if the daemon's release lacks a route that the block requests."""
+def on_unknown_endpoint(message: str) -> Iterator[None]:
+    """Fails with this message if the daemon's release lacks an endpoint that the block requests."""
     try:
         yield
     except ApiError as error:
-        if is_unknown_route(error):
+        if is_unknown_endpoint(error):
             raise failure(message) from None
         raise
 
 
 def error_line(error: ApiError) -> str:
-    """The error as swarmctl prints it, with a hint if the daemon lacks the route."""
+    """The error as swarmctl prints it, with a hint if the daemon lacks the endpoint."""
     hint = " (this daemon does not support the command: upgrade swarmd)"
-    return f"Error response from daemon: {error}{hint if is_unknown_route(error) else ''}"
+    return f"Error response from daemon: {error}{hint if is_unknown_endpoint(error) else ''}"
 
 
 def chosen_host(flag: str | None, environment: Mapping[str, str]) -> str:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
-from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_route
+from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_endpoint
 from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.status_screen import StatusScreen
@@ -33,7 +33,7 @@ class Operation(NamedTuple):
     background: str = ""
     """Printed if the user interrupts the wait or swarmd is gone: that the operation continues, and how to check."""
     fallback: Callable[[], Status] | None = None
-    """Reads the status from the routes of an older manager."""
+    """Reads the status from the endpoints of an older manager."""
     wait_seconds: float = WAIT_SECONDS
     """The longest time between two calls of ``until``."""
 
@@ -103,7 +103,7 @@ class _Reader:
         try:
             body = client.get(f"/swarmd/operations/{kind}/{name}", **query)
         except ApiError as error:
-            if not (is_unknown_route(error) and fallback):
+            if not (is_unknown_endpoint(error) and fallback):
                 raise
             return self._poll(fallback)
         self._cursor = {"after": body["Tag"], "since": repr(body["Since"])}

@@ -1,4 +1,4 @@
-"""The outcome of drains, data operations and others on a manager up to release 0.2.0, which has no status route.
+"""The outcome of drains, data operations and others on a manager up to release 0.2.0, which has no status endpoint.
 
 These functions are the ``fallback`` of ``follow``. They give the exit code and its reason, but no progress.
 """

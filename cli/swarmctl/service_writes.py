@@ -9,7 +9,7 @@ from cli.swarmctl.client import (
     Client,
     LostConnectionError,
     current_client,
-    is_unknown_route,
+    is_unknown_endpoint,
 )
 from cli.swarmctl.errors import FailureError, failure
 from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, Failover
@@ -206,9 +206,9 @@ def restored_revision(service: Json) -> int:
     return int((service.get("SwarmdRollout") or {}).get("Restores", 0))
 
 
-def require_route(error: ApiError, command: str) -> None:
-    """Explains the 404 of a manager that lacks a route of rollouts or jobs; does nothing for other errors."""
-    if is_unknown_route(error):
+def require_endpoint(error: ApiError, command: str) -> None:
+    """Explains the 404 of a manager that lacks an endpoint of rollouts or jobs; does nothing for other errors."""
+    if is_unknown_endpoint(error):
         raise failure(
             f"`swarmctl service {command}` is not supported by this manager, which runs an older release of "
             "swarmd: upgrade all managers"

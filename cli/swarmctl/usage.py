@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from cli.swarmctl.client import Client, on_unknown_route
+from cli.swarmctl.client import Client, on_unknown_endpoint
 from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags.arguments import duration
 from cli.swarmctl.flags.declaration import option
@@ -36,7 +36,7 @@ SINCE: Final = option(
 
 def history(client: Client, path: str, seconds: int | None) -> Json:
     """The usage of a service or a node, without series."""
-    with on_unknown_route("this manager does not record usage: upgrade all managers"):
+    with on_unknown_endpoint("this manager does not record usage: upgrade all managers"):
         found: Json = client.get(
             f"/swarmd/usage/{path}", seconds=str(seconds or SECONDS_MAX), points="0"
         )

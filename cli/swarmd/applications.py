@@ -8,13 +8,13 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from common.engine_api.application import engine_application
-from common.engine_api.routes import Route, restricted
+from common.engine_api.endpoints import Endpoint, restricted
 from common.errors import UnauthorizedError
 from common.events import EventLog
 from common.pki.identity import credential_id_in
 from common.system.clock import Clock
 from common.version import VERSION
-from manager.api import routes as cluster_routes
+from manager.api import endpoint_table as cluster_endpoints
 from manager.api.interfaces import SwarmNode
 from manager.api.node_proxy import NODE, node_proxy
 from manager.security.audit.log import AuditLog
@@ -41,8 +41,8 @@ class Applications:
         rng: random.Random,
     ) -> None:
         self._node, self._worker = node, worker
-        routes = cluster_routes(node, worker, events, audit, clock, rng)
-        self._routes = with_trails([*routes, *worker.routes()])
+        endpoints = cluster_endpoints(node, worker, events, audit, clock, rng)
+        self._endpoints = with_trails([*endpoints, *worker.endpoints()])
         names = Names(self._find_local)
         self._auditor = Auditor(log=audit, names=names, clock=clock, state=self._state)
 
@@ -50,21 +50,23 @@ class Applications:
         """For the socket, the listeners of ``--host``, and tunnels without a caller."""
         checks = [_refuse_credentials] if has_tls else []
         record = self._recorder(on_api_port=False)
-        return _application(self._routes, record, *checks, node_proxy(self._node))
+        return _application(self._endpoints, record, *checks, node_proxy(self._node))
 
     def for_api_port(self, gate: "Gate") -> web.Application:
         """For clients with credentials."""
-        anonymous = {key for one in self._routes if one.ruling.anonymous for key in one.endpoints}
-        routes = restricted(self._routes)
+        anonymous = {
+            key for one in self._endpoints if one.ruling.anonymous for key in one.method_paths
+        }
+        endpoints = restricted(self._endpoints)
         record = self._recorder(on_api_port=True)
-        return _application(routes, record, gate.middleware(anonymous), node_proxy(self._node))
+        return _application(endpoints, record, gate.middleware(anonymous), node_proxy(self._node))
 
     def for_tunnels(self, identify: Middleware) -> web.Application:
         """For requests that a manager forwards with the rights of a credential; they are not forwarded again."""
-        return _application(restricted(self._routes), identify)
+        return _application(restricted(self._endpoints), identify)
 
     def _recorder(self, *, on_api_port: bool) -> Middleware:
-        return Recorder(self._auditor, self._routes, NODE, on_api_port=on_api_port).middleware
+        return Recorder(self._auditor, self._endpoints, NODE, on_api_port=on_api_port).middleware
 
     def _state(self) -> State | None:
         manager = self._node.manager
@@ -86,5 +88,7 @@ def _refuse_credentials(request: web.Request, handler: Handler) -> Awaitable[web
     return handler(request)
 
 
-def _application(routes: list[Route], *middlewares: Middleware) -> web.Application:
-    return engine_application(routes, server=f"swarmd/{VERSION} (linux)", middlewares=middlewares)
+def _application(endpoints: list[Endpoint], *middlewares: Middleware) -> web.Application:
+    return engine_application(
+        endpoints, server=f"swarmd/{VERSION} (linux)", middlewares=middlewares
+    )

@@ -18,7 +18,7 @@ from cli.swarmd.node.swarm_node import SwarmNode
 from cli.swarmd.options import RELOADABLE, Options, parse_arguments
 from cli.swarmd.pidfile import PidFile
 from cli.swarmd.service_manager import READY, STOPPING, ServiceManager, unix_sockets
-from common.engine_api.routes import lazily
+from common.engine_api.endpoints import lazily
 from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random

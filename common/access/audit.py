@@ -1,4 +1,4 @@
-"""The audit action of a route, and what its handler reports to the audit log beyond the status."""
+"""The audit action of an endpoint, and what its handler reports to the audit log beyond the status."""
 
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """The audit action of a route. The first word of ``name`` is the type of the object in the path."""
+    """The audit action of an endpoint. The first word of ``name`` is the type of the object in the path."""
 
     name: str
     """``{action}`` stands for the variable of the path with that name."""
@@ -74,7 +74,7 @@ class RequestAudit(Protocol):
     def set_done(self, action: str = "") -> None:
         """Reports that the request has done its work, even if its response is an error.
 
-        ``action`` replaces the name of the route's action.
+        ``action`` replaces the name of the endpoint's action.
         """
         ...
 

@@ -1,4 +1,4 @@
-"""The ruling of a route: which roles may call it, and the check that runs before its handler."""
+"""The ruling of an endpoint: which roles may call it, and the check that runs before its handler."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -23,7 +23,7 @@ Guard = Callable[[web.Request, Caller], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ruling:
-    """Who may call a route besides ``admin``. With a guard, the role may call it if the guard passes."""
+    """Who may call an endpoint besides ``admin``. With a guard, the role may call it if the guard passes."""
 
     view: bool | Guard = False
     deploy: bool | Guard = False

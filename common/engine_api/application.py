@@ -1,4 +1,4 @@
-"""The aiohttp application of the Engine API: versioned routes, headers, and errors as ``{"message": …}``."""
+"""The aiohttp application of the Engine API: versioned endpoints, headers, and errors as ``{"message": …}``."""
 
 import asyncio
 import logging
@@ -57,17 +57,20 @@ log = logging.getLogger("swarmd.api")
 
 
 def engine_application(
-    routes: Iterable[web.AbstractRouteDef], *, server: str, middlewares: Iterable[Middleware] = ()
+    endpoints: Iterable[web.AbstractRouteDef],
+    *,
+    server: str,
+    middlewares: Iterable[Middleware] = (),
 ) -> web.Application:
-    """Creates the application from the routes of manager and worker.
+    """Creates the application from the endpoints of manager and worker.
 
-    Routes are written without a version; each answers with and without ``/vX.YY`` before it. ``server`` is the value
+    Endpoints are written without a version; each answers with and without ``/vX.YY`` before it. ``server`` is the value
     of the ``Server`` header; ``middlewares`` run in order before a handler. Bodies are streamed: none is in memory
     unless its handler reads it (``read_json`` is bounded).
     """
     application = web.Application(middlewares=[_answer_errors, *middlewares])
-    for route in routes:
-        route.register(application.router)
+    for endpoint in endpoints:
+        endpoint.register(application.router)
     application.router.register_resource(VersionedPaths(application.router))
 
     always = {
@@ -149,7 +152,7 @@ def _response_for(request: web.Request, error: Exception) -> web.Response:
         case web.HTTPNotFound() | web.HTTPMethodNotAllowed() if request.method == "OPTIONS":
             return web.Response()  # for any path, as Docker
         case web.HTTPNotFound() | web.HTTPMethodNotAllowed():  # Docker does not distinguish them
-            return error_response(404, "page not found", ErrorCode.UNKNOWN_ROUTE)
+            return error_response(404, "page not found", ErrorCode.UNKNOWN_ENDPOINT)
         case web.RequestPayloadError():
             return error_response(400, "malformed HTTP request body")
         case web.HTTPException():

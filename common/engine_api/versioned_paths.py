@@ -1,4 +1,4 @@
-"""Routes of paths with an API version before them, such as ``/v1.41/services``."""
+"""Resolves paths with an API version before them, such as ``/v1.41/services``."""
 
 import re
 from collections.abc import Iterator

@@ -46,7 +46,7 @@ from integration.bench.dispatcher_cluster import (
 )
 from integration.bench.fresh_process import pss_bytes
 from integration.bench.told import obey
-from manager.api.cluster_api import ManagerRoutes
+from manager.api.cluster_api import ManagerEndpoints
 from manager.node import Manager
 from manager.raft.membership import RaftStatus
 from manager.raft.storage.open_storage import Storage
@@ -101,12 +101,12 @@ class Leader:
         """Takes part until it has been told everything."""
         own = self._identity
         async with asyncio.TaskGroup() as group:
-            asked = ManagerRoutes(self.manager, group.create_task, self._clock, no_engine)
-            routes = [*asked.routes(), self._links.route()]
+            asked = ManagerEndpoints(self.manager, group.create_task, self._clock, no_engine)
+            endpoints = [*asked.endpoints(), self._links.endpoint()]
             context = server_context(own.root, own.certificate, own.key)
             address = peer(self._number).address
             listener = ClusterListener(
-                address, lambda: context, CLUSTER_ID, routes, vouch=asked.vouch
+                address, lambda: context, CLUSTER_ID, endpoints, vouch=asked.vouch
             )
             async with listener:
                 await self.manager.log.start(bootstrap=is_first)

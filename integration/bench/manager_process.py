@@ -35,7 +35,7 @@ from common.protocol.upgrade import StreamTarget
 from common.system.clock import SystemClock
 from common.system.process_limits import tune_garbage_collection
 from integration.bench.told import obey
-from manager.api import routes, tell_swarm_events
+from manager.api import endpoint_table, tell_swarm_events
 from manager.node import Manager
 from manager.raft.membership import Peer
 from manager.raft.storage.open_storage import Storage
@@ -82,7 +82,7 @@ class BenchedManager:
         node.node_id = NODE_ID
         node.manager = self._manager  # type: ignore[assignment]  # the real one
         audit = AuditLog(Path("/nonexistent"), self._clock)
-        known = routes(node, FakeEngine(), events, audit, self._clock, self._rng)
+        known = endpoint_table(node, FakeEngine(), events, audit, self._clock, self._rng)
         runner = web.AppRunner(
             engine_application(known, server="swarmd/bench"),
             access_log=None,

@@ -53,7 +53,7 @@ async def listening_links(
         clock=clock,
         rng=random.Random(number),
     )
-    async with ClusterListener(peer(number).address, tls.server, CLUSTER_ID, [links.route()]):
+    async with ClusterListener(peer(number).address, tls.server, CLUSTER_ID, [links.endpoint()]):
         yield links
 
 

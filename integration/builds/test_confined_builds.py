@@ -13,7 +13,7 @@ from aiohttp import web
 
 from common.access.caller import ROOT, Caller
 from common.engine_api.application import engine_application
-from common.engine_api.routes import Route
+from common.engine_api.endpoints import Endpoint
 from common.events import EventLog
 from integration.builds.test_buildx import BUILDX, DEBIAN
 from integration.support.build_world import BUSYBOX, box_archive, build_node
@@ -31,7 +31,7 @@ from tests.support.confined_node import (
 from tests.support.fake_registries import transfers
 from tests.support.faulty_registry import FaultyRegistry, running
 from tests.support.local_node import NodeNetwork, empty_report
-from worker.api import NodeParts, routes
+from worker.api import NodeParts, endpoint_table
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
@@ -49,14 +49,14 @@ CLIENTS = {
 class World:
     socket: Path
     registry: FaultyRegistry
-    routes: list[Route]
+    endpoints: list[Endpoint]
     caller: Caller = SHOP
 
     async def build(self, caller: Caller, dockerfile: str, **query: str) -> str:
         """The output of a classic build."""
         self.caller = caller
         context = tar(file("Dockerfile", dockerfile.encode()))
-        async with api_client(self.routes) as client:
+        async with api_client(self.endpoints) as client:
             return await (await client.post("/build", data=context, params=query)).text()
 
 
@@ -77,10 +77,14 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             image_sources=lambda: sources,
             address_filter=address_filter,
         )
-        own = routes(parts, node.clock, EventLog(node.clock), transfers(node.images, node.clock))
+        own = endpoint_table(
+            parts, node.clock, EventLog(node.clock), transfers(node.images, node.clock)
+        )
         made = World(node.root / "api.sock", registry, as_caller(own, lambda _: made.caller))
         swarm = await stack.enter_async_context(api_swarm())
-        runner = web.AppRunner(engine_application([*swarm.routes(), *made.routes], server="test"))
+        runner = web.AppRunner(
+            engine_application([*swarm.endpoints(), *made.endpoints], server="test")
+        )
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
         await web.UnixSite(runner, str(made.socket)).start()

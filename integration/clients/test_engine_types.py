@@ -1,4 +1,4 @@
-"""Docker's clients decode strictly: every route answers with the types of the Engine API."""
+"""Docker's clients decode strictly: every endpoint answers with the types of the Engine API."""
 
 import base64
 import http.client
@@ -16,9 +16,9 @@ from integration.support.engine_types import NotOfTypeError, Types, lines_of
 from integration.support.host import Host, wait_for
 from integration.support.links import inside
 from integration.support.registries import PORT, Registry, running
-from manager.api.endpoints import routes as cluster_routes
+from manager.api.endpoints import endpoint_table as cluster_endpoints
 from tests.support.archives import docker_archive, file, tar
-from worker.api.endpoints import routes as node_routes
+from worker.api.endpoints import endpoint_table as node_endpoints
 
 TYPES = Types()
 OWN = (
@@ -31,7 +31,7 @@ OWN = (
     "/volumes/{name}/export",
     "/volumes/{name}/import",
 )
-"""Routes that Docker does not have, or does not describe."""
+"""Endpoints that Docker does not have, or does not describe."""
 LINES = "lines "
 
 
@@ -45,9 +45,9 @@ class Anything:
         return self
 
 
-def all_routes() -> set[str]:
+def all_endpoints() -> set[str]:
     every: Any = Anything()
-    both = [*node_routes(*[every] * 4), *cluster_routes(*[every] * 6)]
+    both = [*node_endpoints(*[every] * 4), *cluster_endpoints(*[every] * 6)]
     return {f"{one.method} {one.path.replace(':.+', '')}" for one in both}
 
 
@@ -64,15 +64,15 @@ class UnixConnection(http.client.HTTPConnection):
 
 
 class Answers:
-    """Asks one route after the other, and decodes what comes."""
+    """Asks one endpoint after the other, and decodes what comes."""
 
     def __init__(self, host: Host) -> None:
         self._path = host.socket.removeprefix("unix://")
         self.seen: set[str] = set()
 
-    def ask(self, route: str, body: object = None, *, query: Any = None, **names: str) -> Any:
-        """The decoded answer of a route whose ``{id}`` or ``{name}`` is given."""
-        method, path = route.split()
+    def ask(self, endpoint: str, body: object = None, *, query: Any = None, **names: str) -> Any:
+        """The decoded answer of an endpoint whose ``{id}`` or ``{name}`` is given."""
+        method, path = endpoint.split()
         for name, value in names.items():
             path = path.replace(f"{{{name}}}", quote(value, safe="/:"))
         data = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -86,22 +86,22 @@ class Answers:
             text = answer.read()
         finally:
             connection.close()
-        assert answer.status < 400, f"{route}: {answer.status} {text.decode()}"
-        return self._decoded(route, text)
+        assert answer.status < 400, f"{endpoint}: {answer.status} {text.decode()}"
+        return self._decoded(endpoint, text)
 
-    def _decoded(self, route: str, text: bytes) -> Any:
-        type_ = TYPES.answers[route]
-        self.seen.add(route)
+    def _decoded(self, endpoint: str, text: bytes) -> Any:
+        type_ = TYPES.answers[endpoint]
+        self.seen.add(endpoint)
         if type_ == "-":
             return text
         if type_.startswith(LINES):
             found = lines_of(text)
-            assert found, f"{route} says nothing"
+            assert found, f"{endpoint} says nothing"
             for value in found:
-                TYPES.check(value, type_.removeprefix(LINES), route)
+                TYPES.check(value, type_.removeprefix(LINES), endpoint)
             return found
         value = json.loads(text)
-        TYPES.check(value, type_, route)
+        TYPES.check(value, type_, endpoint)
         return value
 
 
@@ -113,8 +113,12 @@ def hub(shared_host: Host) -> Iterator[Registry]:
         yield registry
 
 
-def test_every_route_of_ours_has_a_type() -> None:
-    ours = {route.rstrip("/") for route in all_routes() if not route.split()[1].startswith(OWN)}
+def test_every_endpoint_of_ours_has_a_type() -> None:
+    ours = {
+        endpoint.rstrip("/")
+        for endpoint in all_endpoints()
+        if not endpoint.split()[1].startswith(OWN)
+    }
     assert ours - set(TYPES.answers) == set()
 
 
@@ -125,10 +129,10 @@ def test_every_answer_is_decoded(shared_host: Host, hub: Registry) -> None:
     _about_a_container(ask)
     _about_the_cluster(ask, shared_host)
     _about_the_node(ask)
-    typed = {route for route, type_ in TYPES.answers.items() if type_ != "-"}
+    typed = {endpoint for endpoint, type_ in TYPES.answers.items() if type_ != "-"}
     not_here = {"POST /swarm/init", "GET /images/search"}
     """One has a test below, the other asks a service that only the real hub has."""
-    assert (typed & all_routes()) - answers.seen - not_here == set()
+    assert (typed & all_endpoints()) - answers.seen - not_here == set()
 
 
 def _about_images(ask: Any, hub: Registry) -> None:

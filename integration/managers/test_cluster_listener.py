@@ -24,7 +24,7 @@ SERVER = f"""
 import asyncio, resource, sys
 from aiohttp import web
 from common.pki.files import NodeFiles
-from common.cluster_listener import Access, ClusterListener, ClusterRoute
+from common.cluster_listener import Access, ClusterListener, ClusterEndpoint
 from pathlib import Path
 
 resource.setrlimit(resource.RLIMIT_NOFILE, ({DESCRIPTORS_OF_SERVER}, {DESCRIPTORS_OF_SERVER}))
@@ -34,8 +34,8 @@ async def say(request, caller):
 
 async def main():
     context = NodeFiles(Path(sys.argv[1])).server_context()
-    routes = [ClusterRoute(method="GET", path="/hello", access=Access.NODE, handler=say)]
-    async with ClusterListener("127.0.0.1:0", lambda: context, sys.argv[2], routes) as listener:
+    endpoints = [ClusterEndpoint(method="GET", path="/hello", access=Access.NODE, handler=say)]
+    async with ClusterListener("127.0.0.1:0", lambda: context, sys.argv[2], endpoints) as listener:
         print(listener.port, flush=True)
         await asyncio.sleep(600)
 

@@ -1,6 +1,6 @@
 """The types of the Engine API, and what Docker's client makes of an answer: it decodes it strictly, as Go does.
 
-``engine_types.txt`` names each type of version 1.50 with its fields, and after ``==>`` the answer of each route:
+``engine_types.txt`` names each type of version 1.50 with its fields, and after ``==>`` the answer of each endpoint:
 
 ```
 Node = (ID str, Version ObjectVersion, CreatedAt time, …)       {T}        an object of any keys
@@ -106,7 +106,7 @@ class Types:
         self._known: dict[str, Check] = {}
         answers = (line.split(" ==> ", 1) for line in lines if " ==> " in line)
         self.answers: Mapping[str, str] = dict(answers)
-        """Type by route ("GET /nodes"); "-" where there is no body, or one that is no JSON."""
+        """Type by endpoint ("GET /nodes"); "-" where there is no body, or one that is no JSON."""
 
     def check(self, value: object, type_: str, where: str) -> None:
         """Decodes a value as that type.

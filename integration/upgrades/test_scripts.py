@@ -25,7 +25,7 @@ from integration.support.host import TODAY, Host, Release, wait_for
 
 RELEASES = {"0.1.0": V0_1_0, "0.2.0": V0_2_0}
 TYPES = Types()
-ROUTES = {
+ENDPOINTS = {
     "/services": "[Service]",
     "/tasks": "[Task]",
     "/nodes": "[Node]",
@@ -45,7 +45,7 @@ ROUTES = {
     "/swarmd/stacks/shop": "",
     "/swarmd/services/shop_web/revisions": "",
 }
-"""With Docker's type of the response; 0.1.0 lacks the routes that have none."""
+"""With Docker's type of the response; 0.1.0 lacks the endpoints that have none."""
 OBJECTS = "plain hello:1 shop_default data shop_web stuck m1 password site"
 LISTS = (
     "service ls",
@@ -189,7 +189,9 @@ def look(host: Host, texts: dict[str, tuple[int, str]], *, is_first: bool = Fals
     with ThreadPoolExecutor(2) as pool:
         results = dict(zip(commands, pool.map(ctl, commands), strict=True))
     return Seen(
-        responses={path: host.engine.get(path) for path in ROUTES if ROUTES[path] or not is_first},
+        responses={
+            path: host.engine.get(path) for path in ENDPOINTS if ENDPOINTS[path] or not is_first
+        },
         documents=dict(zip(names, json.loads(results[inspect][1]), strict=True))
         | {"info": json.loads(results[info][1])},
         lists={
@@ -240,11 +242,11 @@ def test_responses_lack_only_empty_fields_that_docker_omits(
     seen: dict[str, Seen], release: str
 ) -> None:
     missing = {}
-    for route, old in seen[release].responses.items():
-        omitted = TYPES.omitted(ROUTES[route]) if ROUTES[route] else set()
-        for path, value in lost(old, seen["today"].responses[route]).items():
+    for endpoint, old in seen[release].responses.items():
+        omitted = TYPES.omitted(ENDPOINTS[endpoint]) if ENDPOINTS[endpoint] else set()
+        for path, value in lost(old, seen["today"].responses[endpoint]).items():
             if value or path.lstrip(".") not in omitted:
-                missing[f"{route} {path}"] = value
+                missing[f"{endpoint} {path}"] = value
     assert missing == {}
 
 

@@ -43,7 +43,7 @@ Lines = AsyncGenerator[bytes, None]
 
 
 class AuditReader:
-    """The handler of the route."""
+    """The handler of the endpoint."""
 
     def __init__(self, node: SwarmNode, log: AuditLog, clock: Clock) -> None:
         self._node, self._log, self._clock = node, log, clock

@@ -13,7 +13,7 @@ from common.aio.isolated_task import run_isolated
 from common.cluster_listener import (
     Access,
     Caller,
-    ClusterRoute,
+    ClusterEndpoint,
     closed_when_expired,
     read_json_body,
 )
@@ -108,7 +108,7 @@ class MemberRequest:
     """What the member's release supports; 0.1.0 sends none."""
 
 
-class ManagerRoutes:
+class ManagerEndpoints:
     """The handlers of the cluster API; each acts for the node in the client's certificate."""
 
     def __init__(
@@ -133,26 +133,30 @@ class ManagerRoutes:
             self._ask_source,
         )
 
-    def routes(self) -> list[ClusterRoute]:
-        """The routes for the cluster listener."""
+    def endpoints(self) -> list[ClusterEndpoint]:
+        """The endpoints for the cluster listener."""
         return [
-            ClusterRoute(method="POST", path=DISPATCH, access=Access.NODE, handler=self._dispatch),
-            ClusterRoute(method="POST", path=REACHED, access=Access.NODE, handler=self._reached),
-            ClusterRoute(method="POST", path=REACH, access=Access.MANAGER, handler=self._reach),
-            ClusterRoute(method="POST", path=BLOB, access=Access.NODE, handler=self._blob),
-            ClusterRoute(method="POST", path=VOLUMES, access=Access.NODE, handler=self._volumes),
-            ClusterRoute(method="POST", path=LOGS, access=Access.MANAGER, handler=self._logs),
-            ClusterRoute(method="POST", path=CONFIRM, access=Access.MANAGER, handler=self._confirm),
-            ClusterRoute(method="POST", path=JOIN, access=Access.MANAGER, handler=self._join),
-            ClusterRoute(method="POST", path=LEAVE, access=Access.MANAGER, handler=self._leave),
+            ClusterEndpoint(
+                method="POST", path=DISPATCH, access=Access.NODE, handler=self._dispatch
+            ),
+            ClusterEndpoint(method="POST", path=REACHED, access=Access.NODE, handler=self._reached),
+            ClusterEndpoint(method="POST", path=REACH, access=Access.MANAGER, handler=self._reach),
+            ClusterEndpoint(method="POST", path=BLOB, access=Access.NODE, handler=self._blob),
+            ClusterEndpoint(method="POST", path=VOLUMES, access=Access.NODE, handler=self._volumes),
+            ClusterEndpoint(method="POST", path=LOGS, access=Access.MANAGER, handler=self._logs),
+            ClusterEndpoint(
+                method="POST", path=CONFIRM, access=Access.MANAGER, handler=self._confirm
+            ),
+            ClusterEndpoint(method="POST", path=JOIN, access=Access.MANAGER, handler=self._join),
+            ClusterEndpoint(method="POST", path=LEAVE, access=Access.MANAGER, handler=self._leave),
         ]
 
     def vouch(self, peer: PeerIdentity, access: Access) -> None:
-        """Refuses requests to manager routes from a node that was removed or demoted, even if its certificate is valid.
+        """Refuses manager endpoints to a node that was removed or demoted, even if its certificate is valid.
 
-        Routes for every node report a removal themselves, with an answer that stops the node from retrying. An unknown
+        Those for every node report a removal themselves, with an answer that stops the node from retrying. An unknown
         node is let through: this manager's store may be behind. For the same reason a removed raft member is refused
-        by the route it calls, which knows the member's id, and not here.
+        by the endpoint it calls, which knows the member's id, and not here.
 
         Raises:
             ForbiddenError: the node is no manager.
@@ -385,7 +389,7 @@ class ManagerRoutes:
 
 
 def _relayed_bytes(path: str, headers: Mapping[str, str]) -> RelayedStream:
-    """A stream of bytes to another manager's route."""
+    """A stream of bytes to another manager's endpoint."""
     bounds = byte_stream.BOUNDS
     return RelayedStream(
         path=path, protocol=BYTES, agent_end=bounds, manager_end=bounds, headers=headers

@@ -1,6 +1,6 @@
-"""The failure history in the API. It has log lines, so its routes have the ruling of ``…/logs``.
+"""The failure history in the API. It has log lines, so its endpoints have the ruling of ``…/logs``.
 
-Docker's routes include it only with ``history=1``: Docker's clients expect a deleted task to be gone.
+Docker's endpoints include it only with ``history=1``: Docker's clients expect a deleted task to be gone.
 """
 
 from collections.abc import Iterator

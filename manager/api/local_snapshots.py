@@ -1,4 +1,4 @@
-"""``/swarmd/snapshots``: this manager's local snapshots. Both routes work without a Raft log."""
+"""``/swarmd/snapshots``: this manager's local snapshots. Both endpoints work without a Raft log."""
 
 from aiohttp import web
 

@@ -223,7 +223,7 @@ def _kind_of(request: web.Request) -> OperationKind:
     kind = kind_named(name)
     if kind is None:
         raise NotFoundError(
-            f"unknown kind of operation: {name[:100]}", code=ErrorCode.UNKNOWN_ROUTE
+            f"unknown kind of operation: {name[:100]}", code=ErrorCode.UNKNOWN_ENDPOINT
         )
     if caller.is_confined and not kind.allows_deploy_role:
         raise needs_admin(caller, f"the status of a {name}")

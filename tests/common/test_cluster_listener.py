@@ -16,8 +16,8 @@ import common.cluster_listener as module
 from common.cluster_listener import (
     Access,
     Caller,
+    ClusterEndpoint,
     ClusterListener,
-    ClusterRoute,
     read_json_body,
 )
 from common.errors import ForbiddenError, SystemFailureError
@@ -47,20 +47,20 @@ async def broken(_request: web.Request, _caller: Caller) -> web.Response:
     raise RuntimeError("a secret")
 
 
-ROUTES = [
-    ClusterRoute(method="GET", path="/ca/root", access=Access.ANYONE, handler=say),
-    ClusterRoute(method="POST", path="/ca/certificate", access=Access.ANYONE, handler=read),
-    ClusterRoute(method="POST", path="/dispatch", access=Access.NODE, handler=say),
-    ClusterRoute(method="POST", path="/raft", access=Access.MANAGER, handler=say),
-    ClusterRoute(method="POST", path="/raft/join", access=Access.MANAGER, handler=say),
-    ClusterRoute(method="GET", path="/broken", access=Access.MANAGER, handler=broken),
+ENDPOINTS = [
+    ClusterEndpoint(method="GET", path="/ca/root", access=Access.ANYONE, handler=say),
+    ClusterEndpoint(method="POST", path="/ca/certificate", access=Access.ANYONE, handler=read),
+    ClusterEndpoint(method="POST", path="/dispatch", access=Access.NODE, handler=say),
+    ClusterEndpoint(method="POST", path="/raft", access=Access.MANAGER, handler=say),
+    ClusterEndpoint(method="POST", path="/raft/join", access=Access.MANAGER, handler=say),
+    ClusterEndpoint(method="GET", path="/broken", access=Access.MANAGER, handler=broken),
 ]
 
 
 @pytest.fixture
 async def listener(tmp_path: Path) -> AsyncIterator[ClusterListener]:
     context = files_of(tmp_path, MANAGER).server_context()
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES) as made:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS) as made:
         yield made
 
 
@@ -128,7 +128,7 @@ async def test_an_ipv4_client_of_an_ipv6_listener_has_its_ipv4_address(tmp_path:
     callers.clear()
     context = files_of(tmp_path, MANAGER).server_context()
     address = "[::ffff:127.0.0.1]:0"
-    async with ClusterListener(address, lambda: context, CLUSTER_ID, ROUTES) as listener:
+    async with ClusterListener(address, lambda: context, CLUSTER_ID, ENDPOINTS) as listener:
         await ask(listener, client_of(tmp_path, WORKER), "POST", "/dispatch")
     assert callers == [Caller(peer=WORKER, address="127.0.0.1")]
 
@@ -209,7 +209,7 @@ async def test_the_cluster_may_know_better_than_a_certificate(tmp_path: Path) ->
 
     context = files_of(tmp_path, MANAGER).server_context()
     async with ClusterListener(
-        "127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES, vouch=vouch
+        "127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS, vouch=vouch
     ) as listener:
         client = client_of(tmp_path, MANAGER)
         assert (await ask(listener, client, "POST", "/dispatch"))[0] == 200
@@ -223,7 +223,7 @@ async def test_a_certificate_that_has_run_out_since_the_connection_was_made_coun
     context = files_of(tmp_path, MANAGER).server_context()
     clock = FakeClock(NOW + DECADES)
     async with ClusterListener(
-        "127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES, clock=clock
+        "127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS, clock=clock
     ) as listener:
         status, text = await ask(listener, client_of(tmp_path, MANAGER), "POST", "/dispatch")
     assert (status, "certificate expired" in text) == (401, True)
@@ -232,7 +232,7 @@ async def test_a_certificate_that_has_run_out_since_the_connection_was_made_coun
 async def test_another_certificate_is_shown_from_then_on(tmp_path: Path) -> None:
     files = files_of(tmp_path, MANAGER)
     context = files.server_context()
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES) as listener:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS) as listener:
         files.write(credentials(identity("manager1", Role.WORKER)))
         load_identity(context, files.certificate, files.key)
         with pytest.raises(aiohttp.ClientConnectorCertificateError, match="swarm-manager"):
@@ -308,7 +308,7 @@ async def test_whoever_says_nothing_or_half_of_it_is_cut_off(
 ) -> None:
     monkeypatch.setattr(module, "KEEPALIVE_SECONDS", 0.1)
     context = files_of(tmp_path, MANAGER).server_context()
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES) as listener:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS) as listener:
         reader, writer = await connected(listener, client_of(tmp_path, WORKER))
         writer.write(beginning)
         assert await ended(reader)
@@ -321,7 +321,7 @@ async def test_whoever_only_connects_is_cut_off(
     """Slowloris on the handshake: nobody waits for it, and others are let in meanwhile."""
     monkeypatch.setattr(module, "HANDSHAKE_SECONDS", 0.3)
     context = files_of(tmp_path, MANAGER).server_context()
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES) as listener:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS) as listener:
         slow = [await asyncio.open_connection("127.0.0.1", listener.port) for _ in range(20)]
         for _, writer in slow:
             writer.write(b"\x16\x03\x01")  # the beginning of a hello, and no more
@@ -337,7 +337,7 @@ async def test_one_address_cannot_hold_all_handshakes(
 ) -> None:
     monkeypatch.setattr(module, "HANDSHAKES_PER_ADDRESS_MAX", 4)
     context = files_of(tmp_path, MANAGER).server_context()
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES) as listener:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS) as listener:
         opened = [await asyncio.open_connection("127.0.0.1", listener.port) for _ in range(6)]
         assert [await ended(reader) for reader, _ in opened[4:]] == [True, True]
         for _, writer in opened:
@@ -365,7 +365,7 @@ async def test_strangers_do_not_take_the_places_of_nodes(
     monkeypatch.setattr(module, "STRANGERS_MAX", 3)
     context = files_of(tmp_path, MANAGER).server_context()
     stranger, node = client_of(tmp_path, None), client_of(tmp_path, WORKER)
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES) as listener:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS) as listener:
         opened = [await connected(listener, stranger) for _ in range(3)]
         assert [await lives(*one) for one in opened] == [True, True, True]
         surplus = await connected(listener, stranger)
@@ -385,7 +385,7 @@ async def test_one_node_has_a_few_places(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(module, "CONNECTIONS_PER_NODE_MAX", 2)
     context = files_of(tmp_path, MANAGER).server_context()
     one, other = client_of(tmp_path, WORKER), client_of(tmp_path, MANAGER)
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES) as listener:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS) as listener:
         opened = [await connected(listener, one) for _ in range(3)]
         assert [await lives(*each) for each in opened] == [True, True, False]
         opened.append(await connected(listener, other))
@@ -401,7 +401,7 @@ async def test_a_thousand_connections_are_bounded(
     monkeypatch.setattr(module, "CONNECTIONS_MAX", 10)
     monkeypatch.setattr(module, "HANDSHAKES_MAX", 5)
     context = files_of(tmp_path, MANAGER).server_context()
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES) as listener:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, ENDPOINTS) as listener:
         open_connections, most = [], 0
         for number in range(1_000):
             open_connections.append(await asyncio.open_connection("127.0.0.1", listener.port))

@@ -15,7 +15,7 @@ from integration.support.host import REPOSITORY
 
 FIRST, SECOND, THIRD = RELEASES = ("1f96696", "58baf7b", "eb62412")
 MESSAGES = [
-    (ErrorCode.UNKNOWN_ROUTE, FIRST, "page not found", ""),
+    (ErrorCode.UNKNOWN_ENDPOINT, FIRST, "page not found", ""),
     (ErrorCode.NOT_A_MANAGER, FIRST, "This node is not a swarm manager. ", ""),
     (
         ErrorCode.NO_LEADER,

@@ -12,8 +12,8 @@ Client = TestClient[web.Request, web.Application]
 
 
 @asynccontextmanager
-async def api_client(routes: Iterable[web.AbstractRouteDef]) -> AsyncIterator[Client]:
-    """A client of an application made of these routes."""
-    application = engine_application(routes, server="swarmd/test")
+async def api_client(endpoints: Iterable[web.AbstractRouteDef]) -> AsyncIterator[Client]:
+    """A client of an application made of these endpoints."""
+    application = engine_application(endpoints, server="swarmd/test")
     async with TestClient(TestServer(application)) as client:
         yield client

@@ -15,7 +15,7 @@ from cli.swarmd.local_api import api_runner
 from common.access.audit import quiet
 from common.access.rulings import ADMIN_ONLY, ANY_ROLE
 from common.engine_api.application import engine_application
-from common.engine_api.routes import LOCAL, Route, restricted
+from common.engine_api.endpoints import LOCAL, Endpoint, restricted
 from common.errors import UnavailableError
 from common.features import SUPPORTED
 from common.model.access import ApiSettings
@@ -117,7 +117,7 @@ class OpenPort:
 
 @asynccontextmanager
 async def open_port(directory: Path) -> AsyncIterator[OpenPort]:
-    """The port is open, with the extra routes ``GET /endless``, ``GET /broken`` and ``POST /upload``."""
+    """The port is open, with the extra endpoints ``GET /endless``, ``GET /broken`` and ``POST /upload``."""
     async with api_swarm() as swarm, asyncio.TaskGroup() as group:
         made, root = OpenPort(swarm, directory), new_root(NOW)
         swarm.manager.standing = {NODE_ID: standing("127.0.0.1", leader=True)}
@@ -127,15 +127,15 @@ async def open_port(directory: Path) -> AsyncIterator[OpenPort]:
             api=ApiSettings(port=free_port()),
         )
         gate = Gate(swarm.store, lambda: swarm.manager.leads, NODE_ID, swarm.clock)
-        routes = [
-            *swarm.routes(),
-            Route("GET /endless", _endless, ANY_ROLE, quiet("test"), LOCAL),
-            Route("GET /broken", _broken, ADMIN_ONLY, quiet("test"), LOCAL),
-            Route("POST /upload", _upload, ADMIN_ONLY, quiet("test"), LOCAL),
+        endpoints = [
+            *swarm.endpoints(),
+            Endpoint("GET /endless", _endless, ANY_ROLE, quiet("test"), LOCAL),
+            Endpoint("GET /broken", _broken, ADMIN_ONLY, quiet("test"), LOCAL),
+            Endpoint("POST /upload", _upload, ADMIN_ONLY, quiet("test"), LOCAL),
         ]
-        anonymous = {key for one in routes if one.ruling.anonymous for key in one.endpoints}
+        anonymous = {key for one in endpoints if one.ruling.anonymous for key in one.method_paths}
         application = engine_application(
-            restricted(routes), server="test", middlewares=[gate.middleware(anonymous)]
+            restricted(endpoints), server="test", middlewares=[gate.middleware(anonymous)]
         )
         runner = api_runner(application)
         await runner.setup()

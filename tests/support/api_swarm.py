@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from common.engine_api.routes import Route
+from common.engine_api.endpoints import Endpoint
 from common.events import EventLog
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
-from manager.api import routes
+from manager.api import endpoint_table
 from manager.security.audit.log import AuditLog
 from manager.store.changes import Create
 from manager.store.kinds import StoredObject
@@ -43,9 +43,11 @@ class ApiSwarm:
     def store(self) -> Store:
         return self.manager.store
 
-    def routes(self, seed: int = 7) -> list[Route]:
+    def endpoints(self, seed: int = 7) -> list[Endpoint]:
         audit = AuditLog(Path("/nonexistent"), self.clock)
-        return routes(self.node, self.engine, self.events, audit, self.clock, random.Random(seed))
+        return endpoint_table(
+            self.node, self.engine, self.events, audit, self.clock, random.Random(seed)
+        )
 
     async def init(self) -> None:
         answer = await self.client.post("/swarm/init", json={})
@@ -116,7 +118,7 @@ async def api_swarm(*, is_manager: bool = True) -> AsyncIterator[ApiSwarm]:
     """The API of a node that is, unless told otherwise, a swarm of its own."""
     clock = FakeClock(NOW)
     swarm = ApiSwarm(clock, FakeNode(clock), FakeEngine(), EventLog(clock))
-    async with api_client(swarm.routes()) as client:
+    async with api_client(swarm.endpoints()) as client:
         swarm.client = client
         if is_manager:
             await swarm.init()

@@ -1,4 +1,4 @@
-"""A node's routes behind their rulings, with callers that a test names, and a registry on loopback."""
+"""A node's endpoints behind their rulings, with callers that a test names, and a registry on loopback."""
 
 import gzip
 import json
@@ -13,7 +13,7 @@ from aiohttp import ClientTimeout, web
 
 from common.access.caller import Caller, NodeScope
 from common.access.rulings import CALLER
-from common.engine_api.routes import Route, restricted
+from common.engine_api.endpoints import Endpoint, restricted
 from common.images.oci import OCI_CONFIG, manifest_of
 from common.model.access import AccessRole, Rights
 from common.system.clock import SystemClock
@@ -53,17 +53,19 @@ def deployer(
     )
 
 
-def as_caller(routes: Iterable[Route], caller: Callable[[web.Request], Caller]) -> list[Route]:
-    """The restricted routes, with the caller set as the gate does."""
+def as_caller(
+    endpoints: Iterable[Endpoint], caller: Callable[[web.Request], Caller]
+) -> list[Endpoint]:
+    """The restricted endpoints, with the caller set as the gate does."""
 
-    def identified(route: Route) -> Route:
+    def identified(endpoint: Endpoint) -> Endpoint:
         async def handler(request: web.Request) -> web.StreamResponse:
             request[CALLER] = caller(request)
-            return await route.handler(request)
+            return await endpoint.handler(request)
 
-        return replace(route, handler=handler)
+        return replace(endpoint, handler=handler)
 
-    return [identified(route) for route in restricted(routes)]
+    return [identified(endpoint) for endpoint in restricted(endpoints)]
 
 
 def publish(registry: FaultyRegistry, tag: str, content: bytes = b"public") -> str:
@@ -141,6 +143,6 @@ async def confined_node(root: Path) -> AsyncIterator[ConfinedNode]:
         local_node(root, lambda: sources, address_filter) as node,
         image_sources(node.images, root) as (sources, registry),
     ):
-        routes = as_caller(node.routes, lambda it: callers[int(it.headers["X-Test-Caller"])])
-        async with api_client(routes) as client:
+        endpoints = as_caller(node.endpoints, lambda it: callers[int(it.headers["X-Test-Caller"])])
+        async with api_client(endpoints) as client:
             yield ConfinedNode(node, client, registry, callers)

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Never
 
+from common.engine_api.endpoints import Endpoint
 from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import find_network
-from common.engine_api.routes import Route
 from common.errors import ForbiddenError
 from common.events import EventLog
 from common.model.container_spec import ContainerSpec, Driver
@@ -22,7 +22,7 @@ from tests.support.fake_clock import FakeClock
 from tests.support.fake_machinery import FakeNetworks, FakeRuntime
 from tests.support.fake_ports import FakePorts
 from tests.support.fake_registries import FakeRegistries, transfers
-from worker.api import NodeParts, routes
+from worker.api import NodeParts, endpoint_table
 from worker.api.interfaces import ApiDependencies as Around
 from worker.api.networks import OwnNetworks
 from worker.build.context.kept import KeptFiles
@@ -102,7 +102,7 @@ class Node:
     images: ImageStore
     registries: FakeRegistries
     builder: FakeBuilder
-    routes: list[Route]
+    endpoints: list[Endpoint]
     filled: list[str]
     """The targets of the volumes that were to be filled from an image."""
     parts: NodeParts
@@ -187,7 +187,7 @@ async def local_node(
             image_sources=image_sources,
             address_filter=address_filter,
         )
-        table = routes(parts, clock, events, handlers)
+        table = endpoint_table(parts, clock, events, handlers)
         async with api_client(table) as client:
             yield Node(
                 client,

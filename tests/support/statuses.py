@@ -5,7 +5,7 @@ from typing import Any
 from common.operation import OperationState, Status, to_json
 from tests.support.unix_api import Answer
 
-NO_ROUTE = Answer(status=404, body={"message": "page not found"})
+NO_ENDPOINT = Answer(status=404, body={"message": "page not found"})
 """The response of an older manager."""
 NO_LEADER = Answer(status=503, body={"message": "no leader"})
 SINCE = 1000.5

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from aiohttp import web
 
-from common.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
+from common.cluster_listener import Access, Caller, ClusterEndpoint, ClusterListener
 from common.model.node import Role
 from common.pki.authority import Root
 from common.pki.identity import PeerIdentity
@@ -24,10 +24,10 @@ BOUNDS = StreamBounds(frame_bytes_max=1 << 20, buffer_bytes_max=1 << 20, silence
 
 @asynccontextmanager
 async def listening(
-    directory: Path, routes: Iterable[ClusterRoute], server: PeerIdentity = MANAGER
+    directory: Path, endpoints: Iterable[ClusterEndpoint], server: PeerIdentity = MANAGER
 ) -> AsyncIterator[ClusterListener]:
     context = files_of(directory, server).server_context()
-    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, routes) as listener:
+    async with ClusterListener("127.0.0.1:0", lambda: context, CLUSTER_ID, endpoints) as listener:
         yield listener
 
 
@@ -44,13 +44,13 @@ def client_of(
 
 def accepting(
     use: Callable[[FramedStream], None], access: Access = Access.NODE, path: str = "/stream"
-) -> ClusterRoute:
+) -> ClusterEndpoint:
     async def handle(request: web.Request, _caller: Caller) -> web.StreamResponse:
         stream = accept(request, PROTOCOL, BOUNDS)
         use(stream)
         return await serve(stream)
 
-    return ClusterRoute(method="POST", path=path, access=access, handler=handle)
+    return ClusterEndpoint(method="POST", path=path, access=access, handler=handle)
 
 
 async def dialled(

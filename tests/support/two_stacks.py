@@ -14,7 +14,7 @@ from common.access.caller import Caller
 from common.access.grants import checked_rights
 from common.access.rulings import CALLER
 from common.engine_api.application import engine_application
-from common.engine_api.routes import restricted
+from common.engine_api.endpoints import restricted
 from common.features import SUPPORTED
 from common.model.access import AccessRole, Rights
 from common.model.stack import STACK_LABEL
@@ -149,7 +149,7 @@ async def two_stacks() -> AsyncIterator[TwoStacks]:
         swarm = TwoStacks(root)
         for stack in ("shop", "billing"):
             await swarm.populate(stack)
-        guarded = restricted(root.routes(seed=8))
+        guarded = restricted(root.endpoints(seed=8))
         application = engine_application(guarded, server="test", middlewares=[identify])
         async with TestClient(TestServer(application)) as swarm.client:
             yield swarm

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from common.engine_api.routes import Route
+from common.engine_api.endpoints import Endpoint
 from tests.support.api_client import Client, api_client
 from tests.support.api_swarm import ApiSwarm, api_swarm, task_of
 from tests.support.local_node import Node, local_node
@@ -19,14 +19,14 @@ DATA = base64.b64encode(b"data").decode()
 @dataclass
 class WholeApi:
     client: Client
-    routes: list[Route]
+    endpoints: list[Endpoint]
     swarm: ApiSwarm
     node: Node
     references: dict[str, str]
-    """An existing object, by the first part of its routes' paths."""
+    """An existing object, by the first part of its endpoints' paths."""
 
     def path(self, template: str) -> str:
-        """The path of a route, about the existing object of its kind."""
+        """The path of an endpoint, about the existing object of its kind."""
         reference = self.references.get(template.removeprefix("/swarmd").split("/")[1], "none")
         parts = (reference if part.startswith("{") else part for part in template.split("/"))
         return "/".join(parts)
@@ -36,7 +36,7 @@ class WholeApi:
 async def whole_api(root: Path) -> AsyncIterator[WholeApi]:
     async with api_swarm() as swarm, local_node(root) as node:
         swarm.engine.own_networks = node.networks  # type: ignore[assignment]  # the real ones
-        routes = [*swarm.routes(), *node.routes]
+        endpoints = [*swarm.endpoints(), *node.endpoints]
         await node.load()
         await swarm.create()
         task = task_of(swarm.service(), 1)
@@ -48,7 +48,7 @@ async def whole_api(root: Path) -> AsyncIterator[WholeApi]:
             "tasks": task.id,
             "nodes": swarm.node.node_id,
         }
-        async with api_client(routes) as client:
+        async with api_client(endpoints) as client:
             for kind, more in (
                 ("secrets", {"Data": DATA}),
                 ("configs", {"Data": DATA}),
@@ -58,7 +58,7 @@ async def whole_api(root: Path) -> AsyncIterator[WholeApi]:
                 answer = await client.post(f"/{kind}/create", json={"Name": "one", **more})
                 assert answer.status == 201, await answer.text()
                 references[kind] = "one"
-            yield WholeApi(client, routes, swarm, node, references)
+            yield WholeApi(client, endpoints, swarm, node, references)
 
 
 def with_field(body: Any, path: str, value: object) -> Any:
@@ -142,4 +142,4 @@ QUERY_PARAMETERS = {
     "POST /configs/{id}/update": "version",
     "GET /plugins": "filters",
 }
-"""Those of the Engine API 1.50, by route; ``POST /build`` has its own tests."""
+"""Those of the Engine API 1.50, by endpoint; ``POST /build`` has its own tests."""

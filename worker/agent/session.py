@@ -153,7 +153,7 @@ class SessionLoop:
             session = await self._run_session()
             if session is not None and session.is_open:
                 waits = self._backoff()
-                # The rest of the grace period is needed to find another route. Nodes do not time out together.
+                # The rest of the grace period is needed to find another manager. Nodes do not time out together.
                 if session.has_timed_out:
                     continue
                 await clock.sleep(rng.uniform(0.0, FAILOVER_SHARE * self._period_seconds))

@@ -1,4 +1,4 @@
-"""The routing table of the local half of the Engine API.
+"""The endpoint table of the local half of the Engine API.
 
 Every guard attaches the role's ``Policy`` to the request. Handlers ask it to filter lists, and about request bodies and
 image names, which they alone parse.
@@ -15,9 +15,9 @@ from aiohttp.typedefs import Handler
 from common.access.audit import Action, Kind, change, quiet, transfer
 from common.access.caller import Caller
 from common.access.rulings import ADMIN_ONLY, Guard, Ruling
+from common.engine_api.endpoints import LOCAL, Endpoint, lazily
 from common.engine_api.http import json_response
 from common.engine_api.network_report import REPORT_PATH, NetworkReport, to_json
-from common.engine_api.routes import LOCAL, Route, lazily
 from common.events import EventLog
 from common.system.clock import Clock
 from common.system.lazy_import import LazyPackage
@@ -78,8 +78,10 @@ class NodeParts:
     """Like ``image_sources``, it is called only when a credential is used."""
 
 
-def routes(parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfers) -> list[Route]:
-    """The routes, without a version, for ``common.engine_api.application``."""
+def endpoint_table(
+    parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfers
+) -> list[Endpoint]:
+    """The endpoints, without a version, for ``common.engine_api.application``."""
     images, engine, network, volumes = parts.images, parts.engine, parts.network, parts.volumes
     image = lazily(lambda: worker.api.images.Images(images, engine, transfers))
     image_list = lazily(lambda: worker.api.image_list.ImageList(images, clock))
@@ -157,79 +159,81 @@ def routes(parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfer
     remove_volume = _deploy_if(roles, volume_guards.remove)
     return [
         # builds
-        Route("POST /build", of_client(lambda own: own.build), build, transfer("image build", "t"), LOCAL),
-        Route("POST /build/cancel", of_client(lambda own: own.cancel), deploy, change("build cancel"), LOCAL),
-        Route("POST /build/session", of_client(lambda own: own.client_session), deploy, quiet("build session"), LOCAL),
-        Route("POST /build/prune", builds.prune, ADMIN_ONLY, change("builder prune"), LOCAL),
-        Route("POST /grpc", of_client(lambda own: own.grpc), deploy, Action("build connect", Kind.CHANNEL), LOCAL),
-        Route("POST /session", of_client(lambda own: own.buildkit_session), deploy, quiet("build session"), LOCAL),
+        Endpoint("POST /build", of_client(lambda own: own.build), build, transfer("image build", "t"), LOCAL),
+        Endpoint("POST /build/cancel", of_client(lambda own: own.cancel), deploy, change("build cancel"), LOCAL),
+        Endpoint("POST /build/session", of_client(lambda own: own.client_session),
+                 deploy, quiet("build session"), LOCAL),
+        Endpoint("POST /build/prune", builds.prune, ADMIN_ONLY, change("builder prune"), LOCAL),
+        Endpoint("POST /grpc", of_client(lambda own: own.grpc), deploy, Action("build connect", Kind.CHANNEL), LOCAL),
+        Endpoint("POST /session", of_client(lambda own: own.buildkit_session), deploy, quiet("build session"), LOCAL),
         # images
-        Route("GET /images/json", image_list.list, any_role, quiet("image list"), LOCAL),
-        Route("POST /images/create", image.create,
-              deploy, transfer("image pull", "fromImage", details=("tag",)), LOCAL),
-        Route("POST /images/load", image.load, deploy, transfer("image load"), LOCAL),
-        Route("POST /images/prune", pruning.images, ADMIN_ONLY, change("image prune"), LOCAL),
-        Route("GET /images/{name:.+}/json", image.inspect, any_role, quiet("image inspect"), LOCAL),
-        Route("GET /images/{name:.+}/history", image.history, any_role, quiet("image history"), LOCAL),
-        Route("GET /images/get", image.save, deploy, transfer("image save", "names"), LOCAL),
-        Route("GET /images/search", transfers.search, deploy, quiet("image search"), LOCAL),
-        Route("GET /images/{name:.+}/get", image.save, deploy, transfer("image save"), LOCAL),
-        Route("POST /images/{name:.+}/push", transfers.push, deploy, transfer("image push", details=("tag",)), LOCAL),
-        Route("POST /images/{name:.+}/tag", image.tag, deploy, change("image tag", details=("repo", "tag")), LOCAL),
-        Route("DELETE /images/{name:.+}", image.remove, deploy, change("image remove"), LOCAL),
-        Route("POST /auth", transfers.log_in, deploy, change("registry login"), LOCAL),
-        Route("GET /distribution/{name:.+}/json", transfers.distribution, deploy, quiet("image inspect"), LOCAL),
+        Endpoint("GET /images/json", image_list.list, any_role, quiet("image list"), LOCAL),
+        Endpoint("POST /images/create", image.create,
+                 deploy, transfer("image pull", "fromImage", details=("tag",)), LOCAL),
+        Endpoint("POST /images/load", image.load, deploy, transfer("image load"), LOCAL),
+        Endpoint("POST /images/prune", pruning.images, ADMIN_ONLY, change("image prune"), LOCAL),
+        Endpoint("GET /images/{name:.+}/json", image.inspect, any_role, quiet("image inspect"), LOCAL),
+        Endpoint("GET /images/{name:.+}/history", image.history, any_role, quiet("image history"), LOCAL),
+        Endpoint("GET /images/get", image.save, deploy, transfer("image save", "names"), LOCAL),
+        Endpoint("GET /images/search", transfers.search, deploy, quiet("image search"), LOCAL),
+        Endpoint("GET /images/{name:.+}/get", image.save, deploy, transfer("image save"), LOCAL),
+        Endpoint("POST /images/{name:.+}/push", transfers.push,
+                 deploy, transfer("image push", details=("tag",)), LOCAL),
+        Endpoint("POST /images/{name:.+}/tag", image.tag, deploy, change("image tag", details=("repo", "tag")), LOCAL),
+        Endpoint("DELETE /images/{name:.+}", image.remove, deploy, change("image remove"), LOCAL),
+        Endpoint("POST /auth", transfers.log_in, deploy, change("registry login"), LOCAL),
+        Endpoint("GET /distribution/{name:.+}/json", transfers.distribution, deploy, quiet("image inspect"), LOCAL),
         # containers
-        Route("GET /containers/json", container.list, any_role, quiet("container list"), LOCAL),
-        Route("GET /containers/{id}/json", container.inspect, read_container, quiet("container inspect"), LOCAL),
-        Route("GET /containers/{id}/logs", container.logs, read_container, quiet("container logs"), LOCAL),
-        Route("POST /containers/create", lifecycle.create, ADMIN_ONLY, change("container create", "name"), LOCAL),
-        Route("POST /containers/prune", lifecycle.prune, ADMIN_ONLY, change("container prune"), LOCAL),
-        Route("POST /containers/{id}/start", lifecycle.start, ADMIN_ONLY, change("container start"), LOCAL),
-        Route("POST /containers/{id}/stop", lifecycle.stop, ADMIN_ONLY, change("container stop"), LOCAL),
-        Route("POST /containers/{id}/restart", lifecycle.restart, ADMIN_ONLY, change("container restart"), LOCAL),
-        Route("POST /containers/{id}/kill", lifecycle.kill,
-              control, change("container kill", details=("signal",)), LOCAL),
-        Route("POST /containers/{id}/pause", lifecycle.pause, ADMIN_ONLY, change("container pause"), LOCAL),
-        Route("POST /containers/{id}/unpause", lifecycle.unpause, ADMIN_ONLY, change("container unpause"), LOCAL),
-        Route("POST /containers/{id}/rename", lifecycle.rename,
-              ADMIN_ONLY, change("container rename", details=("name",)), LOCAL),
-        Route("POST /containers/{id}/resize", lifecycle.resize, control, quiet("container resize"), LOCAL),
-        Route("POST /containers/{id}/update", lifecycle.update, ADMIN_ONLY, change("container update"), LOCAL),
-        Route("POST /containers/{id}/wait", lifecycle.wait, wait, quiet("container wait"), LOCAL),
-        Route("DELETE /containers/{id:.+}", lifecycle.remove, ADMIN_ONLY, change("container remove"), LOCAL),
-        Route("GET /containers/{id}/top", container.top, top, quiet("container top"), LOCAL),
-        Route("GET /containers/{id}/stats", stats.stats, read_container, quiet("container stats"), LOCAL),
-        Route("POST /containers/{id}/attach", attach.attach,
-              attach_to, Action("container attach", Kind.SESSION), LOCAL),
-        Route("GET /containers/{id}/attach/ws", attach.attach_web_socket,
-              ADMIN_ONLY, Action("container attach", Kind.SESSION), LOCAL),
+        Endpoint("GET /containers/json", container.list, any_role, quiet("container list"), LOCAL),
+        Endpoint("GET /containers/{id}/json", container.inspect, read_container, quiet("container inspect"), LOCAL),
+        Endpoint("GET /containers/{id}/logs", container.logs, read_container, quiet("container logs"), LOCAL),
+        Endpoint("POST /containers/create", lifecycle.create, ADMIN_ONLY, change("container create", "name"), LOCAL),
+        Endpoint("POST /containers/prune", lifecycle.prune, ADMIN_ONLY, change("container prune"), LOCAL),
+        Endpoint("POST /containers/{id}/start", lifecycle.start, ADMIN_ONLY, change("container start"), LOCAL),
+        Endpoint("POST /containers/{id}/stop", lifecycle.stop, ADMIN_ONLY, change("container stop"), LOCAL),
+        Endpoint("POST /containers/{id}/restart", lifecycle.restart, ADMIN_ONLY, change("container restart"), LOCAL),
+        Endpoint("POST /containers/{id}/kill", lifecycle.kill,
+                 control, change("container kill", details=("signal",)), LOCAL),
+        Endpoint("POST /containers/{id}/pause", lifecycle.pause, ADMIN_ONLY, change("container pause"), LOCAL),
+        Endpoint("POST /containers/{id}/unpause", lifecycle.unpause, ADMIN_ONLY, change("container unpause"), LOCAL),
+        Endpoint("POST /containers/{id}/rename", lifecycle.rename,
+                 ADMIN_ONLY, change("container rename", details=("name",)), LOCAL),
+        Endpoint("POST /containers/{id}/resize", lifecycle.resize, control, quiet("container resize"), LOCAL),
+        Endpoint("POST /containers/{id}/update", lifecycle.update, ADMIN_ONLY, change("container update"), LOCAL),
+        Endpoint("POST /containers/{id}/wait", lifecycle.wait, wait, quiet("container wait"), LOCAL),
+        Endpoint("DELETE /containers/{id:.+}", lifecycle.remove, ADMIN_ONLY, change("container remove"), LOCAL),
+        Endpoint("GET /containers/{id}/top", container.top, top, quiet("container top"), LOCAL),
+        Endpoint("GET /containers/{id}/stats", stats.stats, read_container, quiet("container stats"), LOCAL),
+        Endpoint("POST /containers/{id}/attach", attach.attach,
+                 attach_to, Action("container attach", Kind.SESSION), LOCAL),
+        Endpoint("GET /containers/{id}/attach/ws", attach.attach_web_socket,
+                 ADMIN_ONLY, Action("container attach", Kind.SESSION), LOCAL),
         # exec
-        Route("POST /containers/{id}/exec", exec_.create, enter, change("container exec"), LOCAL),
-        Route("GET /exec/{id}/json", exec_.inspect, use_exec, quiet("exec inspect"), LOCAL),
-        Route("POST /exec/{id}/start", exec_.start, use_exec, Action("exec start", Kind.SESSION), LOCAL),
-        Route("POST /exec/{id}/resize", exec_.resize, use_exec, quiet("exec resize"), LOCAL),
+        Endpoint("POST /containers/{id}/exec", exec_.create, enter, change("container exec"), LOCAL),
+        Endpoint("GET /exec/{id}/json", exec_.inspect, use_exec, quiet("exec inspect"), LOCAL),
+        Endpoint("POST /exec/{id}/start", exec_.start, use_exec, Action("exec start", Kind.SESSION), LOCAL),
+        Endpoint("POST /exec/{id}/resize", exec_.resize, use_exec, quiet("exec resize"), LOCAL),
         # files
-        Route("HEAD /containers/{id}/archive", archive.head, enter, quiet("container stat"), LOCAL),
-        Route("GET /containers/{id}/archive", archive.get,
-              enter, transfer("container copy from", details=("path",)), LOCAL),
-        Route("PUT /containers/{id}/archive", archive.put,
-              enter, transfer("container copy to", details=("path",)), LOCAL),
-        Route("GET /containers/{id}/changes", archive.changes, ADMIN_ONLY, quiet("container diff"), LOCAL),
-        Route("GET /containers/{id}/export", archive.export, ADMIN_ONLY, transfer("container export"), LOCAL),
-        Route("POST /commit", commits.commit,
-              ADMIN_ONLY, change("container commit", "container", details=("repo", "tag")), LOCAL),
-        Route("GET /system/df", system_df.df, view, quiet("system df"), LOCAL),
+        Endpoint("HEAD /containers/{id}/archive", archive.head, enter, quiet("container stat"), LOCAL),
+        Endpoint("GET /containers/{id}/archive", archive.get,
+                 enter, transfer("container copy from", details=("path",)), LOCAL),
+        Endpoint("PUT /containers/{id}/archive", archive.put,
+                 enter, transfer("container copy to", details=("path",)), LOCAL),
+        Endpoint("GET /containers/{id}/changes", archive.changes, ADMIN_ONLY, quiet("container diff"), LOCAL),
+        Endpoint("GET /containers/{id}/export", archive.export, ADMIN_ONLY, transfer("container export"), LOCAL),
+        Endpoint("POST /commit", commits.commit,
+                 ADMIN_ONLY, change("container commit", "container", details=("repo", "tag")), LOCAL),
+        Endpoint("GET /system/df", system_df.df, view, quiet("system df"), LOCAL),
         # volumes
-        Route("GET /volumes", volume.list, any_role, quiet("volume list"), LOCAL),
-        Route("POST /volumes/create", volume.create, deploy, change("volume create"), LOCAL),
-        Route("POST /volumes/prune", volume.prune, ADMIN_ONLY, change("volume prune"), LOCAL),
-        Route("GET /volumes/{name}", volume.inspect, read_volume, quiet("volume inspect"), LOCAL),
-        Route("GET /volumes/{name}/export", volume_archives.export, use_volume, transfer("volume export"), LOCAL),
-        Route("POST /volumes/{name}/import", volume_archives.import_, use_volume, transfer("volume import"), LOCAL),
-        Route("DELETE /volumes/{name}", volume.remove, remove_volume, change("volume remove"), LOCAL),
+        Endpoint("GET /volumes", volume.list, any_role, quiet("volume list"), LOCAL),
+        Endpoint("POST /volumes/create", volume.create, deploy, change("volume create"), LOCAL),
+        Endpoint("POST /volumes/prune", volume.prune, ADMIN_ONLY, change("volume prune"), LOCAL),
+        Endpoint("GET /volumes/{name}", volume.inspect, read_volume, quiet("volume inspect"), LOCAL),
+        Endpoint("GET /volumes/{name}/export", volume_archives.export, use_volume, transfer("volume export"), LOCAL),
+        Endpoint("POST /volumes/{name}/import", volume_archives.import_, use_volume, transfer("volume import"), LOCAL),
+        Endpoint("DELETE /volumes/{name}", volume.remove, remove_volume, change("volume remove"), LOCAL),
         # what ``network verify`` asks each node for
-        Route(f"GET {REPORT_PATH}", network_report, view, quiet("network verify"), LOCAL, allow_head=True),
+        Endpoint(f"GET {REPORT_PATH}", network_report, view, quiet("network verify"), LOCAL, allow_head=True),
     ]  # fmt: skip
 
 

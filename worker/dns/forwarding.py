@@ -89,7 +89,7 @@ _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Route:
+class Resolvers:
     """The upstream servers of a container."""
 
     servers: tuple[str, ...] = ()
@@ -123,23 +123,25 @@ class Forwarder:
         """By network namespace."""
         self._port = port
 
-    async def ask(self, query: bytes, question: Question, route: Route, *, by_tcp: bool) -> bytes:
+    async def ask(
+        self, query: bytes, question: Question, resolvers: Resolvers, *, by_tcp: bool
+    ) -> bytes:
         """Returns the upstream answer, or a SERVFAIL response.
 
         The less capacity is free, the less one container may use: containers that query silent servers leave room for
         others.
         """
-        if self._asked_by[route.namespace] * FREE_PER_QUERY >= QUERIES_MAX - self._asked:
+        if self._asked_by[resolvers.namespace] * FREE_PER_QUERY >= QUERIES_MAX - self._asked:
             return failure(query, ResponseCode.SERVER_FAILURE, question)
         self._asked += 1
-        self._asked_by[route.namespace] += 1
+        self._asked_by[resolvers.namespace] += 1
         try:
-            answer = await self._ask_all(query, question, route, by_tcp=by_tcp)
+            answer = await self._ask_all(query, question, resolvers, by_tcp=by_tcp)
         finally:
             self._asked -= 1
-            self._asked_by[route.namespace] -= 1
-            if not self._asked_by[route.namespace]:
-                del self._asked_by[route.namespace]
+            self._asked_by[resolvers.namespace] -= 1
+            if not self._asked_by[resolvers.namespace]:
+                del self._asked_by[resolvers.namespace]
         if answer is None:
             return failure(query, ResponseCode.SERVER_FAILURE, question)
         if not by_tcp and len(answer) > question.udp_bytes:
@@ -147,11 +149,11 @@ class Forwarder:
         return query[:2] + answer[2:]
 
     async def _ask_all(
-        self, query: bytes, question: Question, route: Route, *, by_tcp: bool
+        self, query: bytes, question: Question, resolvers: Resolvers, *, by_tcp: bool
     ) -> bytes | None:
         """The first answer that is worth something, else the last one of all."""
-        servers = route.servers or self._host_servers()
-        namespace = route.namespace if route.servers else ""
+        servers = resolvers.servers or self._host_servers()
+        namespace = resolvers.namespace if resolvers.servers else ""
         ask = _ask_by_tcp if by_tcp else _ask_by_udp
         last: bytes | None = None
         for server in servers:

@@ -16,7 +16,7 @@ from common.errors import SwarmdError, SystemFailureError, os_errors
 from common.protocol.network_records import Record
 from common.system.clock import Clock
 from worker.dns.answers import Links
-from worker.dns.forwarding import SERVERS_MAX, Forwarder, HostServers, Route, is_address
+from worker.dns.forwarding import SERVERS_MAX, Forwarder, HostServers, Resolvers, is_address
 from worker.dns.messages import lowered
 from worker.dns.names import LocalEndpoint, Names
 from worker.dns.server import (
@@ -237,7 +237,7 @@ class NameServers:
         servers = tuple(address for address in spec.servers if is_address(address))[:SERVERS_MAX]
         scope = Scope(
             networks=tuple(place.network_id for place in spec.places),
-            route=Route(servers=servers, namespace=spec.namespace),
+            resolvers=Resolvers(servers=servers, namespace=spec.namespace),
             clusters=tuple(place.network_id for place in spec.places if place.is_clusters),
             has_way_out=spec.has_way_out,
             links=_links_of(spec.places),

@@ -12,7 +12,7 @@ from typing_extensions import override
 
 from common.cache import BoundedCache
 from worker.dns.answers import Links, answer_to
-from worker.dns.forwarding import Forwarder, Route
+from worker.dns.forwarding import Forwarder, Resolvers
 from worker.dns.messages import (
     MESSAGE_BYTES_MAX,
     UDP_BYTES_MAX,
@@ -64,7 +64,7 @@ class Scope:
 
     networks: tuple[str, ...]
     """Network ids, in the order in which they are searched."""
-    route: Route
+    resolvers: Resolvers
     clusters: tuple[str, ...] = ()
     """Those of its networks that are the cluster's."""
     has_way_out: bool = False
@@ -314,7 +314,9 @@ class NameServer:
                 return answer
             if not self._has_way_out():
                 return failure(data, ResponseCode.SERVER_FAILURE, question)
-            return await self._deps.forwarder.ask(data, question, self._scope.route, by_tcp=by_tcp)
+            return await self._deps.forwarder.ask(
+                data, question, self._scope.resolvers, by_tcp=by_tcp
+            )
         finally:
             self._forwarded -= 1
 

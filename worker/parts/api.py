@@ -1,4 +1,4 @@
-"""What a worker offers to the API: its own routes, and the engine that the swarm's routes use."""
+"""What a worker offers to the API: its own endpoints, and the engine that the swarm's endpoints use."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
+from common.engine_api.endpoints import Endpoint
 from common.engine_api.facts import EngineFacts
 from common.engine_api.network_report import NetworkReport
-from common.engine_api.routes import Route
 from common.events import EventLog
 from common.system.clock import Clock
-from worker.api import NodeParts, routes
+from worker.api import NodeParts, endpoint_table
 from worker.api.interfaces import ApiDependencies
 from worker.api.networks import OwnNetworks
 from worker.containers.record import ContainerState
@@ -49,8 +49,8 @@ class WorkerApi:
         self.resolve_image = engine.images.named.resolve_image
         self.image_manifest = engine.images.manifest
 
-    def routes(self) -> list[Route]:
-        """The routes of the Engine API that concern this node alone."""
+    def endpoints(self) -> list[Endpoint]:
+        """The endpoints of the Engine API that concern this node alone."""
         engine, images = self._engine, self._images
         parts = NodeParts(
             images=images.store,
@@ -65,8 +65,8 @@ class WorkerApi:
         )
         reserve = Reserve(engine.options.data_root)
         return [
-            _with_room(route, reserve) if _frees_space(route) else route
-            for route in routes(parts, self._clock, self._events, images.transfers)
+            _with_room(endpoint, reserve) if _frees_space(endpoint) else endpoint
+            for endpoint in endpoint_table(parts, self._clock, self._events, images.transfers)
         ]
 
     @cached_property
@@ -129,16 +129,16 @@ class WorkerApi:
         await self._images.store.load(archive)
 
 
-def _frees_space(route: Route) -> bool:
-    return route.method == "DELETE" or route.path.endswith("/prune")
+def _frees_space(endpoint: Endpoint) -> bool:
+    return endpoint.method == "DELETE" or endpoint.path.endswith("/prune")
 
 
-def _with_room(route: Route, reserve: Reserve) -> Route:
+def _with_room(endpoint: Endpoint, reserve: Reserve) -> Endpoint:
     async def handler(request: web.Request) -> web.StreamResponse:
         async with reserve.room():
-            return await route.handler(request)
+            return await endpoint.handler(request)
 
-    return replace(route, handler=handler)
+    return replace(endpoint, handler=handler)
 
 
 def _open_files() -> int:

@@ -11,7 +11,7 @@ from cli.swarmctl.client import (
     Client,
     LostConnectionError,
     current_client,
-    is_unknown_route,
+    is_unknown_endpoint,
 )
 from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.declaration import argument, command, option, switch
@@ -82,7 +82,7 @@ def _issue(path: str, body: Json, name: str, output: str, *, as_base64: bool) ->
             issued: Json = client.post(path, body | {"CSR": request.decode()})
         except (ApiError, LostConnectionError) as error:
             if isinstance(error, ApiError):
-                require_access_routes(error)
+                require_access_endpoints(error)
                 if error.status != UNAVAILABLE or is_not_attempted(error):
                     raise
             raise failure(
@@ -105,9 +105,9 @@ def _try_to_revoke(client: Client, credential_id: str) -> bool:
     return True
 
 
-def require_access_routes(error: ApiError) -> None:
+def require_access_endpoints(error: ApiError) -> None:
     """Explains the 404 of a daemon that has no credentials; does nothing for other errors."""
-    if is_unknown_route(error):
+    if is_unknown_endpoint(error):
         raise failure("this daemon does not support credentials: upgrade all managers") from None
 
 
@@ -115,7 +115,7 @@ def _get(path: str, **query: str) -> Any:  # noqa: ANN401 - JSON
     try:
         return current_client().get(path, **query)
     except ApiError as error:
-        require_access_routes(error)
+        require_access_endpoints(error)
         raise
 
 

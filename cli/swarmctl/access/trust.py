@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from cli.swarmctl.access.commands import PORT, require_access_routes
+from cli.swarmctl.access.commands import PORT, require_access_endpoints
 from cli.swarmctl.access.credential_file import CredentialFile
 from cli.swarmctl.access.file_output import BASE64, OUTPUT, file_output
 from cli.swarmctl.access.rights_flags import RIGHTS_FLAGS, grant_flags, lifetime, rights_of
@@ -42,7 +42,7 @@ def _daemon() -> Iterator[Client]:
     try:
         yield current_client()
     except ApiError as error:
-        require_access_routes(error)
+        require_access_endpoints(error)
         raise
 
 

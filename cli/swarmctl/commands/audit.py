@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 from typing import Any, Final
 
-from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.errors import exit_with
 from cli.swarmctl.flags.declaration import command, option, switch
 from cli.swarmctl.flags.list_flags import FILTER, FORMAT, NO_TRUNC, query
@@ -68,7 +68,7 @@ def audit(  # noqa: PLR0913 - one for each flag
 
 
 def _records(wanted: dict[str, str], notices: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
-    with on_unknown_route("this daemon keeps no audit log: upgrade swarmd"):
+    with on_unknown_endpoint("this daemon keeps no audit log: upgrade swarmd"):
         for item in messages(current_client().stream("/swarmd/audit", **wanted)):
             if "Time" in item:
                 yield item

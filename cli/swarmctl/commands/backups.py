@@ -12,7 +12,7 @@ from cli.swarmctl.client import (
     CannotConnectError,
     Client,
     current_client,
-    on_unknown_route,
+    on_unknown_endpoint,
 )
 from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import Failover
@@ -39,7 +39,7 @@ Json = dict[str, Any]
 
 @contextmanager
 def _manager() -> Iterator[Client]:
-    with on_unknown_route("this manager has no backups: upgrade it to swarmd 0.2.0 or later"):
+    with on_unknown_endpoint("this manager has no backups: upgrade it to swarmd 0.2.0 or later"):
         yield current_client()
 
 

@@ -10,7 +10,7 @@ from cli.swarmctl.client import (
     CannotConnectError,
     Client,
     current_client,
-    on_unknown_route,
+    on_unknown_endpoint,
 )
 from cli.swarmctl.commands.node import node_id
 from cli.swarmctl.errors import CommandError, failure, wrong_usage
@@ -126,7 +126,7 @@ class _RecoverCommand:
             echo(status.reason)
 
     def _post(self, body: dict[str, Any]) -> Plan:
-        with on_unknown_route(_OLDER_MANAGER):
+        with on_unknown_endpoint(_OLDER_MANAGER):
             plan: Plan = self._failover.call(lambda: self._client.post(self._path, body))
         return plan
 

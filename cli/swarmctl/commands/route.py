@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 from urllib.parse import quote
 
-from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.flags.declaration import argument, command
 from cli.swarmctl.flags.list_flags import FORMAT, QUIET
 from cli.swarmctl.output.display import echo
@@ -25,7 +25,7 @@ _COLUMNS: Final = {
 @contextmanager
 def supported() -> Iterator[None]:
     """Explains the response of an earlier release."""
-    with on_unknown_route("this manager does not support routes: upgrade all managers"):
+    with on_unknown_endpoint("this manager does not support routes: upgrade all managers"):
         yield
 
 

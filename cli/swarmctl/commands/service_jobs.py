@@ -11,7 +11,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import Json, duration, job_kind, last_run, next_run
 from cli.swarmctl.output.table import show_list
-from cli.swarmctl.service_writes import Waiting, Written, require_route
+from cli.swarmctl.service_writes import Waiting, Written, require_endpoint
 from common.system.stopwatch import Stopwatch, now
 
 RUN_COLUMNS: Final = {
@@ -39,7 +39,7 @@ def trigger(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> 
             lambda: client.post(path, after=str(after))
         )
     except ApiError as error:
-        require_route(error, "trigger")
+        require_endpoint(error, "trigger")
         raise
     echo(service)
     written = Written(found["ID"], answer.get("SwarmdRevision", 0), run=answer["SwarmdRun"])
@@ -56,7 +56,7 @@ def runs(service: str, format_: str | None, *, quiet: bool, no_trunc: bool) -> N
     try:
         listed = current_client().get(f"/swarmd/services/{found['ID']}/runs")
     except ApiError as error:
-        require_route(error, "runs")
+        require_endpoint(error, "runs")
         raise
     rows = [_run_row(run, whole=no_trunc) for run in listed]
     show_list(rows, RUN_COLUMNS, format_=format_, quiet=quiet, key="Run", whole=no_trunc)

@@ -15,7 +15,7 @@ from cli.swarmctl.follow import POLL_SECONDS, Operation, follow
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.status_screen import StatusScreen
 from cli.swarmctl.output.table import each, exit_on_failure
-from cli.swarmctl.service_writes import require_route
+from cli.swarmctl.service_writes import require_endpoint
 from common.operation import OperationState
 from common.system.stopwatch import Stopwatch
 
@@ -74,7 +74,7 @@ def _start(reference: str, *, dry_run: bool) -> Plan:
     try:
         answer = current_client().post(f"/swarmd/services/{service['ID']}/rebalance", **parameters)
     except ApiError as error:
-        require_route(error, "rebalance")
+        require_endpoint(error, "rebalance")
         raise
     moves = answer["Moves"]
     for move in moves:

@@ -14,7 +14,7 @@ from cli.swarmctl.service_writes import (
     Waiting,
     Written,
     post_update,
-    require_route,
+    require_endpoint,
     restored_revision,
     write,
 )
@@ -47,7 +47,7 @@ def history(service: str, format_: str | None, *, quiet: bool, no_trunc: bool) -
     try:
         revisions = current_client().get(f"/swarmd/services/{service}/revisions")
     except ApiError as error:
-        require_route(error, "history")
+        require_endpoint(error, "history")
         raise
     rows = [_history_row(revision, whole=no_trunc) for revision in revisions]
     show_list(rows, HISTORY_COLUMNS, format_=format_, quiet=quiet, key="Revision", whole=no_trunc)
@@ -85,7 +85,7 @@ def rollback(
 
 
 def roll_back(service: str, waiting: Waiting, to: int | None = None) -> None:
-    """Rolls a service back and waits. Without ``to`` it uses Docker's route, which every release has."""
+    """Rolls a service back and waits. Without ``to`` it uses Docker's endpoint, which every release has."""
 
     def send(found: Json) -> Json:
         if to is not None:
@@ -147,6 +147,6 @@ def _post_action(service: Json, action: str, **parameters: str) -> Json:
     try:
         answer: Json = current_client().post(path, **parameters)
     except ApiError as error:
-        require_route(error, " --".join([action, *parameters]))
+        require_endpoint(error, " --".join([action, *parameters]))
         raise
     return answer

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.commands.service import SERVICE_COLUMNS, service_row
 from cli.swarmctl.compose.labels import NAMESPACE
 from cli.swarmctl.errors import failure
@@ -80,7 +80,7 @@ def ps(stack: str, filters: tuple[str, ...], format_: str | None, **more: Any) -
 def history(stack: str, format_: str | None, *, quiet: bool) -> None:
     """List the releases of a stack."""
     client = current_client()
-    with on_unknown_route("this manager does not support stack history: upgrade swarmd"):
+    with on_unknown_endpoint("this manager does not support stack history: upgrade swarmd"):
         releases = client.get(f"/swarmd/stacks/{stack}")["Releases"]
     if not releases and not client.get("/services", **in_one_stack(stack, ())):
         raise failure(f"nothing found in stack: {stack}")

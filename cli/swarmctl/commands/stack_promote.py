@@ -1,6 +1,6 @@
 """swarmctl stack promote."""
 
-from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.compose.release import Release
 from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import Failover
@@ -16,7 +16,7 @@ from common.system.stopwatch import Stopwatch
 def promote(stack: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
     """Promote the canaries of all services of a stack."""
     client, screen, stopwatch = current_client(), StatusScreen(is_quiet=quiet), Stopwatch()
-    with on_unknown_route("this manager does not support stack promote: upgrade swarmd"):
+    with on_unknown_endpoint("this manager does not support stack promote: upgrade swarmd"):
         answer = Failover(stopwatch).call(lambda: client.post(f"/swarmd/stacks/{stack}/promote"))
     operations = []
     for service in answer["Services"]:

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.dashboard.command import program_words
 from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags.declaration import argument, command
@@ -51,7 +51,7 @@ def status(services: tuple[str, ...], format_: str | None) -> None:
 
 
 def _problems(services: Sequence[str]) -> dict[str, Any]:
-    with on_unknown_route(
+    with on_unknown_endpoint(
         "this node runs a release that cannot report problems: upgrade it to swarmd 0.2.0 or later, "
         "or use an upgraded manager (-H)"
     ):

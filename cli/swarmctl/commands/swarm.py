@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.commands.route_settings import ROUTE_FLAGS, route_settings, update_route_settings
 from cli.swarmctl.commands.swarm_keys import (
     ROLES,
@@ -280,7 +280,7 @@ def _api_settings(
     """The request that changes the API port; empty if none of its flags is given."""
     if port is None and not added and not removed:
         return {}
-    with on_unknown_route("this daemon has no API port: upgrade all managers"):
+    with on_unknown_endpoint("this daemon has no API port: upgrade all managers"):
         names = current_client().get(_API_PORT)["Names"]
     for name in dict.fromkeys(one.lower().removesuffix(".").strip("[]") for one in removed):
         if name not in names:

@@ -3,7 +3,7 @@
 from typing import Any, Final
 from urllib.parse import quote
 
-from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.flags.declaration import argument, command
 from cli.swarmctl.flags.list_flags import FORMAT, QUIET
 from cli.swarmctl.output import formatting
@@ -31,7 +31,7 @@ def history(volume: str, format_: str | None, *, quiet: bool) -> None:
 
     A new history begins when a volume starts empty, is restored or imported, or is switched to an older copy.
     """
-    with on_unknown_route(_OLDER_MANAGER):
+    with on_unknown_endpoint(_OLDER_MANAGER):
         found = current_client().get(f"/swarmd/volumes/{quote(volume, safe='')}/histories")
     show_list([_row(one) for one in found["Histories"]], _COLUMNS, format_=format_, quiet=quiet)
     if found["NeededBy"] and not (format_ or quiet):
@@ -77,6 +77,6 @@ def forget(volume: str, history_id: str) -> None:
     HISTORY is an ID from `volume history`, or a unique prefix. Its copies on nodes stay until `volume rm`.
     """
     path = f"/swarmd/volumes/{quote(volume, safe='')}/forget"
-    with on_unknown_route(_OLDER_MANAGER):
+    with on_unknown_endpoint(_OLDER_MANAGER):
         show_warnings(current_client().post(path, {"History": history_id}))
     echo(history_id)

@@ -10,7 +10,7 @@ from cli.swarmctl.client import (
     CannotConnectError,
     Client,
     current_client,
-    on_unknown_route,
+    on_unknown_endpoint,
 )
 from cli.swarmctl.commands.node import node_id
 from cli.swarmctl.errors import failure
@@ -64,7 +64,7 @@ def use(volume: str, node: str, *, empty: bool) -> None:
 
 
 def _post(client: Client, path: str, body: object) -> dict[str, Any]:
-    with on_unknown_route(
+    with on_unknown_endpoint(
         "this manager does not track volumes: upgrade it to swarmd 0.2.0 or later"
     ):
         answer: dict[str, Any] = client.post(path, body)

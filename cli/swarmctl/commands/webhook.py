@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.errors import failure, wrong_usage
 from cli.swarmctl.flags.arguments import duration
 from cli.swarmctl.flags.declaration import argument, command, option, switch
@@ -127,5 +127,5 @@ def _pretty(webhook: dict[str, Any]) -> str:
 
 @contextmanager
 def _supported() -> Iterator[None]:
-    with on_unknown_route("this manager does not support webhooks: upgrade all managers"):
+    with on_unknown_endpoint("this manager does not support webhooks: upgrade all managers"):
         yield

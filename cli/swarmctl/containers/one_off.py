@@ -9,7 +9,7 @@ from http import HTTPStatus
 from types import FrameType
 from typing import Any, Final
 
-from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_route
+from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_endpoint
 from cli.swarmctl.containers.foreground import (
     NOT_RUN,
     DetachedError,
@@ -76,7 +76,7 @@ def run_one_off(client: Client, service: str, body: Json, stopwatch: Stopwatch) 
     try:
         created = failover.call(lambda: client.post(f"/swarmd/services/{service}/run", body))
     except ApiError as error:
-        if is_unknown_route(error):
+        if is_unknown_endpoint(error):
             raise _error(
                 "one-off commands are not supported by this manager, which runs an older release "
                 "of swarmd: upgrade all managers"

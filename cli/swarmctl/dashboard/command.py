@@ -3,7 +3,7 @@
 import os
 import sys
 
-from cli.swarmctl.client import ApiError, current_client, is_unknown_route
+from cli.swarmctl.client import ApiError, current_client, is_unknown_endpoint
 from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.declaration import command, integer, option, switch
 
@@ -28,7 +28,7 @@ def dashboard(port: int | None, *, read_only: bool, no_open: bool) -> None:
         with client.with_timeout(CHECK_SECONDS).download("/swarmd/overview"):
             pass
     except ApiError as error:
-        if is_unknown_route(error):
+        if is_unknown_endpoint(error):
             raise failure(
                 "this node runs a release without the dashboard: upgrade it to swarmd 0.2.0 or later, "
                 "or use an upgraded manager (-H)"

@@ -1,4 +1,4 @@
-"""The API's GET routes that a page may call. Pages that ask for the same thing share one response."""
+"""The API's GET endpoints that a page may call. Pages that ask for the same thing share one response."""
 
 import asyncio
 import re
@@ -13,7 +13,7 @@ from common.engine_client.client import STALE_HEADER
 from common.system.clock import Clock
 
 NAME: Final = r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}"
-"""Of an object in a path; it cannot lead to another route."""
+"""Of an object in a path; it cannot lead to another endpoint."""
 READ_SECONDS_MAX: Final = 30.0
 READS_AT_ONCE_MAX: Final = 8
 SHARED_MAX: Final = 64
@@ -23,7 +23,7 @@ FORBIDDEN: Final = 403
 
 
 class Read(NamedTuple):
-    """An allowed route."""
+    """An allowed endpoint."""
 
     pattern: str
     parameters: tuple[str, ...] = ()
@@ -67,7 +67,7 @@ class Reads:
         """The body of the response. A page that has seen an object change names a new ``version`` of it.
 
         Raises:
-            ApiError: the route is not allowed, or swarmd returned an error.
+            ApiError: the endpoint is not allowed, or swarmd returned an error.
             CannotConnectError: swarmd cannot be reached.
         """
         read = next((one for one in READS if re.fullmatch(one.pattern, path)), None)

@@ -264,7 +264,7 @@ interface VNode {
 type Props = Record<string, string | number | boolean | undefined | ((event: never) => void)>;
 type Child = VNode | string | number | false | null | undefined | Child[];
 
-interface Route {
+interface Place {
   section: string;
   name: string;
   tab: string;

@@ -1,4 +1,4 @@
-"""The routes between the page and the API. ``guard`` checks each request first."""
+"""The endpoints between the page and the API. ``guard`` checks each request first."""
 
 import asyncio
 import json

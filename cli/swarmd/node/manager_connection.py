@@ -37,8 +37,8 @@ from manager.cluster.forwarding.volume_relay import MOVE, VOLUMES
 from manager.images.relay import BLOB, DIGEST, OFFSET
 from manager.raft.membership import Peer
 
-NEXT_ROUTE_SECONDS: Final = 0.5
-"""The next route is tried in parallel if the one before has not connected after 50 to 100 % of this time."""
+NEXT_CANDIDATE_SECONDS: Final = 0.5
+"""The next candidate is tried in parallel if the one before has not connected after 50 to 100 % of this time."""
 RELAYED: Final = {PASS_ON: "1"}
 """Header that asks a manager to relay the session to the leader."""
 
@@ -54,7 +54,8 @@ class Closable(Protocol):
 C = TypeVar("C", bound=Closable)
 Dial = Callable[[str, Mapping[str, str]], Awaitable[C]]
 """Opens a connection to the manager at ``host:port``, with these request headers."""
-Route = Callable[[], Awaitable[C]]
+Candidate = Callable[[], Awaitable[C]]
+"""Connects to the leader in one way: directly, or through another manager."""
 
 
 class KnownLeader(Protocol):
@@ -126,7 +127,7 @@ class ObservedChannel:
 
 
 class ManagerConnection(Generic[C]):
-    """Opens connections to the leader over the first route that works."""
+    """Opens connections to the leader over the first candidate that works."""
 
     def __init__(self, dial: Dial[C], clock: Clock, rng: random.Random) -> None:
         self._dial, self._clock, self._rng = dial, clock, rng
@@ -135,16 +136,16 @@ class ManagerConnection(Generic[C]):
         """A connection of a manager's node: to its own manager if that is the leader, otherwise to the leader.
 
         Raises:
-            UnavailableError: there is no leader, or no route to it works.
+            UnavailableError: there is no leader, or no connection to it succeeds.
             OSError: the same.
         """
         if manager.leads:
             return local()
         leader = manager.leader().address
         others = [address for address in manager.other_addresses() if address != leader]
-        routes = [partial(self._dial, leader, {})]
-        routes += [partial(self._dial, address, RELAYED) for address in self._shuffled(others)]
-        return await self._first(routes)
+        candidates = [partial(self._dial, leader, {})]
+        candidates += [partial(self._dial, address, RELAYED) for address in self._shuffled(others)]
+        return await self._first(candidates)
 
     async def connect_from_worker(self, managers: Sequence[str]) -> C:
         """A connection of a worker's node: through any known manager, in random order.
@@ -174,15 +175,15 @@ class ManagerConnection(Generic[C]):
     def _shuffled(self, addresses: Sequence[str]) -> list[str]:
         return self._rng.sample(addresses, len(addresses))
 
-    async def _first(self, routes: Sequence[Route[C]]) -> C:
-        """The first connection. The next route starts when the one before has failed or is slow."""
+    async def _first(self, candidates: Sequence[Candidate[C]]) -> C:
+        """The first connection. The next candidate starts when the one before has failed or is slow."""
         race = _Race[C]()
         try:
             async with asyncio.TaskGroup() as group:
                 runners = []
-                for route in routes:
-                    runners.append(group.create_task(race.run(route)))
-                    await self._wait_before_next_route(runners[-1], race.is_won)
+                for candidate in candidates:
+                    runners.append(group.create_task(race.run(candidate)))
+                    await self._wait_before_next_candidate(runners[-1], race.is_won)
                     if race.is_won.is_set():
                         break
                 while not race.is_won.is_set() and any(not runner.done() for runner in runners):
@@ -197,11 +198,11 @@ class ManagerConnection(Generic[C]):
             raise
         return race.result()
 
-    async def _wait_before_next_route(
+    async def _wait_before_next_candidate(
         self, runner: asyncio.Task[None], is_won: asyncio.Event
     ) -> None:
-        """Waits until this attempt is done, another one has connected, or the next route is due."""
-        seconds = self._rng.uniform(NEXT_ROUTE_SECONDS / 2, NEXT_ROUTE_SECONDS)
+        """Waits until this attempt is done, another one has connected, or the next candidate is due."""
+        seconds = self._rng.uniform(NEXT_CANDIDATE_SECONDS / 2, NEXT_CANDIDATE_SECONDS)
         async with asyncio.TaskGroup() as group:
             pause = group.create_task(self._clock.sleep(seconds))
             won = group.create_task(_until(is_won))
@@ -222,9 +223,9 @@ class _Race(Generic[C]):
         self._channel: C | None = None
         self._errors: list[Exception] = []
 
-    async def run(self, route: Route[C]) -> None:
+    async def run(self, candidate: Candidate[C]) -> None:
         try:
-            channel = await route()
+            channel = await candidate()
         except (SwarmdError, OSError) as error:
             self._errors.append(error)
             return

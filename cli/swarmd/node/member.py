@@ -52,7 +52,7 @@ from common.protocol.channel import Channel, local_channel
 from common.restic.cache import CACHE_DIRECTORY
 from common.system.clock import Clock
 from manager.api import tell_swarm_events
-from manager.api.cluster_api import ManagerRoutes
+from manager.api.cluster_api import ManagerEndpoints
 from manager.cluster.node_ca.renewals import Renewals
 from manager.cluster.node_ca.server import CaServer
 from manager.node import Manager
@@ -307,21 +307,21 @@ class Member:
 
     def _listener(self, manager: Manager, group: asyncio.TaskGroup) -> ClusterListener:
         membership = self.membership
-        manager_routes = ManagerRoutes(
+        manager_endpoints = ManagerEndpoints(
             manager, group.create_task, self._deps.clock, self._tunnel.serve
         )
-        routes = [
-            *CaServer(manager.store, self._deps.clock, manager.is_member).routes(),
-            *manager_routes.routes(),
-            self._links.route(),
+        endpoints = [
+            *CaServer(manager.store, self._deps.clock, manager.is_member).endpoints(),
+            *manager_endpoints.endpoints(),
+            self._links.endpoint(),
         ]
         address = with_port(membership.listen_host, membership.listen_port)
         return ClusterListener(
             address,
             self.tls.server,
             membership.cluster_id,
-            routes,
-            vouch=manager_routes.vouch,
+            endpoints,
+            vouch=manager_endpoints.vouch,
             clock=self._deps.clock,
             may_be_missing=membership.listen_host in self.history.origins,
         )

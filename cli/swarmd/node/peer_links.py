@@ -14,8 +14,8 @@ from cli.swarmd.node.addresses import with_port
 from common.cluster_listener import (
     Access,
     Caller,
+    ClusterEndpoint,
     ClusterListener,
-    ClusterRoute,
     closed_when_expired,
     read_json_body,
 )
@@ -77,7 +77,7 @@ class PeerLinks:
             with_port(host or ANY_HOST, port),
             tls.server,
             cluster_id,
-            self._routes(),
+            self._endpoints(),
             may_be_missing=may_be_missing,
         )
         try:
@@ -96,18 +96,18 @@ class PeerLinks:
             self._worker.description.show_image_port(0)
             await listener.__aexit__(None, None, None)
 
-    def _routes(self) -> list[ClusterRoute]:
+    def _endpoints(self) -> list[ClusterEndpoint]:
         async def handler(request: web.Request, caller: Caller) -> web.StreamResponse:
             return await self._worker.images.blob_server.answer(request, caller.identity.node_id)
 
         blobs = [
-            ClusterRoute(method=method, path=PATH, access=Access.NODE, handler=handler)
+            ClusterEndpoint(method=method, path=PATH, access=Access.NODE, handler=handler)
             for method in ("GET", "HEAD")
         ]
         return [
             *blobs,
-            ClusterRoute(method="POST", path=VOLUMES, access=Access.NODE, handler=self._volumes),
-            ClusterRoute(
+            ClusterEndpoint(method="POST", path=VOLUMES, access=Access.NODE, handler=self._volumes),
+            ClusterEndpoint(
                 method="POST", path=MANAGER_MOVED, access=Access.MANAGER, handler=self._moved
             ),
         ]

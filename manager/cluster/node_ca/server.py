@@ -9,7 +9,7 @@ from typing import Final
 
 from aiohttp import web
 
-from common.cluster_listener import Access, Caller, ClusterRoute, read_json_body
+from common.cluster_listener import Access, Caller, ClusterEndpoint, read_json_body
 from common.engine_api.http import json_response
 from common.errors import (
     ConflictError,
@@ -86,17 +86,19 @@ class CaServer:
         self._limit = TokenBucket(CERTIFICATES_BURST, CERTIFICATES_PER_SECOND)
         self._issuing = 0
 
-    def routes(self) -> list[ClusterRoute]:
-        """The routes for the cluster listener."""
+    def endpoints(self) -> list[ClusterEndpoint]:
+        """The endpoints for the cluster listener."""
         return [
-            ClusterRoute(method="GET", path="/ca/root", access=Access.ANYONE, handler=self._root),
-            ClusterRoute(
+            ClusterEndpoint(
+                method="GET", path="/ca/root", access=Access.ANYONE, handler=self._root
+            ),
+            ClusterEndpoint(
                 method="POST",
                 path="/ca/certificate",
                 access=Access.ANYONE,
                 handler=self._certificate,
             ),
-            ClusterRoute(
+            ClusterEndpoint(
                 method="POST", path=RENEW, access=Access.NODE, handler=self._renewals.serve
             ),
         ]

@@ -19,7 +19,7 @@ from typing import Final, Never
 from aiohttp import web
 
 from common.aio.backoff import delays
-from common.cluster_listener import Access, Caller, ClusterRoute
+from common.cluster_listener import Access, Caller, ClusterEndpoint
 from common.encoding.codec import CodecError
 from common.errors import (
     ConflictError,
@@ -86,7 +86,7 @@ class _Link:
 
 
 class TlsLinks:
-    """Implements ``manager.raft.transport.links.Links``; the cluster listener serves ``route``."""
+    """Implements ``manager.raft.transport.links.Links``; the cluster listener serves ``endpoint``."""
 
     def __init__(
         self,
@@ -179,9 +179,11 @@ class TlsLinks:
 
     # ------------------------------------------------------------------------------------- answering
 
-    def route(self) -> ClusterRoute:
-        """The route on which other members connect."""
-        return ClusterRoute(method="POST", path=PATH, access=Access.MANAGER, handler=self._answer)
+    def endpoint(self) -> ClusterEndpoint:
+        """The endpoint on which other members connect."""
+        return ClusterEndpoint(
+            method="POST", path=PATH, access=Access.MANAGER, handler=self._answer
+        )
 
     async def _answer(self, request: web.Request, caller: Caller) -> web.StreamResponse:
         sender = _member_id(request, FROM)

@@ -53,7 +53,7 @@ class Gate:
         return self._connection(protocol) is not None
 
     def middleware(self, anonymous: Container[tuple[str, str]]) -> Middleware:
-        """``anonymous`` are method and path of the routes that need no credential."""
+        """``anonymous`` are method and path of the endpoints that need no credential."""
 
         @web.middleware
         async def gate(request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -9,10 +9,10 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from common.access.audit import AUDIT, Action, Kind
-from common.engine_api.routes import Route
+from common.engine_api.endpoints import Endpoint
 from manager.security.audit.clients import is_tunnel, peer_of
 from manager.security.audit.record import Client, Result
-from manager.security.audit.trail import UNKNOWN_ROUTE, Auditor, Trail, outcome_of, trail_of
+from manager.security.audit.trail import UNKNOWN_ENDPOINT, Auditor, Trail, outcome_of, trail_of
 
 _BECOMING_MANAGER: Final = (
     "swarm init",
@@ -27,10 +27,17 @@ class Recorder:
     """A request with ``node_header`` may be forwarded, and refused by the other node."""
 
     def __init__(
-        self, auditor: Auditor, routes: Iterable[Route], node_header: str, *, on_api_port: bool
+        self,
+        auditor: Auditor,
+        endpoints: Iterable[Endpoint],
+        node_header: str,
+        *,
+        on_api_port: bool,
     ) -> None:
         self._auditor, self._node_header, self._on_api_port = auditor, node_header, on_api_port
-        self._actions = {key: route.action for route in routes for key in route.endpoints}
+        self._actions = {
+            key: endpoint.action for endpoint in endpoints for key in endpoint.method_paths
+        }
         self._peers: WeakKeyDictionary[web.RequestHandler, Client] = WeakKeyDictionary()
 
     @web.middleware
@@ -61,7 +68,7 @@ class Recorder:
     def _action(self, request: web.Request) -> Action:
         resource = request.match_info.route.resource
         if resource is None:
-            return UNKNOWN_ROUTE
+            return UNKNOWN_ENDPOINT
         return self._actions[request.method, resource.canonical]
 
     def _trail(self, request: web.Request, action: Action) -> Trail | None:
@@ -77,13 +84,13 @@ class Recorder:
         return Trail(self._auditor, request, action, peer)
 
 
-def with_trails(routes: Iterable[Route]) -> list[Route]:
-    """The routes, each of which begins its request's trail. Authorization must wrap these."""
+def with_trails(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
+    """The endpoints, each of which begins its request's trail. Authorization must wrap these."""
     return [
-        route
-        if route.action.kind is Kind.QUIET
-        else replace(route, handler=_beginning(route.handler))
-        for route in routes
+        endpoint
+        if endpoint.action.kind is Kind.QUIET
+        else replace(endpoint, handler=_beginning(endpoint.handler))
+        for endpoint in endpoints
     ]
 
 

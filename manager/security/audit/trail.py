@@ -24,7 +24,7 @@ from manager.store.state import State
 
 LOCAL_WAIT_SECONDS: Final = 1.0
 """How long a request on another listener than the API port waits for the record of its start."""
-UNKNOWN_ROUTE: Final = Action("unknown request", Kind.QUIET)
+UNKNOWN_ENDPOINT: Final = Action("unknown request", Kind.QUIET)
 _IMPORT: Final = Action("image import", Kind.TRANSFER, "repo", ("tag",))
 """``POST /images/create`` without ``fromImage``."""
 _EXEC: Final = "container exec"
@@ -268,7 +268,7 @@ def _cause(error: BaseException | None) -> BaseException | None:
 
 
 def _reference(request: web.Request, action: Action) -> str:
-    if action is UNKNOWN_ROUTE:
+    if action is UNKNOWN_ENDPOINT:
         return f"{request.method} {request.path}"
     if action.object_parameter:
         return ",".join(request.query.getall(action.object_parameter, ()))

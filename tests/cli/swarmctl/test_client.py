@@ -77,7 +77,7 @@ CODES = {
     "the daemon's code": ({CODE_HEADER: "no-leader"}, "any words", ErrorCode.NO_LEADER),
     "a code overrides the message": ({CODE_HEADER: "other"}, "page not found", ErrorCode.OTHER),
     "a code of a later release": ({CODE_HEADER: "new"}, "page not found", ErrorCode.OTHER),
-    "no code, a known message": ({}, "page not found", ErrorCode.UNKNOWN_ROUTE),
+    "no code, a known message": ({}, "page not found", ErrorCode.UNKNOWN_ENDPOINT),
     "no code, another message": ({}, "service page not found", ErrorCode.OTHER),
 }
 

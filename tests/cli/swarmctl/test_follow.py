@@ -8,17 +8,17 @@ from cli.swarmctl.follow import OLDER_MANAGER, Operation, follow, has_stopped
 from cli.swarmctl.output.status_screen import StatusScreen
 from common.operation import BYTES, OperationState, Row, Status
 from common.system.stopwatch import Stopwatch
-from tests.support.statuses import NO_LEADER, NO_ROUTE, SINCE, status
+from tests.support.statuses import NO_ENDPOINT, NO_LEADER, SINCE, status
 from tests.support.unix_api import Answer
 
-ROUTE = "GET /swarmd/operations/kind/x"
+ENDPOINT = "GET /swarmd/operations/kind/x"
 OPERATION = Operation("kind", "x", {"a": "b"}, "It continues.")
 RUNNING, DONE = status("running"), status("succeeded")
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
 
 def followed(api, *answers, operation=OPERATION, is_quiet=False, **more):
-    api.answer(ROUTE, *answers)
+    api.answer(ENDPOINT, *answers)
     return follow(Client(api.host, {}), operation, StatusScreen(is_quiet=is_quiet), **more)
 
 
@@ -79,7 +79,7 @@ def test_a_timeout_limits_each_request_and_returns_the_last_status(api, virtual_
 def test_an_older_manager_is_polled_and_named_once(api, capsys):
     states = iter([OperationState.RUNNING, OperationState.RUNNING, OperationState.FAILED])
     operation = OPERATION._replace(fallback=lambda: Status("kind", "x", next(states)))
-    assert followed(api, NO_ROUTE, operation=operation).state == "failed"
+    assert followed(api, NO_ENDPOINT, operation=operation).state == "failed"
     assert (len(api.requests), capsys.readouterr().err) == (1, f"WARNING: {OLDER_MANAGER}\n")
 
 

@@ -72,7 +72,7 @@ async def _broken_off(request: web.Request) -> web.StreamResponse:
 
 @pytest.fixture
 async def client() -> AsyncIterator[Client]:
-    routes = [
+    endpoints = [
         web.post("/echo", _echo),
         web.get("/query/{kind}", _query),
         web.get("/which", _version),
@@ -80,7 +80,7 @@ async def client() -> AsyncIterator[Client]:
         web.get("/broken", _broken),
         web.get("/broken-off", _broken_off),
     ]
-    async with api_client(routes) as serving:
+    async with api_client(endpoints) as serving:
         yield serving
 
 

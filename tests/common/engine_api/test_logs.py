@@ -12,7 +12,7 @@ TIME = b"2023-11-14T22:13:20.500000001Z "
 DETAILS = {"b": "x y", "a": "1"}
 
 
-def _routes(*, tty: bool) -> list[web.RouteDef]:
+def _endpoints(*, tty: bool) -> list[web.RouteDef]:
     async def logs(request: web.Request) -> web.StreamResponse:
         options = log_options(request)
         answer = await LogResponse.begin(request, options, tty=tty)
@@ -53,14 +53,14 @@ TAILS = {"7": 7, "0": 0, "": -1, "all": -1, "-1": -1, "-5": -1, "ten": -1, "9" *
 
 @pytest.mark.parametrize(("tty", "query", "expected"), CASES.values(), ids=CASES)
 async def test_writes(query: str, expected: bytes, *, tty: bool) -> None:
-    async with api_client(_routes(tty=tty)) as client:
+    async with api_client(_endpoints(tty=tty)) as client:
         answer = await client.get("/logs?stdout=1" + query)
         assert await answer.read() == expected
 
 
 @pytest.mark.parametrize(("path", "expected"), TYPES.items())
 async def test_names_the_multiplexed_type_to_clients_that_know_it(path: str, expected: str) -> None:
-    async with api_client(_routes(tty=False)) as client:
+    async with api_client(_endpoints(tty=False)) as client:
         answer = await client.get(path + "?stderr=1")
         assert answer.headers["Content-Type"] == expected
 
@@ -73,7 +73,7 @@ def test_a_tail_that_is_no_number_or_below_zero_means_all(text: str, expected: i
 
 @pytest.mark.parametrize(("query", "expected"), REFUSED.values(), ids=REFUSED)
 async def test_refuses(query: str, expected: str) -> None:
-    async with api_client(_routes(tty=False)) as client:
+    async with api_client(_endpoints(tty=False)) as client:
         answer = await client.get("/logs?" + query)
         assert answer.status == 400
         assert (await answer.json())["message"].startswith(expected)

@@ -1,4 +1,4 @@
-"""Every route accepts ``null`` and empty values where Go's decoder does."""
+"""Every endpoint accepts ``null`` and empty values where Go's decoder does."""
 
 import base64
 from collections.abc import Callable
@@ -29,35 +29,35 @@ NOT_JSON = (
     "/swarm/snapshot",
     "/swarmd/stacks/{name}/check",
 )
-"""Routes whose body is a stream or a file."""
+"""Endpoints whose body is a stream or a file."""
 NULL_HEADER = base64.b64encode(b"null").decode()
 
 
 async def statuses(
     root: Path, body: bytes, query: Callable[[str], str | None], auth: str | None
 ) -> dict[str, int]:
-    """Calls every route once, those that remove something last."""
+    """Calls every endpoint once, those that remove something last."""
     found = {}
     headers = {"Content-Type": "application/json"}
     if auth is not None:
         headers["X-Registry-Auth"] = auth
     async with whole_api(root) as api:
-        for route in sorted(api.routes, key=lambda one: one.method == "DELETE"):
-            name = f"{route.method} {route.path.replace(':.+', '')}"
-            is_archive = route.path.endswith(("/archive", "/import"))
+        for endpoint in sorted(api.endpoints, key=lambda one: one.method == "DELETE"):
+            name = f"{endpoint.method} {endpoint.path.replace(':.+', '')}"
+            is_archive = endpoint.path.endswith(("/archive", "/import"))
             given = {key: query(key) for key in QUERY_PARAMETERS.get(name, "").split()}
             params = {key: value for key, value in given.items() if value is not None}
-            data = b"" if route.path in NOT_JSON or is_archive else body
+            data = b"" if endpoint.path in NOT_JSON or is_archive else body
             if name == "POST /swarm/init":  # Docker refuses all of these
                 continue
             async with api.client.request(
-                route.method, api.path(route.path), params=params, data=data, headers=headers
+                endpoint.method, api.path(endpoint.path), params=params, data=data, headers=headers
             ) as answer:
                 found[name] = answer.status
     return found
 
 
-async def test_every_route_treats_null_and_empty_as_absent(
+async def test_every_endpoint_treats_null_and_empty_as_absent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(services, "ALLOCATION_WAIT_SECONDS", 0.0)

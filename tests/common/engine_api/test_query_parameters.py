@@ -1,4 +1,4 @@
-"""Every query parameter of the Engine API is read by its route, and invalid filters and times are refused."""
+"""Every query parameter of the Engine API is read by its endpoint, and invalid filters and times are refused."""
 
 import json
 from pathlib import Path
@@ -32,7 +32,7 @@ QUERIES: dict[str, list[dict[str, str]]] = {
     "GET /images/get": [{"names": "hello:1"}],
     "DELETE /volumes/{name}": [{}, {}],  # force matters once it is gone
 }
-"""What a route needs before it reads its other parameters."""
+"""What an endpoint needs before it reads its other parameters."""
 BODIES: dict[str, Any] = {
     "POST /containers/create": {"Image": "hello:1"},
     "POST /services/{id}/update": service_body(),
@@ -57,7 +57,7 @@ class Recording(MultiDictProxy[str]):
         return super().getall(key, *default)
 
 
-async def test_every_route_reads_its_parameters(
+async def test_every_endpoint_reads_its_parameters(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(services, "ALLOCATION_WAIT_SECONDS", 0.0)
@@ -72,23 +72,23 @@ async def test_every_route_reads_its_parameters(
     async with whole_api(tmp_path) as api:
         api.node.builder.records = [CACHED]
         monkeypatch.setattr(web.BaseRequest, "query", property(query))
-        for route in sorted(QUERY_PARAMETERS, key=_destructiveness):
-            method, path = route.split()
+        for endpoint in sorted(QUERY_PARAMETERS, key=_destructiveness):
+            method, path = endpoint.split()
             version = {"version": str((await api.swarm.get("/swarm"))["Version"]["Index"])}
             names.clear()
-            for params in QUERIES.get(route, [{}]):
+            for params in QUERIES.get(endpoint, [{}]):
                 async with api.client.request(
-                    method, api.path(path), params=params | version, json=BODIES.get(route, {})
+                    method, api.path(path), params=params | version, json=BODIES.get(endpoint, {})
                 ):
                     pass
-            if missing := set(QUERY_PARAMETERS[route].split()) - names:
-                unread[route] = missing
+            if missing := set(QUERY_PARAMETERS[endpoint].split()) - names:
+                unread[endpoint] = missing
 
     assert unread == UNREAD
 
 
-def _destructiveness(route: str) -> tuple[bool, ...]:
-    return tuple(word in route for word in ("leave", "prune", "DELETE", "stop", "kill"))
+def _destructiveness(endpoint: str) -> tuple[bool, ...]:
+    return tuple(word in endpoint for word in ("leave", "prune", "DELETE", "stop", "kill"))
 
 
 def filtered(path: str, **filters: list[str]) -> str:

@@ -1,4 +1,4 @@
-"""A path finds the same route with and without an API version."""
+"""A path finds the same endpoint with and without an API version."""
 
 import pytest
 from aiohttp import web
@@ -6,7 +6,7 @@ from aiohttp import web
 from common.engine_api.http import json_response
 from tests.support.api_client import api_client
 
-ROUTES = ("GET /things/{id:.+}", "GET /things", "GET /things/", "POST /things/create")
+ENDPOINTS = ("GET /things/{id:.+}", "GET /things", "GET /things/", "POST /things/create")
 CASES = {
     "GET /things": "GET /things",
     "GET /things/": "GET /things/",
@@ -16,7 +16,7 @@ CASES = {
 }
 
 
-def _route(text: str) -> web.RouteDef:
+def _endpoint(text: str) -> web.RouteDef:
     async def answer(_request: web.Request) -> web.Response:
         return json_response(text)
 
@@ -25,9 +25,9 @@ def _route(text: str) -> web.RouteDef:
 
 
 @pytest.mark.parametrize("version", ["", "/v1.41"])
-async def test_a_version_changes_no_route(version):
+async def test_a_version_changes_no_endpoint(version):
     found = {}
-    async with api_client(map(_route, ROUTES)) as client:
+    async with api_client(map(_endpoint, ENDPOINTS)) as client:
         for case in CASES:
             method, path = case.split()
             found[case] = await (await client.request(method, version + path)).json()

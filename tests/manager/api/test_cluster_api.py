@@ -13,7 +13,7 @@ from common.errors import ForbiddenError, InvalidInputError
 from common.model.cluster import Cluster
 from common.model.node import Node, NodeSpec, Role
 from common.protocol.channel import Channel, ChannelClosedError, local_channel
-from manager.api.cluster_api import ManagerRoutes
+from manager.api.cluster_api import ManagerEndpoints
 from manager.cluster.forwarding.node_tunnel import TO
 from manager.cluster.forwarding.session_relay import FOR, FROM
 from manager.cluster.node_ca.removed_nodes import is_removed, removal, with_removed_node
@@ -58,7 +58,7 @@ async def manager() -> FakeManager:
 
 
 def vouch(manager: FakeManager, node: str) -> None:
-    routes = ManagerRoutes(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
+    routes = ManagerEndpoints(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
     routes.vouch(identity(node), Access.MANAGER)
 
 
@@ -118,7 +118,7 @@ async def test_only_present_managers_speak_for_others(
     manager: FakeManager, node: str, role: Role, *, is_let_on: bool
 ) -> None:
     manager.raft = replace(STATUS, removed_nodes=frozenset({"node-r"}))
-    routes = ManagerRoutes(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
+    routes = ManagerEndpoints(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
     request = cast("Any", SimpleNamespace(headers={FOR: "node-victim", FROM: "10.0.0.9"}))
     caller = Caller(peer=identity(node, role), address="10.0.0.1")
     if is_let_on:
@@ -137,7 +137,7 @@ async def test_only_present_managers_speak_for_others(
 async def test_what_a_manager_says_of_a_node_has_to_be_valid(
     manager: FakeManager, header: str, value: str, says: str
 ) -> None:
-    routes = ManagerRoutes(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
+    routes = ManagerEndpoints(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
     headers = {FOR: "node-victim", FROM: "10.0.0.9", header: value}
     request = cast("Any", SimpleNamespace(headers=headers))
     with pytest.raises(InvalidInputError, match=f"^{header} is not a valid {says}$"):
@@ -149,7 +149,7 @@ async def test_a_removed_manager_does_not_speak_for_others_though_its_member_is_
 ) -> None:
     removed = with_removed_node(Cluster(id="c"), "node-a", 0.0)
     await manager.store.propose([Create(object=removed)])
-    routes = ManagerRoutes(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
+    routes = ManagerEndpoints(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
     request = cast("Any", SimpleNamespace(headers={FOR: "node-victim"}))
     with pytest.raises(ForbiddenError):
         routes._whose_session(request, Caller(peer=identity("node-a"), address=""))
@@ -180,7 +180,7 @@ class FakeDispatcher:
 async def test_a_session_ends_when_the_certificate_that_it_was_opened_with_has_run_out() -> None:
     clock = FakeClock()
     manager = SimpleNamespace(dispatcher=FakeDispatcher(), dial=None, dial_backs=None)
-    routes = ManagerRoutes(cast("Any", manager), lambda _: None, clock, no_engine)
+    routes = ManagerEndpoints(cast("Any", manager), lambda _: None, clock, no_engine)
     ours, theirs = local_channel()
     caller = Caller(peer=identity("node-w", Role.WORKER), address="", expires_at=clock.now() + 5000)
     async with asyncio.TaskGroup() as group:
@@ -203,7 +203,7 @@ class FailingDispatcher:
 
 async def test_a_mistake_in_one_session_ends_no_other(caplog: pytest.LogCaptureFixture) -> None:
     manager = SimpleNamespace(dispatcher=FailingDispatcher(), dial=None, dial_backs=None)
-    routes = ManagerRoutes(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
+    routes = ManagerEndpoints(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
     _, theirs = local_channel()
     caller = Caller(peer=identity("node-w", Role.WORKER), address="")
     await routes._serve_agent(theirs, caller, "node-w", "")
@@ -223,7 +223,7 @@ async def test_a_blob_is_passed_on_only_to_a_node_that_needs_it(
     manager.leads = True
     sharing = ImageSharing(manager.store, ask_no_registry, FakeClock(), random.Random(1))
     cast("Any", manager).dispatcher = SimpleNamespace(images=sharing)
-    routes = ManagerRoutes(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
+    routes = ManagerEndpoints(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
     request = cast("Any", SimpleNamespace(headers={TO: "node-m", DIGEST: digest, OFFSET: "0"}))
     with pytest.raises(error):
         await routes._blob(request, Caller(peer=identity("node-w", Role.WORKER), address=""))

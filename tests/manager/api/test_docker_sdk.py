@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 @pytest.fixture
 async def socket(swarm: ApiSwarm, tmp_path: Path) -> AsyncIterator[str]:
-    runner = web.AppRunner(engine_application(swarm.routes(), server="swarmd/test"))
+    runner = web.AppRunner(engine_application(swarm.endpoints(), server="swarmd/test"))
     await runner.setup()
     path = tmp_path / "api.sock"
     await web.UnixSite(runner, str(path)).start()
@@ -147,7 +147,7 @@ async def test_rotates_a_token_demotes_a_manager_and_leaves(socket: str, swarm: 
 
 
 async def test_joins(outside: ApiSwarm, tmp_path: Path) -> None:
-    runner = web.AppRunner(engine_application(outside.routes(), server="swarmd/test"))
+    runner = web.AppRunner(engine_application(outside.endpoints(), server="swarmd/test"))
     await runner.setup()
     path = tmp_path / "api.sock"
     await web.UnixSite(runner, str(path)).start()

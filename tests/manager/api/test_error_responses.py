@@ -17,7 +17,7 @@ from tests.support.api_swarm import ApiSwarm, service_body
 SECRET = {"Name": "key", "Data": base64.b64encode(b"one").decode()}
 REQUESTS: list[tuple[ErrorCode, str, Any]] = [
     (ErrorCode.OTHER, "GET /services/missing", None),
-    (ErrorCode.UNKNOWN_ROUTE, "GET /nothing", None),
+    (ErrorCode.UNKNOWN_ENDPOINT, "GET /nothing", None),
     (ErrorCode.NO_CREDENTIAL, "GET /swarmd/access/self", None),
     (ErrorCode.NAME_TAKEN, "POST /services/create", service_body()),
     (ErrorCode.NAME_TAKEN, "POST /secrets/create", SECRET),

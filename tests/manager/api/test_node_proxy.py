@@ -40,9 +40,9 @@ async def _client(swarm: ApiSwarm) -> AsyncIterator[Client]:
         return json_response("here")
 
     paths = ("/containers/json", "/services", "/nodes/{id}", "/swarm/init", "/system/df")
-    routes = [web.route("*", path, here) for path in paths]
+    endpoints = [web.route("*", path, here) for path in paths]
     application = engine_application(
-        routes, server="test", middlewares=[identify, node_proxy(swarm.node)]
+        endpoints, server="test", middlewares=[identify, node_proxy(swarm.node)]
     )
     async with TestClient(TestServer(application)) as client:
         yield client

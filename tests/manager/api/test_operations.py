@@ -1,4 +1,4 @@
-"""The route for the status of an operation: long polling, limits, confirmations and access."""
+"""The endpoint for the status of an operation: long polling, limits, confirmations and access."""
 
 import asyncio
 from dataclasses import replace
@@ -201,6 +201,6 @@ async def test_a_deploy_credential_may_not_follow_a_drain(rollout):
     assert (await rollout.swarm.call("GET", f"/swarmd/operations/drain/{NODE_ID}"))[0] == 403
 
 
-async def test_an_unknown_kind_is_an_unknown_route_so_that_a_later_client_falls_back(rollout):
+async def test_an_unknown_kind_is_an_unknown_endpoint_so_that_a_later_client_falls_back(rollout):
     async with rollout.swarm.client.get("/swarmd/operations/kind/x") as response:
         assert (response.status, response.headers["X-Swarmd-Error"]) == (404, "unknown-route")

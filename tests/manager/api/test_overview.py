@@ -174,7 +174,7 @@ async def test_each_role_sees_only_what_it_may(swarm: ApiSwarm):
             task_of(swarm.service(f"{stack}_web"), 1, node_id="gone", state=TaskState.FAILED)
         )
     callers = {"view": VIEW, "deploy": deployer("shop")}
-    routes = as_caller(swarm.routes(), lambda request: callers[request.headers["Who"]])
+    routes = as_caller(swarm.endpoints(), lambda request: callers[request.headers["Who"]])
     async with api_client(routes) as client:
         streams = {
             who: await client.get(f"{PATH}?follow=1", headers={"Who": who}) for who in callers

@@ -1,4 +1,4 @@
-"""The routes of recoveries and histories."""
+"""The endpoints of recoveries and histories."""
 
 from dataclasses import replace
 

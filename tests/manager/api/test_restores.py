@@ -37,7 +37,7 @@ async def test_no_credential_is_shown(restoring: ApiSwarm) -> None:
 
 
 @pytest.mark.parametrize(
-    ("route", "body", "status", "text"),
+    ("endpoint", "body", "status", "text"),
     [
         ("POST /r1/resume", {"Skip": ["other"]}, 404, "no volume other"),
         ("POST /r1/resume", {"Successors": {"w9": "a"}}, 404, "its nodes are w1"),
@@ -62,9 +62,9 @@ async def test_no_credential_is_shown(restoring: ApiSwarm) -> None:
     ],
 )
 async def test_a_bad_request_changes_nothing(
-    restoring: ApiSwarm, route, body, status, text
+    restoring: ApiSwarm, endpoint, body, status, text
 ) -> None:
-    method, _, path = route.partition(" ")
+    method, _, path = endpoint.partition(" ")
     index = restoring.store.state.index
     found, message = await restoring.call(method, f"/swarmd/restores{path}", json=body)
     assert (found, text in message, restoring.store.state.index) == (status, True, index), message

@@ -281,9 +281,9 @@ async def test_the_action_label_stands_alone(swarm: ApiSwarm) -> None:
     assert answer == (400, f"{ACTION} applies to an existing service")
 
 
-@pytest.mark.parametrize("route", ["GET revisions", "POST restart", "POST rebalance"])
-async def test_an_unknown_service_is_not_found(swarm: ApiSwarm, route: str) -> None:
-    method, name = route.split()
+@pytest.mark.parametrize("endpoint", ["GET revisions", "POST restart", "POST rebalance"])
+async def test_an_unknown_service_is_not_found(swarm: ApiSwarm, endpoint: str) -> None:
+    method, name = endpoint.split()
     answer = await swarm.call(method, f"/swarmd/services/nope/{name}")
     assert answer == (404, "service nope not found")
 

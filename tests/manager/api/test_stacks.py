@@ -1,4 +1,4 @@
-"""The routes of stacks and releases, and writes that carry a release."""
+"""The endpoints of stacks and releases, and writes that carry a release."""
 
 from dataclasses import replace
 

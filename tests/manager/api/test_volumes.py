@@ -1,4 +1,4 @@
-"""The routes for volumes, and the warnings about them in other responses."""
+"""The endpoints for volumes, and the warnings about them in other responses."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Filters, platforms and removal in the image routes give Docker's results."""
+"""Filters, platforms and removal in the image endpoints give Docker's results."""
 
 import json
 from collections.abc import AsyncIterator
@@ -93,8 +93,8 @@ BAD_FILTERS = [
 
 
 async def test_bad_filter_values_are_refused(node: Node) -> None:
-    for route, wanted in BAD_FILTERS:
-        answer = await node.get(f"/images/{route}", 400, filters=json.dumps(wanted))
+    for endpoint, wanted in BAD_FILTERS:
+        answer = await node.get(f"/images/{endpoint}", 400, filters=json.dumps(wanted))
         assert "invalid" in answer["message"]
 
 
@@ -114,7 +114,7 @@ async def test_shared_sizes_and_manifests_are_given_on_request(node: Node) -> No
     )
 
 
-ROUTES = [
+ENDPOINTS = [
     ("GET", "/images/reg.example/web:1/json", "platform"),
     ("GET", "/images/reg.example/web:1/history", "platform"),
     ("GET", "/images/reg.example/web:1/get", "platform"),
@@ -125,7 +125,7 @@ ROUTES = [
 
 async def test_a_wrong_or_invalid_platform_is_refused(node: Node) -> None:
     await node.load("reg.example/web:1")
-    for method, path, key in ROUTES:
+    for method, path, key in ENDPOINTS:
         for value, expected in {SPARC: 404, "linux": 400, '{"os": "linux"}': 400, AMD: 200}.items():
             async with node.client.request(method, path, params={key: value}) as answer:
                 await answer.read()

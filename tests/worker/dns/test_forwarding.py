@@ -9,7 +9,7 @@ from contextlib import ExitStack, asynccontextmanager
 import pytest
 
 from worker.dns import forwarding
-from worker.dns.forwarding import Forwarder, Route
+from worker.dns.forwarding import Forwarder, Resolvers
 from worker.dns.messages import ResponseCode, code_of, parse
 
 pytestmark = pytest.mark.usefixtures("idle_time")
@@ -109,13 +109,13 @@ CASES: dict[str, tuple[Sequence[str], bool, int, int]] = {
 @pytest.mark.parametrize(("kinds", "by_tcp", "code", "count"), CASES.values(), ids=CASES.keys())
 async def test_an_answer(kinds: Sequence[str], by_tcp: bool, code: int, count: int) -> None:
     async with serving(*kinds) as forwarder:
-        answer = await forwarder.ask(QUERY, parse(QUERY), Route(), by_tcp=by_tcp)
+        answer = await forwarder.ask(QUERY, parse(QUERY), Resolvers(), by_tcp=by_tcp)
     assert (answer[:2], code_of(answer), answer[7]) == (QUERY[:2], code, count)
 
 
 async def test_an_answer_that_is_too_long_for_a_datagram_has_the_client_ask_by_tcp() -> None:
     async with serving("wordy") as forwarder:
-        answer = await forwarder.ask(QUERY, parse(QUERY), Route(), by_tcp=False)
+        answer = await forwarder.ask(QUERY, parse(QUERY), Resolvers(), by_tcp=False)
     assert answer[2] & 2
     assert answer[7] == 0
 
@@ -130,9 +130,9 @@ async def test_containers_whose_servers_are_silent_leave_places_to_others(
 
         async def waiting(container: str) -> list[asyncio.Task[bytes]]:
             """Those of a hundred questions that do not fail at once."""
-            route = Route(namespace=container)
+            resolvers = Resolvers(namespace=container)
             asked = [
-                group.create_task(forwarder.ask(QUERY, parse(QUERY), route, by_tcp=False))
+                group.create_task(forwarder.ask(QUERY, parse(QUERY), resolvers, by_tcp=False))
                 for _ in range(100)
             ]
             everything.extend(asked)

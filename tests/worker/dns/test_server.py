@@ -16,7 +16,7 @@ from common.aio.background import BackgroundTasks
 from common.model.network import Network, NetworkSpec
 from common.protocol.network_records import NetworkRecord, Record, ServiceRecord, record_key
 from worker.dns import server as server_module
-from worker.dns.forwarding import Forwarder, Route
+from worker.dns.forwarding import Forwarder, Resolvers
 from worker.dns.messages import ResponseCode, code_of
 from worker.dns.names import LocalEndpoint, Names
 from worker.dns.server import (
@@ -29,7 +29,7 @@ from worker.dns.server import (
 
 WEB = b"\x12\x34\x01\0\0\1\0\0\0\0\0\0\3web\0\0\1\0\1"
 OTHER = WEB.replace(b"web", b"org")
-SCOPE = Scope(networks=("n",), route=Route(), has_way_out=True)
+SCOPE = Scope(networks=("n",), resolvers=Resolvers(), has_way_out=True)
 
 
 def names() -> Names:
@@ -97,7 +97,7 @@ async def test_a_change_of_names_changes_the_next_answer() -> None:
             "c", [LocalEndpoint(network_id="n", names=("web",), addresses=("10.0.0.3",))]
         )
         assert (await ask(port, WEB))[-4:] == b"\x0a\0\0\3"
-        under_test.set_scope(Scope(networks=("m",), route=Route(), has_way_out=True))
+        under_test.set_scope(Scope(networks=("m",), resolvers=Resolvers(), has_way_out=True))
         assert code_of(await ask(port, WEB)) == ResponseCode.SERVER_FAILURE
 
 

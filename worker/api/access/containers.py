@@ -1,4 +1,4 @@
-"""Guards of the routes of containers and execs: a ``deploy`` credential reaches only the containers of its tasks."""
+"""Guards of the endpoints of containers and execs: a ``deploy`` credential reaches only the containers of its tasks."""
 
 from contextlib import suppress
 from typing import Final

@@ -15,7 +15,7 @@ from worker.volumes.volume import Volume
 
 
 class VolumeGuards:
-    """Guards of the routes of one volume."""
+    """Guards of the endpoints of one volume."""
 
     def __init__(self, volumes: LocalVolumes) -> None:
         self._volumes = volumes

@@ -31,7 +31,7 @@ class RequestError extends Error {
 /** @param {unknown} error */
 const codeOf = (error) => (error instanceof RequestError ? error.code : null);
 
-/** The message, or that the manager lacks the route. @param {unknown} error */
+/** The message, or that the manager lacks the endpoint. @param {unknown} error */
 export const explained = (error) => (codeOf(error) === "unknown-route" ? UNSUPPORTED : messageOf(error));
 
 /**

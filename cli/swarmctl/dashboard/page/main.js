@@ -7,13 +7,13 @@ import { redraw, start } from "./live.js";
 import { dialogs } from "./parts/dialog.js";
 import { loggedOut, shell } from "./parts/shell.js";
 import { empty, failure, loading } from "./parts/ui.js";
-import { currentRoute, href } from "./router.js";
+import { currentPlace, href } from "./urls.js";
 import { followSwarm, swarm } from "./swarm.js";
 import { overview } from "./views/overview.js";
 
 const PRELOAD_MS = 2000;
 
-/** @typedef {(route: Route) => View} Render */
+/** @typedef {(place: Place) => View} Render */
 /** The other views are loaded when one is opened, or a moment after the overview. @type {Map<string, Render> | undefined} */
 let views;
 let hasAskedForViews = false;
@@ -31,15 +31,15 @@ async function loadViews() {
   redraw();
 }
 
-/** @param {Route} route @returns {View} */
-function viewOf(route) {
-  if (route.section) loadViews();
+/** @param {Place} place @returns {View} */
+function viewOf(place) {
+  if (place.section) loadViews();
   if (!swarm.status) return { title: "Connecting", content: !swarm.error && loading("Connecting to the swarm") };
   if (!preload) preload = setTimeout(loadViews, PRELOAD_MS);
-  if (!route.section) return overview();
+  if (!place.section) return overview();
   if (!views) return { title: "Loading", content: loadError ? failure("Reload the page", loadError) : loading() };
   const link = h("a", { href: href() }, "Go to the overview");
-  return views.get(route.section)?.(route) ?? { title: "Not found", content: empty("There is no such page", link) };
+  return views.get(place.section)?.(place) ?? { title: "Not found", content: empty("There is no such page", link) };
 }
 
 function render() {
@@ -50,22 +50,22 @@ function render() {
     return;
   }
   followSwarm();
-  const route = currentRoute();
-  const view = viewOf(route);
+  const place = currentPlace();
+  const view = viewOf(place);
   document.title = `${view.title} · swarmd`;
-  patch(root, [shell(route, view.content), dialogs()]);
+  patch(root, [shell(place, view.content), dialogs()]);
   for (const dialog of root.querySelectorAll("dialog")) if (!dialog.open) dialog.showModal();
 }
 
-let shown = currentRoute();
+let shown = currentPlace();
 addEventListener("hashchange", () => {
   if (location.hash.startsWith("#login=")) logIn();
-  const route = currentRoute();
-  if (route.section !== shown.section || route.name !== shown.name) {
+  const place = currentPlace();
+  if (place.section !== shown.section || place.name !== shown.name) {
     scrollTo(0, 0);
     document.querySelector("main")?.focus({ preventScroll: true });
   }
-  shown = route;
+  shown = place;
   redraw();
 });
 

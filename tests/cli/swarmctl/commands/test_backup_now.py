@@ -7,7 +7,7 @@ from common.operation import Row
 from common.system.stopwatch import Stopwatch
 from tests.cli.swarmctl.commands.test_volume_moves import interrupt
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, status
 from tests.support.unix_api import Answer, UnixApi
 
 START, FOLLOW = "POST /swarmd/backups", "GET /swarmd/operations/backup/b1"
@@ -47,7 +47,7 @@ def test_an_older_manager_is_asked_for_the_outcome(
     api: UnixApi, run: Run, outcome, expected
 ) -> None:
     ended = {"Phase": "ended", "Outcome": outcome, "Failures": ["why"], "RetentionError": "locked"}
-    api.answer(FOLLOW, NO_ROUTE)
+    api.answer(FOLLOW, NO_ENDPOINT)
     api.answer("GET /swarmd/backups/b1", {"Phase": "volumes"}, ended)
     code, _, err = run("backup", "now")
     assert (code, "why" in err) == (expected, bool(expected))

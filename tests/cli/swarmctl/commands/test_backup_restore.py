@@ -11,7 +11,7 @@ from cli.swarmctl.follow import OLDER_MANAGER
 from common.model.engine_json import rfc3339
 from common.operation import Row
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_LEADER, NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, NO_LEADER, status
 from tests.support.unix_api import Answer, UnixApi
 
 START, FOLLOW, LIST = "POST /swarmd/restores", "GET /swarmd/restores/r1", "GET /swarmd/restores"
@@ -88,7 +88,7 @@ def test_a_failure_on_an_older_manager_says_whether_data_has_changed(
     api: UnixApi, run: Run, changed, text
 ) -> None:
     api.answer(START, restore("fetching"))
-    api.answer(STATUS, NO_ROUTE)
+    api.answer(STATUS, NO_ENDPOINT)
     api.answer(
         FOLLOW,
         restore("installing"),
@@ -114,7 +114,7 @@ def test_a_blocked_volume_ends_the_wait_on_an_older_manager(api: UnixApi, run: R
     blocked = restore("waiting", swarm=True, Blocked=True, WaitsFor="the backup lacks it")
     api.answer(LIST, [blocked])
     api.answer(RESUME, blocked)
-    api.answer(STATUS, NO_ROUTE)
+    api.answer(STATUS, NO_ENDPOINT)
     api.answer(FOLLOW, blocked)
     code, _, err = run("backup", "restore", "--resume")
     assert (code, "db: the backup lacks it" in err) == (1, True)
@@ -162,7 +162,7 @@ def test_a_missing_image_also_fails_the_repeated_command_on_an_older_manager(
     api.answer(SWARM, lines({"MissingImage": "web:1", "Reason": "damaged"}, {"NodeID": "n1"}))
     api.answer(LIST, [lacking])
     api.answer(RESUME, lacking)
-    api.answer(STATUS, NO_ROUTE)
+    api.answer(STATUS, NO_ENDPOINT)
     api.answer(FOLLOW, lacking)
     for words in (swarm_command, ("backup", "restore", "--resume")):
         code, _, err = run(*words)

@@ -10,7 +10,7 @@ from common.operation import Row
 from common.system.stopwatch import Stopwatch
 from tests.cli.swarmctl.commands.test_volume_moves import copy, interrupt, move
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_LEADER, NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, NO_LEADER, status
 from tests.support.unix_api import Answer, UnixApi
 
 UPDATE, FOLLOW = "POST /nodes/w1-id/update", "GET /swarmd/operations/drain/w1-id"
@@ -94,7 +94,7 @@ def test_only_a_drain_of_a_down_node_gives_up_its_volumes(
 
 
 def test_an_older_manager_is_asked_for_tasks_and_volumes(api: UnixApi, run: Run) -> None:
-    api.answer(FOLLOW, NO_ROUTE)
+    api.answer(FOLLOW, NO_ENDPOINT)
     staying = [copy("db", "w1", "stale"), copy("of-a-removed-service", "w1", "current")]
     copies(api, [CURRENT], [MOVING], [BLOCKED], [BLOCKED], [MOVING], staying)
     ended = [tasks("web")[0] | {"Status": {"State": "shutdown"}}]
@@ -114,7 +114,7 @@ def test_an_older_manager_is_asked_for_tasks_and_volumes(api: UnixApi, run: Run)
 def test_a_drain_that_cannot_finish_on_an_older_manager(
     api: UnixApi, run: Run, virtual_time: list[float], later, left, shown
 ) -> None:
-    api.answer(FOLLOW, NO_ROUTE)
+    api.answer(FOLLOW, NO_ENDPOINT)
     copies(api, [left])
     api.answer("GET /tasks", tasks("pg"))
     api.answer("GET /nodes/w1-id", later)
@@ -126,7 +126,7 @@ def test_a_drain_that_cannot_finish_on_an_older_manager(
 def test_an_older_manager_drains_other_tasks_before_a_blocked_volume_fails(
     api: UnixApi, run: Run
 ) -> None:
-    api.answer(FOLLOW, NO_ROUTE)
+    api.answer(FOLLOW, NO_ENDPOINT)
     copies(api, [BLOCKED])
     api.answer("GET /tasks", *[tasks("pg", "web")] * 100, tasks("pg"))
     assert run("node", "drain", "w1")[0] == 1
@@ -136,7 +136,7 @@ def test_an_older_manager_drains_other_tasks_before_a_blocked_volume_fails(
 def test_a_move_that_keeps_failing_ends_the_drain_on_an_older_manager(
     api: UnixApi, run: Run
 ) -> None:
-    api.answer(FOLLOW, NO_ROUTE)
+    api.answer(FOLLOW, NO_ENDPOINT)
     copies(api, *[[MOVING], [BLOCKED]] * 3, [])
     api.answer("GET /tasks", *[tasks("pg")] * 6, [])
     code, _, err = run("node", "drain", "w1")

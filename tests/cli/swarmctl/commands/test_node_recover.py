@@ -11,7 +11,7 @@ from common.operation import OperationState, Row
 from common.system.stopwatch import Stopwatch
 from tests.cli.swarmctl.commands.test_volume_moves import interrupt
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_LEADER, NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, NO_LEADER, status
 from tests.support.unix_api import Answer, UnixApi
 
 RECOVER, FOLLOW = "POST /swarmd/nodes/w2/recover", "GET /swarmd/operations/recovery/r1"
@@ -150,7 +150,7 @@ def test_ctrl_c_leaves_it_running(api: UnixApi, run: Run, monkeypatch: pytest.Mo
 @pytest.mark.parametrize(
     ("answers", "message"),
     [
-        ([NO_ROUTE], "a release without `node recover`: upgrade the managers"),
+        ([NO_ENDPOINT], "a release without `node recover`: upgrade the managers"),
         ([Answer(status=404, body={"message": "node w2 not found"})], "node w2 not found"),
         ([plan(), Answer(status=409, body={"message": "plan has changed"})], "plan has changed"),
     ],

@@ -11,7 +11,7 @@ from cli.swarmctl.follow import OLDER_MANAGER
 from common.operation import Row
 from common.system.stopwatch import Stopwatch
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, status
 from tests.support.unix_api import Answer, UnixApi
 
 Json = dict[str, Any]
@@ -199,7 +199,7 @@ def test_a_command_fails_with_the_run_that_it_started(api: UnixApi, run: Run, wo
 def test_with_an_older_manager_the_stored_outcome_decides(
     api: UnixApi, run: Run, stored: Json, code: int, message: str
 ) -> None:
-    api.answer(STATUS, NO_ROUTE)
+    api.answer(STATUS, NO_ENDPOINT)
     api.answer(RUNS, [a_run(1)], [stored, a_run(3, "succeeded")])
     expected = (code, "work\n", f"WARNING: {OLDER_MANAGER}\n{message}")
     assert run("service", "update", "-q", "work") == expected
@@ -274,9 +274,9 @@ def test_trigger_fails_with_its_run(api: UnixApi, run: Run) -> None:
     assert (code, err) == (1, "Error: it failed\n  | boom\n")
 
 
-@pytest.mark.parametrize(("command", "route"), [("trigger", TRIGGER), ("runs", RUNS)])
-def test_an_older_manager_is_named(api: UnixApi, run: Run, command: str, route: str) -> None:
-    api.answer(route, NO_ROUTE)
+@pytest.mark.parametrize(("command", "endpoint"), [("trigger", TRIGGER), ("runs", RUNS)])
+def test_an_older_manager_is_named(api: UnixApi, run: Run, command: str, endpoint: str) -> None:
+    api.answer(endpoint, NO_ENDPOINT)
     code, _, err = run("service", command, "work")
     assert (code, f"`swarmctl service {command}` is not supported" in err) == (1, True)
 

@@ -8,7 +8,7 @@ from cli.swarmctl.commands.service_rebalance import MOVES_PER_REQUEST
 from cli.swarmctl.follow import OLDER_MANAGER
 from common.operation import Row
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, status
 from tests.support.unix_api import UnixApi
 
 START, FOLLOW = "POST /swarmd/services/s1/rebalance", "GET /swarmd/operations/rebalance/s1"
@@ -76,7 +76,7 @@ def test_an_older_manager_is_asked_for_the_tasks(
     api: UnixApi, run: Run, monkeypatch: pytest.MonkeyPatch, tasks, expected
 ) -> None:
     monkeypatch.setattr("cli.swarmctl.legacy_status.STALLED_SECONDS", 5.0)
-    api.answer(FOLLOW, NO_ROUTE)
+    api.answer(FOLLOW, NO_ENDPOINT)
     api.answer("GET /tasks", [OLD | {"SwarmdMoveTo": "n2"}], tasks)
     code, _, err = run("service", "rebalance", "web")
     assert (code, OLDER_MANAGER in err) == (expected, True)

@@ -13,7 +13,7 @@ from cli.swarmctl.follow import OLDER_MANAGER
 from cli.swarmctl.service_writes import ATTEMPTS_MAX, is_stored_as
 from common.operation import Row
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, status
 from tests.support.unix_api import Answer, UnixApi
 
 Json = dict[str, Any]
@@ -205,7 +205,7 @@ def test_an_older_manager_is_followed_as_by_docker(
 ) -> None:
     found, tasks, expected, seconds, text = OLDER[case]
     monkeypatch.setattr(docker_wait, "STALLED_SECONDS", 100.0)
-    api.answer(STATUS, NO_ROUTE)
+    api.answer(STATUS, NO_ENDPOINT)
     swarm.at(0, service(2, "updating"), task(1, 1))
     swarm.at(9, found, *tasks)
     code, _, err = run(*DEPLOY, "--canary", "1", "web")
@@ -413,11 +413,11 @@ def test_history(api: UnixApi, run: Run) -> None:
 def test_an_action_waits_for_the_revision_of_its_response(
     api: UnixApi, run: Run, words: str
 ) -> None:
-    route = f"POST /swarmd/services/s1/{words.split(maxsplit=1)[0]}"
-    api.answer(route, {"SwarmdRevision": 2, "Warnings": ["careful"]})
+    endpoint = f"POST /swarmd/services/s1/{words.split(maxsplit=1)[0]}"
+    api.answer(endpoint, {"SwarmdRevision": 2, "Warnings": ["careful"]})
     assert run("service", *words.split(), "-q", "web") == (0, "web\n", "WARNING: careful\n")
     assert api.sent(STATUS).query["revision"] == "2"
-    assert api.sent(route).query == ({"to": "1"} if "--to" in words else {})
+    assert api.sent(endpoint).query == ({"to": "1"} if "--to" in words else {})
 
 
 def test_a_restart_that_is_refused_is_not_repeated(api: UnixApi, run: Run) -> None:
@@ -430,9 +430,9 @@ def test_a_restart_that_is_refused_is_not_repeated(api: UnixApi, run: Run) -> No
 @pytest.mark.parametrize(
     "words", ["history", "pause", "resume", "promote", "restart", "rebalance", "rollback --to 1"]
 )
-def test_a_manager_without_the_route_is_named(api: UnixApi, run: Run, words: str) -> None:
-    api.answer("GET /swarmd/services/web/revisions", NO_ROUTE)
-    api.answer(f"POST /swarmd/services/s1/{words.split(maxsplit=1)[0]}", NO_ROUTE)
+def test_a_manager_without_the_endpoint_is_named(api: UnixApi, run: Run, words: str) -> None:
+    api.answer("GET /swarmd/services/web/revisions", NO_ENDPOINT)
+    api.answer(f"POST /swarmd/services/s1/{words.split(maxsplit=1)[0]}", NO_ENDPOINT)
     code, _, err = run("service", *words.split(), "web")
     assert code == 1
     assert f"`swarmctl service {words.removesuffix(' 1')}` is not supported by this manager" in err

@@ -8,7 +8,7 @@ import pytest
 
 from common.operation import Row
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, status
 from tests.support.unix_api import Answer, UnixApi
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
@@ -98,7 +98,7 @@ def test_a_failure_is_explained_and_the_job_removed(api: UnixApi, run: Run, mess
 def test_with_an_older_manager_the_task_decides(
     api: UnixApi, run: Run, answers: list[Any], expected: int
 ) -> None:
-    api.answer(STATUS, NO_ROUTE)
+    api.answer(STATUS, NO_ENDPOINT)
     api.answer("GET /tasks", *answers)
     assert run("service", "run", "web")[0] == expected
 

@@ -9,7 +9,7 @@ from cli.swarmctl.commands.swarm_ca import PEM_BYTES_MAX
 from cli.swarmctl.follow import OLDER_MANAGER
 from common.operation import Row
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_LEADER, NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, NO_LEADER, status
 from tests.support.unix_api import Answer, UnixApi
 
 FOLLOW = "GET /swarmd/operations/ca-rotation/c1"
@@ -53,7 +53,7 @@ def test_waits_and_shows_the_root(swarm: UnixApi, run: Run) -> None:
 
 @pytest.mark.usefixtures("virtual_time")
 def test_an_older_manager_is_asked_for_the_nodes(swarm: UnixApi, run: Run) -> None:
-    swarm.answer(FOLLOW, NO_ROUTE)
+    swarm.answer(FOLLOW, NO_ENDPOINT)
     swarm.answer("GET /swarm", SWARM, SWARM | {"RootRotationInProgress": True}, NO_LEADER, SWARM)
     reported = (TLS, TLS | {"TrustRoot": "OLD\nROOT\n"}, None, TLS)
     swarm.answer("GET /nodes", *([{"Description": {"TLSInfo": one}}] for one in reported))

@@ -7,7 +7,7 @@ import pytest
 from cli.swarmctl.commands import volume_history
 from cli.swarmctl.output.formatting import seconds_of
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_ROUTE
+from tests.support.statuses import NO_ENDPOINT
 from tests.support.unix_api import UnixApi
 
 HISTORIES, FORGET = "GET /swarmd/volumes/db/histories", "POST /swarmd/volumes/db/forget"
@@ -52,8 +52,8 @@ def test_forget(api: UnixApi, run: Run) -> None:
 
 @pytest.mark.parametrize("words", ["history db", "forget db old"])
 def test_an_older_manager(api: UnixApi, run: Run, words: str) -> None:
-    api.answer(HISTORIES, NO_ROUTE)
-    api.answer(FORGET, NO_ROUTE)
+    api.answer(HISTORIES, NO_ENDPOINT)
+    api.answer(FORGET, NO_ENDPOINT)
     code, _, err = run("volume", *words.split())
     assert code == 1
     assert "upgrade the managers" in err

@@ -11,7 +11,7 @@ from common.model.engine_json import rfc3339
 from common.operation import BYTES, Row
 from common.system.stopwatch import Stopwatch, now
 from tests.cli.swarmctl.conftest import Run
-from tests.support.statuses import NO_LEADER, NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, NO_LEADER, status
 from tests.support.unix_api import Answer, UnixApi
 
 START, FOLLOW = "POST /swarmd/volumes/db/move", "GET /swarmd/operations/volume-move/m1"
@@ -115,7 +115,7 @@ def test_a_move_survives_a_leader_change_at_its_start(api: UnixApi, run: Run) ->
     ],
 )
 def test_an_older_manager_is_asked_for_the_phase(api: UnixApi, run: Run, end, code, shown) -> None:
-    api.answer(FOLLOW, NO_ROUTE)
+    api.answer(FOLLOW, NO_ENDPOINT)
     api.answer(
         "GET /swarmd/volume-moves/m1", move("syncing"), NO_LEADER, move(end, Error="no space")
     )

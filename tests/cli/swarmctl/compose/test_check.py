@@ -1,4 +1,4 @@
-"""``stack plan`` accepts exactly what the manager's routes accept, against a real API."""
+"""``stack plan`` accepts exactly what the manager's endpoints accept, against a real API."""
 
 import asyncio
 import io
@@ -102,7 +102,7 @@ async def swarm(monkeypatch):
 @pytest.fixture
 async def client(swarm, tmp_path):
     """Of a manager with the service shop_taken on port 9000, and a network in 10.9.0.0/16."""
-    runner = web.AppRunner(engine_application(swarm.routes(), server="swarmd/test"))
+    runner = web.AppRunner(engine_application(swarm.endpoints(), server="swarmd/test"))
     await runner.setup()
     await web.UnixSite(runner, str(tmp_path / "api.sock")).start()
     client = Client(f"unix://{tmp_path}/api.sock", {})

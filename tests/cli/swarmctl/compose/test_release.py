@@ -7,7 +7,7 @@ import pytest
 
 from cli.swarmctl.compose import build
 from common.operation import OperationState, Row
-from tests.support.statuses import NO_ROUTE, status
+from tests.support.statuses import NO_ENDPOINT, status
 from tests.support.unix_api import Answer
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
@@ -161,7 +161,7 @@ def test_only_the_success_of_its_own_release_exits_with_0(api, shop, end, messag
 
 @pytest.mark.parametrize(("end", "message"), [*ENDS.values(), (release("succeeded"), "")])
 def test_with_an_older_manager_the_stored_outcome_decides(api, shop, end, message):
-    api.answer(STATUS, NO_ROUTE)
+    api.answer(STATUS, NO_ENDPOINT)
     api.answer("GET /services/shop_web", shop.service)
     api.answer(READ, STARTED, release(), end)
     code, _, err = shop.deploy()
@@ -204,7 +204,7 @@ def test_an_atomic_deploy_that_times_out_reports_its_rollback(api, shop, outcome
     assert "shop_web: not converged after 0.2 seconds" in err
 
 
-@pytest.mark.parametrize("answers", [(PENDING, shown("paused")), (NO_ROUTE,)])
+@pytest.mark.parametrize("answers", [(PENDING, shown("paused")), (NO_ENDPOINT,)])
 def test_manual_canaries_end_the_deploy_when_they_are_ready(api, shop, answers):
     api.answer(STATUS, *answers)
     shop.has(shop.service["Spec"], Outcome="pending", Canaries=1, CanariesReady=True)

@@ -42,7 +42,7 @@ def requests(api, method):
 
 @pytest.fixture
 def client(api):
-    """Of an empty swarm with the one node m1, whose manager has none of the /swarmd routes."""
+    """Of an empty swarm with the one node m1, whose manager has none of the /swarmd endpoints."""
     for path in ("services", "networks", "secrets", "configs", "tasks"):
         api.answer(f"GET /{path}", [])
     api.answer("GET /info", {"Swarm": {"NodeID": "m1", "Cluster": {}}})

@@ -136,7 +136,7 @@ async def test_every_response_has_the_security_headers(page):
         "logs?source=tasks/../containers/c1",
     ],
 )
-async def test_other_routes_are_not_relayed(api, page, path):
+async def test_other_endpoints_are_not_relayed(api, page, path):
     assert (await page.get(f"/api/{path}")).status in (403, 404)
     assert api.requests == []
 
@@ -223,15 +223,15 @@ async def test_an_interrupted_action_has_an_unknown_outcome_and_is_not_repeated(
 
 async def test_a_page_can_only_start_the_recovery_that_the_managers_have_planned(api, page):
     largest = {"Targets": {f"{number:0255}": "n" * 25 for number in range(64)}}
-    route, plan = "POST /swarmd/nodes/n/recover", {"ID": "", "Confirm": largest}
-    api.answer(route, plan)
+    endpoint, plan = "POST /swarmd/nodes/n/recover", {"ID": "", "Confirm": largest}
+    api.answer(endpoint, plan)
     choices = {"Empty": ["db"], "From": "old", "To": "w9", "DryRun": False}
     assert (await page.post("/api/actions/nodes/n/recover", json=choices)).status == 400
     assert api.requests == []
     answer = await page.post("/api/actions/nodes/n/plan-recovery", json=choices)
-    assert (await answer.json(), api.sent(route).json) == (plan, {"DryRun": True})
+    assert (await answer.json(), api.sent(endpoint).json) == (plan, {"DryRun": True})
     await page.post("/api/actions/nodes/n/recover", json=choices | plan)
-    assert api.sent(route).json == {"Confirm": plan["Confirm"]}
+    assert api.sent(endpoint).json == {"Confirm": plan["Confirm"]}
 
 
 class Endless:

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from cli.swarmd.node.manager_connection import (
-    NEXT_ROUTE_SECONDS,
+    NEXT_CANDIDATE_SECONDS,
     ManagerConnection,
     ObservedChannel,
 )
@@ -131,7 +131,7 @@ async def test_a_leader_that_does_not_answer_costs_half_a_second() -> None:
     network = Network(names="a>b", passes="a", mute="b")
     async with asyncio.TaskGroup() as group:
         connecting = group.create_task(network.line.connect_from_worker(("a",)))
-        await network.clock.advance(NEXT_ROUTE_SECONDS)
+        await network.clock.advance(NEXT_CANDIDATE_SECONDS)
         assert connecting.done()
     assert network.dialled == ["a", "b", "via a"]
 

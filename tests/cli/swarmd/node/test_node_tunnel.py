@@ -13,7 +13,7 @@ from common.access.caller import ROOT, Caller, NodeScope
 from common.access.rulings import ADMIN_ONLY, ANY_ROLE, caller_of
 from common.access.tunnel import preamble
 from common.engine_api.application import engine_application
-from common.engine_api.routes import LOCAL, Route, restricted
+from common.engine_api.endpoints import LOCAL, Endpoint, restricted
 from common.model.access import AccessRole, Rights
 from common.protocol.byte_stream import BOUNDS, ByteStream
 from tests.support.stream_pairs import stream_pair
@@ -30,19 +30,19 @@ async def describe(request):
 
 
 class Applications:
-    routes = (
-        Route("GET /open", describe, ANY_ROLE, quiet("test"), LOCAL),
-        Route("GET /closed", describe, ADMIN_ONLY, quiet("test"), LOCAL),
+    endpoints = (
+        Endpoint("GET /open", describe, ANY_ROLE, quiet("test"), LOCAL),
+        Endpoint("GET /closed", describe, ADMIN_ONLY, quiet("test"), LOCAL),
     )
 
     def for_tunnels(self, identify):
-        routes = restricted(self.routes)
-        return engine_application(routes, server="test", middlewares=[identify])
+        endpoints = restricted(self.endpoints)
+        return engine_application(endpoints, server="test", middlewares=[identify])
 
 
 @asynccontextmanager
 async def tunnel():
-    api, runner = LocalApi(), api_runner(engine_application(Applications.routes, server="test"))
+    api, runner = LocalApi(), api_runner(engine_application(Applications.endpoints, server="test"))
     await runner.setup()
     api.server = runner.server
     api.applications.set_result(Applications())

@@ -21,7 +21,7 @@ from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.tls_channel import AGENT_END, PROTOCOL, TlsChannel, agent_end
 from common.protocol.upgrade import StreamTarget, UpgradeRefusedError, dial
 from common.system.clock import SystemClock
-from manager.api.cluster_api import DISPATCH, ManagerRoutes
+from manager.api.cluster_api import DISPATCH, ManagerEndpoints
 from manager.cluster.forwarding import session_relay
 from manager.cluster.forwarding.session_relay import FOR, FROM, PASS_ON, DialManager
 from manager.raft.membership import Peer, RaftStatus
@@ -107,8 +107,10 @@ class World:
             return await dial(door, context, bounds, lambda _: None)
 
         manager.dial = dial_manager
-        routes = ManagerRoutes(cast("Any", manager), self._spawn, SystemClock(), no_engine).routes()
-        async with listening(self.directory / name, routes, who) as listener:
+        endpoints = ManagerEndpoints(
+            cast("Any", manager), self._spawn, SystemClock(), no_engine
+        ).endpoints()
+        async with listening(self.directory / name, endpoints, who) as listener:
             yield listener
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> object:

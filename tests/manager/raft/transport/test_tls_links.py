@@ -104,7 +104,9 @@ async def member(directory: Path, member_id: str, port: int = 0) -> AsyncIterato
         clock=SystemClock(),
         rng=random.Random(member_id),
     )
-    listener = ClusterListener(f"127.0.0.1:{port}", Tls(files).server, CLUSTER_ID, [links.route()])
+    listener = ClusterListener(
+        f"127.0.0.1:{port}", Tls(files).server, CLUSTER_ID, [links.endpoint()]
+    )
     async with listener:
         made.append(Member(member_id, links, listener))
         made[0].start()

@@ -73,7 +73,7 @@ async def test_a_nodes_certificate_is_no_credential(port, role):
 
 async def test_a_credential_is_not_root_on_a_tlsverify_listener_that_trusts_the_swarm(port):
     swarm, root = port.swarm, root_of(port)
-    worker = SimpleNamespace(routes=list, find_container=None)
+    worker = SimpleNamespace(endpoints=list, find_container=None)
     log = AuditLog(port.directory / "audit", swarm.clock)
     made = Applications(swarm.node, worker, swarm.events, log, swarm.clock, random.Random(1))
     runner = api_runner(made.unrestricted(has_tls=True))

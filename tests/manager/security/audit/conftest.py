@@ -35,7 +35,7 @@ CALLERS = {
 class Worker(FakeEngine):
     def __init__(self, node: Node) -> None:
         super().__init__()
-        self.routes = lambda: node.routes
+        self.endpoints = lambda: node.endpoints
         self.find_container = node.engine.find
 
 

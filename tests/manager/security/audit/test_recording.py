@@ -53,8 +53,8 @@ async def respond(audited, name: str, response: bytes) -> None:
 
 
 async def test_only_reads_and_requests_without_effect_are_quiet(audited):
-    routes = [*audited.swarm.routes(), *audited.node.routes]
-    quiet = {route.pattern for route in routes if route.action.kind is Kind.QUIET}
+    endpoints = [*audited.swarm.endpoints(), *audited.node.endpoints]
+    quiet = {endpoint.pattern for endpoint in endpoints if endpoint.action.kind is Kind.QUIET}
     assert {key.rpartition("/")[2] for key in quiet if not key.startswith(("GET", "HEAD"))} == {
         "check", "dependencies", "resize", "session", "wait",
     }  # fmt: skip

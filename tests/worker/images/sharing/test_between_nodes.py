@@ -12,7 +12,7 @@ from aiohttp import web
 
 import worker.images.sharing.client as client_module
 import worker.images.sharing.server as server_module
-from common.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
+from common.cluster_listener import Access, Caller, ClusterEndpoint, ClusterListener
 from common.errors import UnavailableError
 from common.model.node import Role
 from common.protocol.byte_stream import BOUNDS, ByteStream
@@ -70,12 +70,12 @@ async def giver(tmp_path: Path) -> AsyncIterator[Giver]:
     async def handle(request: web.Request, caller: Caller) -> web.StreamResponse:
         return await made.handler(request, caller)
 
-    routes = [
-        ClusterRoute(method=method, path=PATH, access=Access.NODE, handler=handle)
+    endpoints = [
+        ClusterEndpoint(method=method, path=PATH, access=Access.NODE, handler=handle)
         for method in ("GET", "HEAD")
     ]
     async with ClusterListener(
-        "127.0.0.1:0", lambda: server_context, CLUSTER_ID, routes
+        "127.0.0.1:0", lambda: server_context, CLUSTER_ID, endpoints
     ) as listener:
         made.address = f"127.0.0.1:{listener.port}"
         yield made

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from common.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
+from common.cluster_listener import Access, Caller, ClusterEndpoint, ClusterListener
 from common.errors import UnavailableError
 from common.events import EventLog
 from common.images.oci import ImageManifest, parse_manifest
@@ -79,12 +79,12 @@ class Node:
         async def handle(request: web.Request, caller: Caller) -> web.StreamResponse:
             return await server.answer(request, caller.identity.node_id)
 
-        routes = [
-            ClusterRoute(method=method, path=PATH, access=Access.NODE, handler=handle)
+        endpoints = [
+            ClusterEndpoint(method=method, path=PATH, access=Access.NODE, handler=handle)
             for method in ("GET", "HEAD")
         ]
         self.listener = await stack.enter_async_context(
-            ClusterListener("127.0.0.1:0", lambda: self.tls[0], CLUSTER_ID, routes)
+            ClusterListener("127.0.0.1:0", lambda: self.tls[0], CLUSTER_ID, endpoints)
         )
         self.client = await stack.enter_async_context(
             NodeBlobsClient(lambda: self.tls[1], _no_relay, clock)

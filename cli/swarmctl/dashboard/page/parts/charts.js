@@ -4,7 +4,7 @@ import { resource } from "../api.js";
 import { h } from "../dom.js";
 import { bytes, clockTime, cpu } from "../format.js";
 import { redraw } from "../live.js";
-import { parameter, setParameter } from "../router.js";
+import { parameter, setParameter } from "../urls.js";
 import { empty, loaded, muted, notice, section } from "./ui.js";
 
 const RANGES = new Map([

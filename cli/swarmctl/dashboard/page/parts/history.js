@@ -4,7 +4,7 @@ import { rollbackButton, stackRollbackButton } from "../actions.js";
 import { resource } from "../api.js";
 import { h } from "../dom.js";
 import { sentence } from "../format.js";
-import { parameter, serviceHref, setParameter } from "../router.js";
+import { parameter, serviceHref, setParameter } from "../urls.js";
 import { swarm } from "../swarm.js";
 import { badge, dotted, empty, loaded, muted, when } from "./ui.js";
 

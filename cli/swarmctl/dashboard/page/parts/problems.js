@@ -3,7 +3,7 @@
 import { messageOf } from "../api.js";
 import { h } from "../dom.js";
 import { sentence } from "../format.js";
-import { href, serviceHref } from "../router.js";
+import { href, serviceHref } from "../urls.js";
 import { swarm } from "../swarm.js";
 import { actionButton, show } from "./dialog.js";
 import { icon } from "./icons.js";

@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { count, sentence } from "../format.js";
-import { href, serviceHref } from "../router.js";
+import { href, serviceHref } from "../urls.js";
 import { currentTasksOf, swarm } from "../swarm.js";
 import { cell, legend } from "./tasks.js";
 import { badge, bar, dotted, muted, table, toneOf, when } from "./ui.js";

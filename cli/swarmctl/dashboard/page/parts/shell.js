@@ -3,7 +3,7 @@
 import { session } from "../api.js";
 import { h } from "../dom.js";
 import { clockTime, sentence } from "../format.js";
-import { href } from "../router.js";
+import { href } from "../urls.js";
 import { isOutdated, nodeName, swarm } from "../swarm.js";
 import { icon } from "./icons.js";
 import { notice } from "./ui.js";
@@ -21,9 +21,9 @@ function switchTheme() {
 
 const brand = () => h("a.brand", { href: href() }, h("img", { src: "icon.svg", alt: "" }), "swarmd");
 
-/** @param {Route} route */
-function navigation(route) {
-  const current = ["stacks", "tasks"].includes(route.section) ? "services" : route.section || "overview";
+/** @param {Place} place */
+function navigation(place) {
+  const current = ["stacks", "tasks"].includes(place.section) ? "services" : place.section || "overview";
   const links = SECTIONS.map((label) => {
     const name = label.toLowerCase();
     const props = { href: href(name === "overview" ? "" : name), "aria-current": name === current && "page" };
@@ -67,19 +67,19 @@ function banner() {
   return swarm.status?.HasQuorum === false && notice("bad", "This manager has no quorum", text);
 }
 
-/** @param {Route} route @param {Child} content */
-export function shell(route, content) {
+/** @param {Place} place @param {Child} content */
+export function shell(place, content) {
   const skip = () => document.querySelector("main")?.focus();
   return h(
     "div.shell",
     {},
     h("button.button.skip", { type: "button", onclick: skip }, "Skip to content"),
-    h("header.top", {}, h("div.top-row", {}, brand(), navigation(route), connection())),
+    h("header.top", {}, h("div.top-row", {}, brand(), navigation(place), connection())),
     h(
       "main",
       { tabindex: -1 },
       banner(),
-      h("div.view", { key: `${route.section}/${route.name}`, class: isOutdated() && "outdated" }, content),
+      h("div.view", { key: `${place.section}/${place.name}`, class: isOutdated() && "outdated" }, content),
     ),
   );
 }

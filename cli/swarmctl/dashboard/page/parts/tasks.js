@@ -2,7 +2,7 @@
 
 import { h, memoized } from "../dom.js";
 import { bytes, cpu, sentence } from "../format.js";
-import { href } from "../router.js";
+import { href } from "../urls.js";
 import { swarm, taskName } from "../swarm.js";
 import { badge, muted, nodeLink, table, when } from "./ui.js";
 

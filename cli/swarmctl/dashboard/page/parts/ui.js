@@ -4,7 +4,7 @@ import { messageOf, session } from "../api.js";
 import { h } from "../dom.js";
 import { dateAndTime, duration, secondsOf, sentence, shellWord } from "../format.js";
 import { redraw } from "../live.js";
-import { href, parameter, serviceHref, setParameter } from "../router.js";
+import { href, parameter, serviceHref, setParameter } from "../urls.js";
 import { findService, isOutdated, nodeName, now, swarm } from "../swarm.js";
 import { icon } from "./icons.js";
 
@@ -76,11 +76,11 @@ export const heading = ({ title, parent, state, facts = [], actions }) =>
 export const section = (title, content, aside) =>
   h("section", { key: title, "aria-label": title }, h("div.section-head", {}, h("h2", {}, title), aside), content);
 
-/** @param {Route} route @param {string[]} names the first one is the default */
-export function tabs(route, names) {
+/** @param {Place} place @param {string[]} names the first one is the default */
+export function tabs(place, names) {
   const links = names.map((name, index) => {
     const tab = index ? name.toLowerCase() : "";
-    return h("a", { href: href(route.section, route.name, tab), "aria-current": tab === route.tab && "page" }, name);
+    return h("a", { href: href(place.section, place.name, tab), "aria-current": tab === place.tab && "page" }, name);
   });
   return h("nav.tabs", { "aria-label": "Sections" }, links);
 }

@@ -21,7 +21,7 @@ import {
   table,
   when,
 } from "../parts/ui.js";
-import { parameter, serviceHref } from "../router.js";
+import { parameter, serviceHref } from "../urls.js";
 import { allServices, currentTasksOf, now } from "../swarm.js";
 
 /** @param {Service["Job"]} job */

@@ -23,7 +23,7 @@ import {
   when,
 } from "../parts/ui.js";
 import { volumeList, volumeTable, withStandbys } from "../parts/volumes.js";
-import { href } from "../router.js";
+import { href } from "../urls.js";
 import { allNodes, currentTasksOf, problemsOf, swarm } from "../swarm.js";
 
 /** @returns {View} */
@@ -81,10 +81,10 @@ function drainProgress(one, volumes) {
   );
 }
 
-/** @param {Route} route @returns {View} */
-export function node(route) {
-  const one = swarm.nodes.get(route.name) ?? allNodes().find(({ Name }) => Name === route.name);
-  if (!one) return notFound("node", route.name, "nodes");
+/** @param {Place} place @returns {View} */
+export function node(place) {
+  const one = swarm.nodes.get(place.name) ?? allNodes().find(({ Name }) => Name === place.name);
+  if (!one) return notFound("node", place.name, "nodes");
   const [usage, volumes, tasks] = [usageHistory("nodes", one.ID), volumeList(one.ID), currentTasksOf(one.ID)];
   const content = [
     heading({

@@ -12,7 +12,7 @@ import { replicasText, scalingDecisions } from "../parts/scaling.js";
 import { ports, rollout, routeLinks, serviceBadge, serviceTable, stackLink } from "../parts/services.js";
 import { taskTable } from "../parts/tasks.js";
 import { command, empty, heading, matching, noMatch, notFound, search, section, tabs } from "../parts/ui.js";
-import { href } from "../router.js";
+import { href } from "../urls.js";
 import { allServices, currentTasksOf, findService, problemsOf, tasksOf } from "../swarm.js";
 import { jobFacts, runs } from "./jobs.js";
 import { stackBadge } from "./stack.js";
@@ -75,18 +75,18 @@ function status(one) {
   ];
 }
 
-/** @param {Service} one @param {Route} route */
-function tab(one, route) {
-  if (route.tab === "history") return serviceHistory(one);
-  if (route.tab === "failures") return failures(one);
-  if (route.tab === "logs") return serviceLogs([one], ["service", "logs", "--follow", one.Name]);
+/** @param {Service} one @param {Place} place */
+function tab(one, place) {
+  if (place.tab === "history") return serviceHistory(one);
+  if (place.tab === "failures") return failures(one);
+  if (place.tab === "logs") return serviceLogs([one], ["service", "logs", "--follow", one.Name]);
   return one.Job ? runs(one) : status(one);
 }
 
-/** @param {Route} route @returns {View} */
-export function service(route) {
-  const one = findService(route.name);
-  if (!one) return notFound(route.section === "jobs" ? "job" : "service", route.name, route.section);
+/** @param {Place} place @returns {View} */
+export function service(place) {
+  const one = findService(place.name);
+  if (!one) return notFound(place.section === "jobs" ? "job" : "service", place.name, place.section);
   const list = one.Job ? h("a", { href: href("jobs") }, "Jobs") : h("a", { href: href("services") }, "Services");
   const mode = one.Global ? "on every node" : replicasText(one);
   const content = [
@@ -98,8 +98,8 @@ export function service(route) {
       actions: serviceButtons(one),
     }),
     problemCard(problemsOf(one.ID)),
-    tabs(route, [one.Job ? "Runs" : "Status", "Logs", "Failures", "History"]),
-    tab(one, route),
+    tabs(place, [one.Job ? "Runs" : "Status", "Logs", "Failures", "History"]),
+    tab(one, place),
   ];
   return { title: one.Name, content };
 }

@@ -9,7 +9,7 @@ import { serviceLogs } from "../parts/logs.js";
 import { problemCard } from "../parts/problems.js";
 import { rollout, serviceTable } from "../parts/services.js";
 import { badge, heading, notFound, section, tabs } from "../parts/ui.js";
-import { href } from "../router.js";
+import { href } from "../urls.js";
 import { allServices, problemsOf } from "../swarm.js";
 
 /** The manager's conditions of services, most urgent first. */
@@ -19,7 +19,7 @@ const URGENT = "degraded failing paused rolling-back canary updating starting he
 export const stackBadge = (services) =>
   badge(URGENT.find((condition) => services.some((one) => one.Condition === condition)) ?? "idle");
 
-/** @param {Route} route @param {Service[]} services */
+/** @param {Place} place @param {Service[]} services */
 function tab({ name, tab }, services) {
   if (tab === "history") return stackHistory(name, services);
   if (tab === "logs") return serviceLogs(services, ["stack", "logs", "--follow", name]);
@@ -34,21 +34,21 @@ function tab({ name, tab }, services) {
   return [rollouts, section("Services", serviceTable(services, false)), charts(usageHistory("stacks", name))];
 }
 
-/** @param {Route} route @returns {View} */
-export function stack(route) {
-  const services = allServices().filter((one) => one.Stack && one.Stack === route.name);
-  if (!services.length) return notFound("stack", route.name, "services");
+/** @param {Place} place @returns {View} */
+export function stack(place) {
+  const services = allServices().filter((one) => one.Stack && one.Stack === place.name);
+  if (!services.length) return notFound("stack", place.name, "services");
   const running = services.reduce((sum, one) => sum + one.Running, 0);
   const content = [
     heading({
-      title: route.name,
+      title: place.name,
       parent: h("a", { href: href("services") }, "Services"),
       state: stackBadge(services),
       facts: ["Stack", count(services.length, "service"), count(running, "running task")],
     }),
-    problemCard(problemsOf(route.name, ...services.map((one) => one.ID))),
-    tabs(route, ["Status", "Logs", "History"]),
-    tab(route, services),
+    problemCard(problemsOf(place.name, ...services.map((one) => one.ID))),
+    tabs(place, ["Status", "Logs", "History"]),
+    tab(place, services),
   ];
-  return { title: route.name, content };
+  return { title: place.name, content };
 }

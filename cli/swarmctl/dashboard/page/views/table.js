@@ -7,11 +7,11 @@ import { service, services } from "./services.js";
 import { stack } from "./stack.js";
 import { task } from "./task.js";
 
-/** @type {Map<string, (route: Route) => View>} */
+/** @type {Map<string, (place: Place) => View>} */
 export const VIEWS = new Map([
-  ["services", (/** @type {Route} */ route) => (route.name ? service(route) : services())],
-  ["jobs", (route) => (route.name ? service(route) : jobs())],
-  ["nodes", (route) => (route.name ? node(route) : nodes())],
+  ["services", (/** @type {Place} */ place) => (place.name ? service(place) : services())],
+  ["jobs", (place) => (place.name ? service(place) : jobs())],
+  ["nodes", (place) => (place.name ? node(place) : nodes())],
   ["stacks", stack],
   ["tasks", task],
   ["data", data],

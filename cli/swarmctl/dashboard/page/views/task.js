@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import { secondsOf, sentence } from "../format.js";
 import { taskLogs } from "../parts/logs.js";
 import { badge, command, heading, loaded, nodeLink, notice, section, serviceLink, toneOf, when } from "../parts/ui.js";
-import { href } from "../router.js";
+import { href } from "../urls.js";
 import { swarm, taskName } from "../swarm.js";
 
 /** @param {Task} one */
@@ -49,7 +49,7 @@ function unlisted(id) {
   );
 }
 
-/** @param {Route} route @returns {View} */
+/** @param {Place} place @returns {View} */
 export function task({ name }) {
   const one = swarm.tasks.get(name);
   return one ? { title: taskName(one), content: details(one) } : { title: "Task", content: unlisted(name) };

@@ -31,8 +31,8 @@ CURRENT: Final = ReadConsistency.CURRENT
 
 
 @dataclass(frozen=True, slots=True)
-class Route(web.AbstractRouteDef):
-    """A route, who may call it, how it is audited, and what its handler reads."""
+class Endpoint(web.AbstractRouteDef):
+    """An endpoint, who may call it, how it is audited, and what its handler reads."""
 
     pattern: str
     """The method and the path without an API version, such as ``GET /images/{name:.+}/json``."""
@@ -41,7 +41,7 @@ class Route(web.AbstractRouteDef):
     action: Action
     consistency: ReadConsistency
     allow_head: bool = field(default=False, kw_only=True)
-    """Whether a GET route also serves HEAD, with the same ruling and action."""
+    """Whether a GET endpoint also serves HEAD, with the same ruling and action."""
 
     @property
     def method(self) -> str:
@@ -54,7 +54,7 @@ class Route(web.AbstractRouteDef):
         return self.pattern.partition(" ")[2]
 
     @property
-    def endpoints(self) -> list[tuple[str, str]]:
+    def method_paths(self) -> list[tuple[str, str]]:
         """Each method that it serves, with the path as a middleware sees it in ``resource.canonical``."""
         canonical = re.sub(r":[^}]*\}", "}", self.path)
         methods = ("HEAD", "GET") if self.allow_head and self.method == "GET" else (self.method,)
@@ -62,12 +62,17 @@ class Route(web.AbstractRouteDef):
 
     @override
     def register(self, router: web.UrlDispatcher) -> list[web.AbstractRoute]:
-        return [router.add_route(method, self.path, self.handler) for method, _ in self.endpoints]
+        return [
+            router.add_route(method, self.path, self.handler) for method, _ in self.method_paths
+        ]
 
 
-def restricted(routes: Iterable[Route]) -> list[Route]:
-    """The routes behind their rulings, for a listener that accepts credentials."""
-    return [replace(route, handler=guarded(route.handler, route.ruling)) for route in routes]
+def restricted(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
+    """The endpoints behind their rulings, for a listener that accepts credentials."""
+    return [
+        replace(endpoint, handler=guarded(endpoint.handler, endpoint.ruling))
+        for endpoint in endpoints
+    ]
 
 
 def lazily(create: Callable[[], T]) -> T:

@@ -1,4 +1,4 @@
-"""Every route of a node against every role."""
+"""Every endpoint of a node against every role."""
 
 import re
 
@@ -7,12 +7,12 @@ from tests.support.confined_node import VIEW, deployer
 from worker.containers.execs import ExecConfig
 from worker.runtime.bundle import FurtherProcess
 
-VIEW_ROUTES = {
+VIEW_ENDPOINTS = {
     "GET /containers/json", "GET /containers/{id}/json", "GET /containers/{id}/logs", "GET /containers/{id}/stats",
     "GET /images/json", "GET /images/{name}/json", "GET /images/{name}/history",
     "GET /volumes", "GET /volumes/{name}", "GET /system/df", "GET /swarmd/networks/report",
 }  # fmt: skip
-ADMIN_ROUTES = {
+ADMIN_ENDPOINTS = {
     "POST /build/prune", "POST /images/prune", "POST /volumes/prune", "POST /containers/prune", "POST /commit",
     "POST /containers/create", "DELETE /containers/{id}", "GET /containers/{id}/attach/ws",
     "GET /containers/{id}/changes", "GET /containers/{id}/export",
@@ -27,7 +27,7 @@ QUERY = {
 
 
 def requests(api, stack):
-    """Each route, and a request to it about an object of the stack."""
+    """Each endpoint, and a request to it about an object of the stack."""
     container = api.node.engine.find(f"{stack}_web.1")
     process = ExecConfig(process=FurtherProcess(argv=("sh", f"{stack}-value")))
     objects = {
@@ -37,55 +37,55 @@ def requests(api, stack):
         "distribution": f"{stack}-web:1",
         "volumes": f"{stack}_data",
     }
-    for route in api.node.routes:
-        template = route.path.replace(":.+", "")
+    for endpoint in api.node.endpoints:
+        template = endpoint.path.replace(":.+", "")
         path = re.sub(r"\{\w+\}", objects.get(template.split("/")[1], ""), template)
-        yield f"{route.method} {template}", f"{route.method} {path}"
+        yield f"{endpoint.method} {template}", f"{endpoint.method} {path}"
 
 
 async def test_view_reads_state_without_values_and_changes_nothing(api):
-    for route, request in requests(api, "bank"):
+    for endpoint, request in requests(api, "bank"):
         status, text = await api.send(VIEW, request, **QUERY)
 
-        assert status == (200 if route in VIEW_ROUTES else 403), (route, text)
-        assert "bank-value" not in text, route
-        assert "bank-content" not in text, route
+        assert status == (200 if endpoint in VIEW_ENDPOINTS else 403), (endpoint, text)
+        assert "bank-value" not in text, endpoint
+        assert "bank-content" not in text, endpoint
 
 
 async def test_deploy_neither_sees_nor_changes_another_stack(api):
     other = api.node.engine.find("bank_web.1")
     image = api.node.images.catalog.listed("bank-web:1")
-    for route, request in requests(api, "bank"):
+    for endpoint, request in requests(api, "bank"):
         status, text = await api.send(SHOP, request, **QUERY)
 
-        if "{" in route or route == "GET /images/get":
-            assert status in (403, 404), (route, text)
+        if "{" in endpoint or endpoint == "GET /images/get":
+            assert status in (403, 404), (endpoint, text)
         else:
-            assert "bank" not in text, route
+            assert "bank" not in text, endpoint
         for canary in ("bank-value", "bank-content", "bank-task", other.id, image.id):
-            assert canary not in text, route
+            assert canary not in text, endpoint
     assert api.node.engine.find("bank_web.1") == other
     assert api.node.images.catalog.listed("bank-web:1").names == image.names
     assert api.node.parts.volumes.find("bank_data")
 
 
-async def test_deploy_cannot_use_the_routes_of_admin_on_its_own_stack(api):
+async def test_deploy_cannot_use_the_endpoints_of_admin_on_its_own_stack(api):
     closed = {
-        route.pattern.replace(":.+", "")
-        for route in api.node.routes
-        if route.ruling.deploy is False
+        endpoint.pattern.replace(":.+", "")
+        for endpoint in api.node.endpoints
+        if endpoint.ruling.deploy is False
     }
-    assert closed == ADMIN_ROUTES | {"GET /system/df", "GET /swarmd/networks/report"}
-    for route, request in requests(api, "shop"):
-        if route in closed:
-            assert (await api.send(SHOP, request, **QUERY))[0] == 403, route
-        elif route in VIEW_ROUTES:
-            assert (await api.send(SHOP, request, **QUERY))[0] == 200, route
+    assert closed == ADMIN_ENDPOINTS | {"GET /system/df", "GET /swarmd/networks/report"}
+    for endpoint, request in requests(api, "shop"):
+        if endpoint in closed:
+            assert (await api.send(SHOP, request, **QUERY))[0] == 403, endpoint
+        elif endpoint in VIEW_ENDPOINTS:
+            assert (await api.send(SHOP, request, **QUERY))[0] == 200, endpoint
 
 
 async def test_admin_is_never_refused_and_sees_values(api):
     for request in ("GET /containers/bank_web.1/json", "GET /images/bank-web:1/json"):
         assert "bank-value" in (await api.send(ROOT, request))[1]
-    for route in api.node.routes:
-        request = f"{route.method} {re.sub(r'[{].*[}]', 'missing', route.path)}"
+    for endpoint in api.node.endpoints:
+        request = f"{endpoint.method} {re.sub(r'[{].*[}]', 'missing', endpoint.path)}"
         assert (await api.send(ROOT, request))[0] not in (401, 403), request

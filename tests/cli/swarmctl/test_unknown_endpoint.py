@@ -6,13 +6,13 @@ from tests.support.unix_api import Answer
 
 
 @pytest.mark.parametrize(
-    ("route", "words"),
+    ("endpoint", "words"),
     [
         ("POST /swarmd/addresses", "swarm set-address --advertise-addr eth0"),
         ("DELETE /swarmd/access/credentials/ci", "access revoke ci"),
     ],
 )
-def test_the_error_says_to_upgrade(api, run, route, words):
-    api.answer(route, Answer(status=404, body={"message": "page not found"}))
+def test_the_error_says_to_upgrade(api, run, endpoint, words):
+    api.answer(endpoint, Answer(status=404, body={"message": "page not found"}))
     code, _, errors = run(*words.split())
     assert (code, "upgrade swarmd" in errors) == (1, True)

@@ -2,8 +2,8 @@
 
 import { redraw } from "./live.js";
 
-/** @returns {Route} */
-export function currentRoute() {
+/** @returns {Place} */
+export function currentPlace() {
   const [, path = "", query = ""] = location.hash.match(/^#\/([^?]*)\??(.*)/) ?? [];
   const [section = "", name = "", tab = ""] = path.split("/").map(decoded);
   return { section, name, tab, query: new URLSearchParams(query) };
@@ -26,7 +26,7 @@ export const serviceHref = (service, tab = "") => href(service.Job ? "jobs" : "s
 
 /** Changes a parameter of the URL without adding to the history. @param {string} name @param {string} value */
 export function setParameter(name, value) {
-  const { section, name: object, tab, query } = currentRoute();
+  const { section, name: object, tab, query } = currentPlace();
   if (value) query.set(name, value);
   else query.delete(name);
   const text = query.toString();
@@ -35,4 +35,4 @@ export function setParameter(name, value) {
 }
 
 /** @param {string} name */
-export const parameter = (name) => currentRoute().query.get(name) ?? "";
+export const parameter = (name) => currentPlace().query.get(name) ?? "";

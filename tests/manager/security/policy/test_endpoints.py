@@ -1,4 +1,4 @@
-"""Every route of a manager against every role: what is refused, and what no response may contain."""
+"""Every endpoint of a manager against every role: what is refused, and what no response may contain."""
 
 import re
 from base64 import b64encode
@@ -43,24 +43,24 @@ OBJECTS = {
 
 
 def requests(swarm, stack):
-    """Each route with each of its actions, aimed at the objects of a stack."""
-    for route in swarm.root.routes():
-        kind = route.path.removeprefix("/swarmd").replace("/usage/", "/").split("/")[1]
+    """Each endpoint with each of its actions, aimed at the objects of a stack."""
+    for endpoint in swarm.root.endpoints():
+        kind = endpoint.path.removeprefix("/swarmd").replace("/usage/", "/").split("/")[1]
         ids = [swarm.ids[f"{stack}_{one}"] for one in OBJECTS.get(kind, ())] or [NODE_ID]
-        actions = re.search(r"\{action:(.*?)\}", route.path)
+        actions = re.search(r"\{action:(.*?)\}", endpoint.path)
         paths = set()
         for key, action in product(ids, actions[1].split("|") if actions else [""]):
-            path = re.sub(r"\{action.*?\}", action, re.sub(r"\{id.*?\}", key, route.path))
+            path = re.sub(r"\{action.*?\}", action, re.sub(r"\{id.*?\}", key, endpoint.path))
             path = path.replace("{kind}", "rollout")
             paths.add(path.replace("{name}", stack if kind == "stacks" else f"{stack}_data"))
-        yield from ((route, path) for path in sorted(paths))
+        yield from ((endpoint, path) for path in sorted(paths))
 
 
-async def send(swarm, route, path):
+async def send(swarm, endpoint, path):
     body = {"Node": NODE_ID} if "/volumes/" in path else {}
-    if route.path == "/services/{id}/update":
+    if endpoint.path == "/services/{id}/update":
         body = spec("shop_web")
-    async with swarm.client.request(route.method, path + QUERY, json=body) as answer:
+    async with swarm.client.request(endpoint.method, path + QUERY, json=body) as answer:
         return answer.status, (await answer.read()).decode(errors="replace")
 
 
@@ -82,9 +82,9 @@ async def swarm(swarm):
 
 async def test_an_administrator_sees_every_canary(swarm):
     texts = [
-        (await send(swarm, route, path))[1]
-        for route, path in requests(swarm, "billing")
-        if route.method == "GET" and not re.search("snapshot|access|audit|verify", path)
+        (await send(swarm, endpoint, path))[1]
+        for endpoint, path in requests(swarm, "billing")
+        if endpoint.method == "GET" and not re.search("snapshot|access|audit|verify", path)
     ]
     for canary in (ENV_VALUE, CONFIG_BASE64, TOKEN, PASSWORD, "billing is up", "billing-app"):
         assert any(canary in text for text in texts), canary
@@ -99,23 +99,23 @@ async def test_no_response_but_a_snapshot_has_a_key_of_routes(swarm, caller):
     )
     swarm.caller, key = caller, LOCAL_CA.key
     canaries = (key.splitlines()[2].decode(), b64encode(key).decode(), HMAC)
-    for route, path in requests(swarm, "shop"):
-        if route.method == "GET" and not re.search("snapshot|access|audit|verify", path):
-            _, text = await send(swarm, route, path)
-            assert not any(canary in text for canary in canaries), route
+    for endpoint, path in requests(swarm, "shop"):
+        if endpoint.method == "GET" and not re.search("snapshot|access|audit|verify", path):
+            _, text = await send(swarm, endpoint, path)
+            assert not any(canary in text for canary in canaries), endpoint
 
 
 async def test_view_reads_everything_but_values_and_changes_nothing(swarm):
     swarm.caller, index = VIEWER, swarm.root.store.state.index
-    for route, path in requests(swarm, "billing"):
-        ruling = route.ruling
+    for endpoint, path in requests(swarm, "billing"):
+        ruling = endpoint.ruling
         if ruling.anonymous or "verify" in path:
             continue
-        status, text = await send(swarm, route, path)
-        assert (status == 403) == (not ruling.view), (route, text)
-        assert status < 500, (route, text)
-        assert route.method == "GET" or status == 403 or path == "/swarmd/dependencies"
-        assert not re.search("|".join((ENV_VALUE, CONFIG_BASE64, TOKEN, PASSWORD)), text), route
+        status, text = await send(swarm, endpoint, path)
+        assert (status == 403) == (not ruling.view), (endpoint, text)
+        assert status < 500, (endpoint, text)
+        assert endpoint.method == "GET" or status == 403 or path == "/swarmd/dependencies"
+        assert not re.search("|".join((ENV_VALUE, CONFIG_BASE64, TOKEN, PASSWORD)), text), endpoint
     assert swarm.root.store.state.index == index
     _, service = await swarm.call("GET", "/services/shop_web")
     assert service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["KEY=<redacted>"]
@@ -123,31 +123,31 @@ async def test_view_reads_everything_but_values_and_changes_nothing(swarm):
 
 async def test_deploy_neither_sees_nor_changes_another_stack(swarm):
     swarm.caller, index = deployer(), swarm.root.store.state.index
-    for route, path in requests(swarm, "billing"):
-        status, text = await send(swarm, route, path)
-        is_aimed = "{" in route.path and NODE_ID not in path
+    for endpoint, path in requests(swarm, "billing"):
+        status, text = await send(swarm, endpoint, path)
+        is_aimed = "{" in endpoint.path and NODE_ID not in path
         is_absent = status in (403, 404)
-        assert is_absent if is_aimed else status < 500, (route, status, text)
+        assert is_absent if is_aimed else status < 500, (endpoint, status, text)
         unsent = re.sub("billing_data|the stack billing", "", text) if "billing" in path else text
-        assert not re.search(f"billing|{TOKEN}", unsent), (route, text)
+        assert not re.search(f"billing|{TOKEN}", unsent), (endpoint, text)
     assert swarm.root.store.state.index == index
 
 
-async def test_deploy_reaches_its_own_stack_and_no_route_of_administrators(swarm):
+async def test_deploy_reaches_its_own_stack_and_no_endpoint_of_administrators(swarm):
     swarm.caller = deployer()
     in_order = sorted(
         requests(swarm, "shop"), key=lambda one: (one[0].method == "DELETE", one[0].method)
     )
-    for route, path in in_order:
-        ruling = route.ruling
+    for endpoint, path in in_order:
+        ruling = endpoint.ruling
         if ruling.anonymous or path == "/networks/create":
             continue
-        status, text = await send(swarm, route, path)
-        assert (status == 403) == (not ruling.deploy), (route, text)
-        assert not re.search(f"billing|{TOKEN}|internal error", text), (route, text)
-        if route.method == "GET" and ruling.deploy and not re.search("/runs|/self", path):
-            assert status == 200, (route, text)
-    table = {route.pattern: route.ruling for route in swarm.root.routes()}
+        status, text = await send(swarm, endpoint, path)
+        assert (status == 403) == (not ruling.deploy), (endpoint, text)
+        assert not re.search(f"billing|{TOKEN}|internal error", text), (endpoint, text)
+        if endpoint.method == "GET" and ruling.deploy and not re.search("/runs|/self", path):
+            assert status == 200, (endpoint, text)
+    table = {endpoint.pattern: endpoint.ruling for endpoint in swarm.root.endpoints()}
     assert table["GET /swarm/snapshot"] is table["GET /swarm/unlockkey"] is ADMIN_ONLY
 
 
