@@ -130,7 +130,7 @@ class Revision:
     is_held: bool = False
     """Of a scheduled job: its dependencies have not been met yet, so the schedule runs an earlier revision."""
     must_pass: bool = False
-    """The same tasks have exceeded the error rate before, so it does not complete without a verdict."""
+    """The same tasks have exceeded the error rate before, so it completes only if it passes the check."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -149,7 +149,7 @@ class Rollout:
     canaries_ready_at: Timestamp = 0.0
     """When all canaries had run for the monitor period."""
     why_not_judged: str = ""
-    """Why it has completed without a verdict on its error rate."""
+    """Why it has completed without a result of its error-rate check."""
 
 
 class RunCause(StrEnum):

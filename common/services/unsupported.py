@@ -15,7 +15,7 @@ _QUOTED_MAX: Final = 100
 
 def unsupported_warnings(spec: TaskSpec) -> list[str]:
     """A warning for each setting that no node supports and each misplaced label, with what to use instead."""
-    found = list(dict.fromkeys(_findings(spec)))[:WARNINGS_MAX]
+    found = list(dict.fromkeys(_unsupported_fields(spec)))[:WARNINGS_MAX]
     misplaced = dict.fromkeys(islice(_misplaced_labels(spec), WARNINGS_MAX))
     rejected = [
         f"no node can run a task with {setting} {value[:_QUOTED_MAX]!r}: {advice}"
@@ -32,7 +32,7 @@ def _misplaced_labels(spec: TaskSpec) -> Iterator[str]:
             yield from misplaced_labels(mount.volume_options.labels, Target.MOUNT)
 
 
-def _findings(spec: TaskSpec) -> Iterator[tuple[str, str, str]]:
+def _unsupported_fields(spec: TaskSpec) -> Iterator[tuple[str, str, str]]:
     if spec.log_driver is not None and spec.log_driver.name not in ("", *LOG_DRIVERS):
         yield "log driver", spec.log_driver.name, f"use one of {', '.join(LOG_DRIVERS)}"
     container = spec.container_spec or ContainerSpec()

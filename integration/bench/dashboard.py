@@ -140,7 +140,7 @@ def _settle(browser: set[int], size: Size) -> None:
 def _open(context: BrowserContext, url: str) -> Page:
     page = context.new_page()
     page.goto(url, wait_until="commit")
-    page.locator(".verdict").wait_for()
+    page.locator(".overall").wait_for()
     return page
 
 

@@ -63,9 +63,9 @@ def _rows(growth: Growth) -> Iterator[Row]:
         alone = f"{name}: the kernel alone"
         yield _cost(growth, alone, growth.kernel_at_few, growth.kernel_at_many)
         name = f"{name}: the rest"
-    verdict = "" if growth.ratio <= RATIO_MAX else " (GROWS)"
+    mark = "" if growth.ratio <= RATIO_MAX else " (GROWS)"
     sizes = f"{growth.many:,} : {growth.few:,}"
-    yield row("growth", f"{name}, {sizes}{verdict}", "times", [growth.ratio])
+    yield row("growth", f"{name}, {sizes}{mark}", "times", [growth.ratio])
 
 
 def _cost(growth: Growth, name: str, at_few: Sequence[float], at_many: Sequence[float]) -> Row:

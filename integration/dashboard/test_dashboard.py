@@ -522,7 +522,7 @@ def test_the_cells_of_a_large_swarm_are_drawn_when_they_are_scrolled_to(
     overview["Nodes"] = {key: node | {"ID": key, "Name": key, "Role": "worker"} for key in ids}
     overview["Tasks"] = {key: task | {"ID": key, "Node": key} for key in ids}
     with opened(browser, served.new_link()) as page:
-        expect(page.locator(".verdict")).to_be_visible()
+        expect(page.locator(".overall")).to_be_visible()
         replace_overview(page, overview)
         page.reload()
         first, last = (page.get_by_role("article", name=key, exact=True) for key in ("n0", "n49"))
@@ -540,7 +540,7 @@ def test_without_a_quorum_nothing_is_shown_as_ready(
     problem = lost | {"Kind": "unreachable", "State": "manager unreachable", "Reasons": []}
     overview["Swarm"]["Status"] |= {"HasQuorum": False, "Problems": [problem], "ProblemCount": 1}
     with opened(browser, served.new_link()) as page:
-        expect(page.locator(".verdict")).to_be_visible()
+        expect(page.locator(".overall")).to_be_visible()
         replace_overview(page, overview)
         page.reload()
         expect(page.locator(".outdated .node .badge")).to_have_text(
@@ -564,7 +564,7 @@ def test_a_recovery_is_planned_confirmed_and_followed(
     plan |= {"Migrations": ["migrate"], "Warnings": [HOSTILE]}
     status = statuses.status("running", rows=(Row(HOSTILE, HOSTILE, done=1, total=4, unit=BYTES),))
     with opened(browser, served.new_link()) as page:
-        expect(page.locator(".verdict")).to_be_visible()
+        expect(page.locator(".overall")).to_be_visible()
         page.set_viewport_size(PHONE)
         replace_overview(page, overview)
         page.reload()
@@ -691,7 +691,7 @@ def test_a_hidden_tab_disconnects_and_does_not_trust_its_old_state(page: Page, s
         Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
         document.dispatchEvent(new Event("visibilitychange"));
     }"""
-    expect(page.locator(".verdict")).to_be_visible()
+    expect(page.locator(".overall")).to_be_visible()
     served.process.send_signal(signal.SIGSTOP)
     try:
         with page.expect_websocket():

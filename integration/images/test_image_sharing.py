@@ -363,16 +363,16 @@ def warnings(host: Host) -> str:
 
 
 @contextmanager
-def closed(cluster: Cluster, **verdicts: str) -> Iterator[None]:
+def closed(cluster: Cluster, **actions: str) -> Iterator[None]:
     """The firewalls of these hosts let no other one in where they give images."""
-    for name, verdict in verdicts.items():
-        chain = f"type filter hook input priority 0; tcp dport {SHARE_PORT} {verdict};"
+    for name, action in actions.items():
+        chain = f"type filter hook input priority 0; tcp dport {SHARE_PORT} {action};"
         cluster[name].inside("nft", f"table inet closed {{ chain input {{ {chain} }}; }}")
         cluster[name].inside("ss", "--kill", "sport", "=", f":{SHARE_PORT}")
     try:
         yield
     finally:
-        for name in verdicts:
+        for name in actions:
             cluster[name].inside("nft", "delete table inet closed")
 
 

@@ -76,7 +76,7 @@ class Outcome(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class Result:
     """What was found about a history, and where it went wrong."""
 
     outcome: Outcome
@@ -104,7 +104,7 @@ class Verdict:
 
 def check(
     history: Iterable[Operation], initial: Value = None, *, steps_max: int = STEPS_MAX
-) -> Verdict:
+) -> Result:
     """Whether every key's operations fit into one order that agrees with time and with a register.
 
     The first key that does not is told; a key that took too long only when no other is wrong.
@@ -112,12 +112,12 @@ def check(
     keys: dict[str, list[Operation]] = {}
     for operation in history:
         keys.setdefault(operation.key, []).append(operation)
-    found = Verdict(outcome=Outcome.LINEARIZABLE)
+    found = Result(outcome=Outcome.LINEARIZABLE)
     for key in sorted(keys):
-        verdict = _Search(key, keys[key], initial).run(steps_max)
-        if verdict.outcome is Outcome.NOT_LINEARIZABLE:
-            return verdict
-        found = found and verdict
+        result = _Search(key, keys[key], initial).run(steps_max)
+        if result.outcome is Outcome.NOT_LINEARIZABLE:
+            return result
+        found = found and result
     return found
 
 
@@ -188,12 +188,12 @@ class _Search:
             if not self._is_call[entry]:
                 self._return_of[self._number[entry]] = entry
 
-    def run(self, steps_max: int) -> Verdict:
+    def run(self, steps_max: int) -> Result:
         """Searches until there is an order, or none, or ``steps_max`` operations were tried."""
         entry = self._next[0]
         for _ in range(steps_max):
             if not self._left:
-                return Verdict(outcome=Outcome.LINEARIZABLE)
+                return Result(outcome=Outcome.LINEARIZABLE)
             if entry and self._is_call[entry]:
                 entry = self._next[0] if self._take(entry) else self._next[entry]
             elif (back := self._give_back()) is None:
@@ -257,13 +257,13 @@ class _Search:
     def _relink(self, entry: int) -> None:
         self._next[self._previous[entry]] = self._previous[self._next[entry]] = entry
 
-    def _failure(self, outcome: Outcome) -> Verdict:
+    def _failure(self, outcome: Outcome) -> Result:
         _, taken, state = self._best
         waiting = [
             operation
             for number, operation in enumerate(self._operations)
             if operation.returned is not None and not taken >> number & 1
         ]
-        return Verdict(
+        return Result(
             outcome=outcome, key=self._key, value=state, stuck=tuple(waiting[:STUCK_SHOWN_MAX])
         )

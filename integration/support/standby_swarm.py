@@ -209,7 +209,7 @@ class StandbySwarm:
                 error.add_note(f"database: {database.name}")
                 raise
 
-    def save_evidence(self) -> Path:
+    def save_logs_and_state(self) -> Path:
         """Copies the logs and the swarm's state into a new directory."""
         directory = Path(tempfile.mkdtemp(prefix="swarmd-standby-failure-"))
         (directory / "faults.log").write_text("".join(self._log))
@@ -246,7 +246,7 @@ def standby_swarm(
                 swarm.deploy()
                 yield swarm
             except Exception as error:
-                error.add_note(f"logs and state: {swarm.save_evidence()}")
+                error.add_note(f"logs and state: {swarm.save_logs_and_state()}")
                 raise
 
 

@@ -328,7 +328,7 @@ class Deployment:
 
     # ------------------------------------------------------------------------------- failures
 
-    def save_evidence(self) -> Path:
+    def save_logs_and_state(self) -> Path:
         """Copies the daemons' logs, the operation log and the swarm's state into a new directory."""
         directory = Path(tempfile.mkdtemp(prefix="swarmd-stateful-failure-"))
         (directory / "operations.log").write_text("\n".join(self.log) + "\n")
@@ -380,5 +380,5 @@ def deployment(
             yield swarm
         except Exception as error:
             print("---- operations:", *swarm.log, sep="\n", file=sys.stderr)
-            error.add_note(f"logs and state: {swarm.save_evidence()}")
+            error.add_note(f"logs and state: {swarm.save_logs_and_state()}")
             raise

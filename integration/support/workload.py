@@ -311,8 +311,8 @@ class Workload:
             f"{key} grew by {grown}, but {done} writes were acknowledged and {unknown} are unknown; "
             f"history: {self.path}"
         )
-        verdict = check(history, before)
-        assert verdict, f"{verdict}\nhistory: {self.path}"
+        result = check(history, before)
+        assert result, f"{result}\nhistory: {self.path}"
 
 
 def _count(value: str) -> int:

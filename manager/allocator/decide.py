@@ -20,7 +20,7 @@ from manager.allocator.service_networks import (
     wants_virtual_ips,
 )
 from manager.store.changes import AllocateTask, Change, ExplainTask, Update
-from manager.store.verdict import Verdict
+from manager.store.decision import Decision
 
 ANY_CHANGE = ""
 """A service waits for any change: a port, or a network that does not exist."""
@@ -57,9 +57,9 @@ class AllocationView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Allocation:
-    """The verdict, and the error if something could not be allocated."""
+    """The decision, and the error if something could not be allocated."""
 
-    verdict: Verdict
+    decision: Decision
     error: str = ""
     waits_for: frozenset[str] = frozenset()
     """The ids of the networks that the service waits for, or ``ANY_CHANGE``."""
@@ -91,7 +91,7 @@ def decide(view: AllocationView) -> Allocation:
             changes += _without_endpoint(view.service, str(error))
         waits_for = ANY_CHANGE if isinstance(error, PortsError) else error.network_id
         return _blocked(view, changes, given, str(error), waits_for)
-    return Allocation(verdict=Verdict(changes=tuple(changes)))
+    return Allocation(decision=Decision(changes=tuple(changes)))
 
 
 def decide_attachments(tasks: Collection[Task], networks: Networks) -> Allocation:
@@ -109,7 +109,7 @@ def decide_attachments(tasks: Collection[Task], networks: Networks) -> Allocatio
                 changes.append(_explain(task, str(error)))
         else:
             changes.append(AllocateTask(task_id=task.id, basis=task.version, networks=given))
-    return Allocation(verdict=Verdict(changes=tuple(changes)), waits_for=frozenset(waits_for))
+    return Allocation(decision=Decision(changes=tuple(changes)), waits_for=frozenset(waits_for))
 
 
 def needs_nothing(service: Service) -> bool:
@@ -233,8 +233,8 @@ def _blocked(
         for task in explained_tasks
         if _waits(task) and task.id not in given and task.status.err != error
     )
-    verdict = Verdict(changes=(*changes, *explained))
-    return Allocation(verdict=verdict, error=error, waits_for=frozenset({waits_for}))
+    decision = Decision(changes=(*changes, *explained))
+    return Allocation(decision=decision, error=error, waits_for=frozenset({waits_for}))
 
 
 def _explain(task: Task, err: str) -> ExplainTask:

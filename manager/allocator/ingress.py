@@ -9,8 +9,8 @@ from dataclasses import replace
 from common.model.network import Network, NetworkSpec
 from common.model.node import OVERLAYS, Node, Role, is_down
 from manager.store.changes import Change, Create, Update
+from manager.store.decision import NewId
 from manager.store.state import State
-from manager.store.verdict import NewId
 
 INGRESS_NAME = "ingress"
 

@@ -31,9 +31,9 @@ from manager.allocator.decide import (
 from manager.allocator.ingress import awaits_ingress
 from manager.cluster.subscriptions import Subscriptions
 from manager.store.changes import AllocateTask, Update
+from manager.store.decision import Decision, NewId
 from manager.store.indexes import PortKey
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 
 NO_SERVICE = ""
@@ -87,7 +87,7 @@ class AllocatorLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Allocates for one service and its new tasks."""
         networks = self._networks(state)
         if key == NO_SERVICE:
@@ -97,12 +97,12 @@ class AllocatorLoop:
             ]
             allocation = decide_attachments(attachment_tasks, networks)
             self._waiting.record(key, (), allocation)
-            return allocation.verdict
+            return allocation.decision
         service = state.services.get(key)
         self._given.forget(key)
         if service is None:
             self._waiting.forget(key)
-            return Verdict()
+            return Decision()
         self._follow(service)
         tasks = self._waiting.new_tasks(state.tasks, key)
         view = AllocationView(
@@ -119,7 +119,7 @@ class AllocatorLoop:
             log.warning("service %s waits: %s", service.spec.name, allocation.error)
         self._waiting.record(key, tasks, allocation)
         self._note_ports(key, allocation)
-        return allocation.verdict
+        return allocation.decision
 
     # ------------------------------------------------------------------------------ changes
 
@@ -202,7 +202,7 @@ class AllocatorLoop:
         )
 
     def _note_ports(self, key: str, allocation: Allocation) -> None:
-        for change in allocation.verdict.changes:
+        for change in allocation.decision.changes:
             if isinstance(change, Update) and isinstance(change.object, Service):
                 self._given.note(key, change.object.endpoint.ports)
 
@@ -344,7 +344,7 @@ class PendingTasks:
             self._reasons.pop(key, None)
         given = {
             change.task_id: None
-            for change in allocation.verdict.changes
+            for change in allocation.decision.changes
             if isinstance(change, AllocateTask)
         }
         explained = {

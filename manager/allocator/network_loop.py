@@ -25,9 +25,9 @@ from manager.allocator.subnets import (
     runs_low,
 )
 from manager.store.changes import Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.taken import Subnet, in_use
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 
 FIRST_INGRESS = ""
@@ -136,15 +136,15 @@ class NetworkLoop:
             return ()
         return (ingress.id,)
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Allocates for one network."""
         if key == FIRST_INGRESS:
-            return Verdict(changes=missing_ingress(state, new_id))
+            return Decision(changes=missing_ingress(state, new_id))
         network, cluster = state.networks.get(key), state.cluster()
         if network is None or cluster is None:
             self._given.pop(key, None)
             self._blocked.pop(key, None)
-            return Verdict()
+            return Decision()
         pools = Pools(
             cluster_id=cluster.id,
             pools=cluster.default_addr_pool,
@@ -157,14 +157,14 @@ class NetworkLoop:
         except (SubnetsError, VniError) as error:
             self._blocked[key] = None
             if network.err == str(error):
-                return Verdict()
+                return Decision()
             log.warning("network %s waits: %s", network.spec.name, error)
-            return Verdict(changes=(Update(object=replace(network, err=str(error))),))
+            return Decision(changes=(Update(object=replace(network, err=str(error))),))
         self._blocked.pop(key, None)
         self._given[key] = given
         self._note_network(given)
         update = replace(network, subnets=given.subnets, vni=given.vni, err="")
-        return Verdict(changes=(Update(object=update),))
+        return Decision(changes=(Update(object=update),))
 
     def _allocate(self, network: Network, pools: Pools) -> Network:
         book = self._book
@@ -179,11 +179,11 @@ class NetworkLoop:
             raise
         return replace(network, subnets=subnets, vni=vni)
 
-    def _extend(self, network: Network, pools: Pools) -> Verdict:
+    def _extend(self, network: Network, pools: Pools) -> Decision:
         """Adds a subnet to the ingress network if its addresses run low."""
         if not runs_low(network, self._book.addresses_on(network.id)):
             self._blocked.pop(network.id, None)
-            return Verdict()
+            return Decision()
         further = further_subnet(network, pools, self._book.all)
         if further is None:
             if network.id not in self._blocked:
@@ -192,12 +192,12 @@ class NetworkLoop:
                     network.spec.name,
                 )
             self._blocked[network.id] = None
-            return Verdict()
+            return Decision()
         self._blocked.pop(network.id, None)
         log.info("adding a subnet to network %s: %s", network.spec.name, further.subnet)
         extended = replace(network, subnets=(*network.subnets, further))
         self._note_network(extended)
-        return Verdict(changes=(Update(object=extended),))
+        return Decision(changes=(Update(object=extended),))
 
 
 def _removed_with_tasks(state: State) -> dict[str, Sequence[tuple[Subnet, str]]]:

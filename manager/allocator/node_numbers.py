@@ -7,8 +7,8 @@ from dataclasses import replace
 from common.model.node import Node
 from common.network.data_path import NODE_NUMBER_MAX
 from manager.store.changes import Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 
 log = logging.getLogger(__name__)
@@ -55,19 +55,19 @@ class NodeNumberLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Numbers one node."""
         node = state.nodes.get(key)
         self._waiting.pop(key, None)
         if node is None or node.number:
-            return Verdict()
+            return Decision()
         number = self._number_of(state, key)
         if number is None:
             self._waiting[key] = None
             log.error("no free node number for node %s: %d are in use", key, len(self._holders))
-            return Verdict()
+            return Decision()
         self._holders[number], self._numbers[key] = key, number
-        return Verdict(changes=(Update(object=replace(node, number=number)),))
+        return Decision(changes=(Update(object=replace(node, number=number)),))
 
     def _number_of(self, state: State, node_id: str) -> int | None:
         """The proposed number of the node, else the next free one."""

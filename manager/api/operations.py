@@ -25,7 +25,7 @@ from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, takes_stale
 from manager.status.progress.kind import OperationKind, Query, kind_named
 from manager.store.confirmation import MissingImage, Unconfirmed
-from manager.store.verdict import soonest
+from manager.store.decision import soonest
 from manager.store.watch import Watch, WatchLaggedError
 
 WAIT_SECONDS_MAX: Final = 30.0

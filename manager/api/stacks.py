@@ -21,7 +21,7 @@ from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.rollouts import require_feature
 from manager.api.version_check import out_of_sequence, update_in_sequence
-from manager.orchestrator.convergence import Finding
+from manager.orchestrator.convergence import Convergence
 from manager.services.stacks import history, promotion, releases
 from manager.services.stacks.outcome import judge_member
 from manager.store.changes import Change, Update
@@ -150,8 +150,8 @@ class Stacks:
             raise InvalidInputError("a rollback cannot be cancelled", hint="deploy the stack again")
         if release.outcome is not Outcome.PENDING:
             return []
-        finding = Finding(Outcome.FAILED, reason or "cancelled by the client")
-        return releases.ended(state, release, finding, self._new_id)
+        convergence = Convergence(Outcome.FAILED, reason or "cancelled by the client")
+        return releases.ended(state, release, convergence, self._new_id)
 
     async def _write(
         self, request: web.Request, decide: Callable[[State], Sequence[Change]]
@@ -173,8 +173,8 @@ class Stacks:
         shown = _rendered(state, release)
         if shown["Current"] and not history.is_good(release):
             for member, item in zip(release.members, shown["Services"], strict=True):
-                finding = judge_member(state, release, member, self._clock.now())
-                item.update(Outcome=finding.outcome.value, Reason=finding.reason)
+                convergence = judge_member(state, release, member, self._clock.now())
+                item.update(Outcome=convergence.outcome.value, Reason=convergence.reason)
         return json_response(shown, status=status)
 
 

@@ -18,10 +18,10 @@ from common.system.clock import Clock
 from common.system.process_limits import postponed_full_collections
 from manager.cluster.work_queue import WorkQueue
 from manager.store.changes import Change
+from manager.store.decision import Decision, Deferred, NewId
 from manager.store.kinds import KIND_OF, StoredObject
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
-from manager.store.verdict import Deferred, NewId, Verdict
 from manager.store.watch import Changed, Watch, WatchLaggedError
 from manager.store.weights import WEIGHT_MAX, fitting
 
@@ -52,7 +52,7 @@ class Batch(Generic[Key]):
 
 
 class Batches(Generic[Key]):
-    """Packs the verdicts of one turn into entries: small ones share an entry, one that fits is not split."""
+    """Packs the decisions of one turn into entries: small ones share an entry, one that fits is not split."""
 
     def __init__(self) -> None:
         self.full: list[Batch[Key]] = []
@@ -112,7 +112,7 @@ class Loop(Protocol[Key]):
         """The keys that a change may affect. Called for every change of such an object, so it must be cheap."""
         ...
 
-    def reconcile(self, state: State, key: Key, now: float, new_id: NewId) -> Verdict | Deferred:
+    def reconcile(self, state: State, key: Key, now: float, new_id: NewId) -> Decision | Deferred:
         """Decides about one key. Has no side effects outside of the controller."""
         ...
 
@@ -121,9 +121,14 @@ class Gate(Protocol):
     """Holds back changes that depend on more than the store (``success_gate``)."""
 
     def review(
-        self, state: State, verdict: Verdict, now: float, waiter: Hashable, wake: Callable[[], None]
-    ) -> Verdict:
-        """The verdict to carry out. ``wake`` has the key reconciled again; ``waiter`` identifies it."""
+        self,
+        state: State,
+        decision: Decision,
+        now: float,
+        waiter: Hashable,
+        wake: Callable[[], None],
+    ) -> Decision:
+        """The decision to carry out. ``wake`` has the key reconciled again; ``waiter`` identifies it."""
         ...
 
 
@@ -241,37 +246,37 @@ class _Runner(Generic[Key]):
             if not self._queue.has_dirty or batches.is_full:
                 break
             key = self._queue.pop()
-            verdict, was_deferred = await self._decide(key)
-            if verdict is not None:
-                self._schedule(key, verdict)
-                batches.add(key, verdict.changes, isolated=key in self._isolated)
+            decision, was_deferred = await self._decide(key)
+            if decision is not None:
+                self._schedule(key, decision)
+                batches.add(key, decision.changes, isolated=key in self._isolated)
             self._isolated.discard(key)
             # Meanwhile a key of this turn may be dirty again: its changes must be committed before its next decision.
             if was_deferred or self._clock.monotonic() >= ends:
                 break
         return batches
 
-    async def _decide(self, key: Key) -> tuple[Verdict | None, bool]:
-        """The verdict, or None after an error; and whether other tasks ran meanwhile."""
+    async def _decide(self, key: Key) -> tuple[Decision | None, bool]:
+        """The decision, or None after an error; and whether other tasks ran meanwhile."""
         is_deferred = False
         try:
-            verdict = self._loop.reconcile(self._store.state, key, self._clock.now(), self._new_id)
-            if isinstance(verdict, Deferred):
+            decision = self._loop.reconcile(self._store.state, key, self._clock.now(), self._new_id)
+            if isinstance(decision, Deferred):
                 is_deferred = True
                 with postponed_full_collections():
-                    verdict = verdict.then(await asyncio.to_thread(verdict.decide))
-            if self._gate is not None and verdict.changes:
+                    decision = decision.then(await asyncio.to_thread(decision.decide))
+            if self._gate is not None and decision.changes:
                 state, now, wake = self._store.state, self._clock.now(), partial(self.mark, (key,))
-                verdict = self._gate.review(state, verdict, now, (self, key), wake)
+                decision = self._gate.review(state, decision, now, (self, key), wake)
         except Exception:  # an error for one key must not stop the others
             log.exception("%s failed to reconcile %s", self._loop.name, key)
             self._back_off(key)
             return None, is_deferred
-        return verdict, is_deferred
+        return decision, is_deferred
 
-    def _schedule(self, key: Key, verdict: Verdict) -> None:
-        at = verdict.look_again_at
-        if not verdict.changes:
+    def _schedule(self, key: Key, decision: Decision) -> None:
+        at = decision.look_again_at
+        if not decision.changes:
             self._failures.pop(key, None)
             at = None if at is None else max(at, self._clock.now() + IDLE_SECONDS_MIN)
         self._queue.schedule(key, at)

@@ -5,7 +5,7 @@ from collections.abc import Hashable, Iterable
 from itertools import count
 from typing import Generic, TypeVar
 
-from manager.store.verdict import NEVER
+from manager.store.decision import NEVER
 
 Key = TypeVar("Key", bound=Hashable)
 

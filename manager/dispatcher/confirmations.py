@@ -75,7 +75,7 @@ class NodeConfirmations:
             ended.end()
 
     def node_changed(self, node_id: str) -> None:
-        """Stops waiting for a node once the store has it as down, so that the next verdict sees its tasks as lost."""
+        """Stops waiting for a node once the store has it as down, so that the next decision sees its tasks as lost."""
         node = self._store.state.nodes.get(node_id)
         if is_down_or_removed(node):
             self.rounds.confirm(node_id)

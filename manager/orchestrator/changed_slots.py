@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from manager.store.verdict import Verdict, soonest
+from manager.store.decision import Decision, soonest
 
 Key = int | str
 """The number of a slot, or the node id for a global service."""
@@ -58,8 +58,8 @@ class ChangedSlots:
         else:
             self._due[service_id] = at
 
-    def merge_due(self, service_id: str, verdict: Verdict) -> Verdict:
-        """Adds the service's scheduled time to the verdict on some slots: then the whole service is reconciled."""
-        at = soonest(verdict.look_again_at, self._due.get(service_id))
+    def merge_due(self, service_id: str, decision: Decision) -> Decision:
+        """Adds the service's scheduled time to the decision on some slots: then the whole service is reconciled."""
+        at = soonest(decision.look_again_at, self._due.get(service_id))
         self.set_due(service_id, at)
-        return replace(verdict, look_again_at=at)
+        return replace(decision, look_again_at=at)

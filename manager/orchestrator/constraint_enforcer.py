@@ -16,7 +16,7 @@ from manager.orchestrator.node_loss import UNSUITABLE
 from manager.orchestrator.slots import age
 from manager.orchestrator.tasks import satisfies_placement
 from manager.store.changes import SetDesiredState
-from manager.store.verdict import Verdict
+from manager.store.decision import Decision
 from manager.volumes.claims import suits
 
 _NOTHING_RESERVED = Resources()
@@ -33,10 +33,10 @@ class NodeView:
     """Whether a task stays until its volumes have moved."""
 
 
-def decide(view: NodeView) -> Verdict:
+def decide(view: NodeView) -> Decision:
     """Stops the tasks that no longer satisfy their constraints, and those that no longer fit."""
     if view.node.spec.availability != Availability.ACTIVE:
-        return Verdict()  # draining is the orchestrator's task; a paused node keeps its tasks
+        return Decision()  # draining is the orchestrator's task; a paused node keeps its tasks
     capacity = view.node.description.resources
     units = _Units(capacity.generic_resources)
     cpus, memory = capacity.nano_cpus, capacity.memory_bytes
@@ -53,7 +53,7 @@ def decide(view: NodeView) -> Verdict:
             continue
         cpus -= reserved.nano_cpus
         memory -= reserved.memory_bytes
-    return Verdict(changes=tuple(stopped))
+    return Decision(changes=tuple(stopped))
 
 
 def _complies(task: Task, service: Service, view: NodeView) -> bool:

@@ -1,4 +1,4 @@
-"""Decides whether a service has converged. Waiting commands and stack releases both use this verdict.
+"""Decides whether a service has converged. Waiting commands and stack releases both use this result.
 
 A rollout and a run record their own outcome (``rollout``, ``runs``), which counts first. Otherwise the slots decide:
 the service is new, scaled or unchanged, or its update has completed.
@@ -26,6 +26,7 @@ from common.services.scaling import wanted_replicas
 from common.text.wording import and_more
 from manager.orchestrator.dependencies import waits_for, waits_for_update
 from manager.orchestrator.restart import policy_of
+from manager.orchestrator.slot_rollouts import has_completed
 from manager.orchestrator.slots import (
     age,
     ended_by_itself,
@@ -41,9 +42,8 @@ from manager.orchestrator.tasks import (
     starting_detail,
     update_config,
 )
-from manager.orchestrator.trials import has_completed
+from manager.store.decision import soonest
 from manager.store.state import State
-from manager.store.verdict import soonest
 from manager.volumes.placed_tasks import placed_tasks
 
 FAILURES_MAX: Final = 3
@@ -58,7 +58,7 @@ _RANKS: Final = (Outcome.FAILED, Outcome.SUPERSEDED, Outcome.PENDING, Outcome.SU
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class Convergence:
     """The outcome of a release, a service or a slot so far."""
 
     outcome: Outcome
@@ -80,27 +80,27 @@ class Goal:
     has_deadline: bool = True
 
 
-PENDING: Final = Finding(Outcome.PENDING)
-SUCCEEDED: Final = Finding(Outcome.SUCCEEDED)
+PENDING: Final = Convergence(Outcome.PENDING)
+SUCCEEDED: Final = Convergence(Outcome.SUCCEEDED)
 
 
-def worst(findings: Sequence[Finding]) -> Finding:
-    """The finding that decides, with the earliest time at which any of them may change."""
-    found = min(findings, key=lambda one: _RANKS.index(one.outcome), default=SUCCEEDED)
-    return replace(found, look_again_at=soonest(*(one.look_again_at for one in findings)))
+def worst(results: Sequence[Convergence]) -> Convergence:
+    """The result that decides, with the earliest time at which any of them may change."""
+    found = min(results, key=lambda one: _RANKS.index(one.outcome), default=SUCCEEDED)
+    return replace(found, look_again_at=soonest(*(one.look_again_at for one in results)))
 
 
-def judge(state: State, service: Service, goal: Goal, now: float) -> Finding:
+def judge(state: State, service: Service, goal: Goal, now: float) -> Convergence:
     """The outcome so far."""
     if goal.revision is not None:
         own, current = revision_numbered(service, goal.revision), current_revision(service)
         if own is not None and own.outcome is Outcome.FAILED:
-            return Finding(Outcome.FAILED, own.reason or f"revision {own.number} failed")
+            return Convergence(Outcome.FAILED, own.reason or f"revision {own.number} failed")
         if current.number != goal.revision:
             if current.restores:
-                return Finding(Outcome.FAILED, "rolled back by another client")
+                return Convergence(Outcome.FAILED, "rolled back by another client")
             reason = f"updated to revision {current.number} by another client"
-            return Finding(Outcome.SUPERSEDED, reason)
+            return Convergence(Outcome.SUPERSEDED, reason)
         if service.job_status is not None:
             return _judge_job(state, service, goal, now)
         if is_unfinished(service):  # the orchestrator applies the deadline
@@ -108,9 +108,9 @@ def judge(state: State, service: Service, goal: Goal, now: float) -> Finding:
     return Replicas(state, service, goal).judge(now)
 
 
-def _overdue(service: Service, why: str) -> Finding:
+def _overdue(service: Service, why: str) -> Convergence:
     seconds = update_deadline_seconds(service.spec.labels)
-    return Finding(Outcome.FAILED, f"no progress for {seconds:g} seconds: {why}")
+    return Convergence(Outcome.FAILED, f"no progress for {seconds:g} seconds: {why}")
 
 
 def _why_waiting(newest: Sequence[Task]) -> str:
@@ -137,7 +137,7 @@ def tasks_of_last_run(state: State, service: Service) -> list[Task]:
     return [task for task in state.tasks_of_service(service.id) if is_of_run(task, run)]
 
 
-def _judge_job(state: State, service: Service, goal: Goal, now: float) -> Finding:
+def _judge_job(state: State, service: Service, goal: Goal, now: float) -> Convergence:
     """A run has its own limits, but a plain job may be retried or wait for a node forever."""
     if current_revision(service).outcome is Outcome.SUCCEEDED:
         return SUCCEEDED
@@ -151,13 +151,13 @@ def _judge_job(state: State, service: Service, goal: Goal, now: float) -> Findin
     for task in reversed(failures):
         key = task.slot or task.node_id
         if key in open_slots and counts[key] >= FAILURES_MAX:
-            return Finding(Outcome.FAILED, f"{task.status.err} ({counts[key]} attempts)")
+            return Convergence(Outcome.FAILED, f"{task.status.err} ({counts[key]} attempts)")
     return judge_run_progress(state, service, tasks, goal.since, now)
 
 
 def judge_run_progress(
     state: State, service: Service, tasks: Sequence[Task], since: float, now: float
-) -> Finding:
+) -> Convergence:
     """Applies the progress deadline to a run. A task may run for any time; endless retries are no progress."""
     waiting = [task for task in tasks if is_wanted(task) and not has_ended(task)]
     # A task is "starting" until its healthcheck passes, which that of a job's image may never do.
@@ -216,7 +216,7 @@ class Replicas:
         nodes = self._state.nodes
         return next((one for one in tasks if is_serving(one, nodes) and self.is_of_goal(one)), None)
 
-    def judge(self, now: float) -> Finding:
+    def judge(self, now: float) -> Convergence:
         """The outcome by the slots alone."""
         found = [self._judge_slot(tasks, now) for tasks in self.slots]
         if sum(one.outcome is Outcome.SUCCEEDED for one in found) >= self.wanted:
@@ -224,9 +224,9 @@ class Replicas:
                 return SUCCEEDED
             stopped_at = self._goal.since + (self._goal.stable_seconds or 0.0)
             found.append(replace(PENDING, look_again_at=stopped_at if now < stopped_at else None))
-        finding = worst([*found, PENDING, self._judge_skipped(now)])
-        if finding.outcome is Outcome.FAILED or not self._goal.has_deadline:
-            return finding
+        convergence = worst([*found, PENDING, self._judge_skipped(now)])
+        if convergence.outcome is Outcome.FAILED or not self._goal.has_deadline:
+            return convergence
         progress = max(
             self._goal.since,
             moved_at(self._state, self._service, now),
@@ -234,7 +234,7 @@ class Replicas:
         )
         deadline = progress + update_deadline_seconds(self._service.spec.labels) + self._monitor()
         if now < deadline:
-            return replace(finding, look_again_at=soonest(finding.look_again_at, deadline))
+            return replace(convergence, look_again_at=soonest(convergence.look_again_at, deadline))
         why = waits_for(self._service, self._state) or _why_waiting([one[-1] for one in self.slots])
         return _overdue(self._service, why)
 
@@ -279,7 +279,7 @@ class Replicas:
             task.desired_state is TaskState.REMOVE and is_running(task) for task in tasks
         )
 
-    def _judge_slot(self, tasks: Sequence[Task], now: float) -> Finding:
+    def _judge_slot(self, tasks: Sequence[Task], now: float) -> Convergence:
         if (task := self.filler(tasks)) is None:
             return PENDING if self._is_replacing else self._judge_failures(tasks, now)
         stable_at = self._stable_at(task, tasks)
@@ -297,7 +297,7 @@ class Replicas:
         is_new = task.running_at >= self._goal.since or any(map(has_failed, tasks[-2:]))
         return task.running_at + self._monitor() * is_new
 
-    def _judge_failures(self, tasks: Sequence[Task], now: float) -> Finding:
+    def _judge_failures(self, tasks: Sequence[Task], now: float) -> Convergence:
         """A slot has failed after repeated failures, or if no task in it can start."""
         wanted = [task for task in tasks if is_wanted(task) and not has_ended(task)]
         failures = [task for task in tasks if has_failed(task) and self._is_current(task)]
@@ -306,7 +306,7 @@ class Replicas:
         attempts = [task for task in failures if task.status.applied_at >= self._goal.since]
         count, last = len(attempts) or 1, failures[-1]
         error = last.status.err or last.status.message or "its task failed"
-        failed = Finding(Outcome.FAILED, f"{error} ({count} attempt{'s' * (count > 1)})")
+        failed = Convergence(Outcome.FAILED, f"{error} ({count} attempt{'s' * (count > 1)})")
         if sum(not was_refused(task) for task in attempts) >= FAILURES_MAX:
             return failed
         if count < FAILURES_MAX and not all(map(_lacks_image, wanted)):
@@ -323,7 +323,7 @@ class Replicas:
             failed_at = min(failed_at, self._goal.since + grace + RETRY_SECONDS * others)
         return failed if now >= failed_at else replace(PENDING, look_again_at=failed_at)
 
-    def _judge_skipped(self, now: float) -> Finding:
+    def _judge_skipped(self, now: float) -> Convergence:
         """An update completes without the tasks of a global service on paused nodes."""
         tasks = (task for tasks in self.slots for task in tasks)
         nodes = self._state.nodes
@@ -335,7 +335,7 @@ class Replicas:
         if now < failed_at + REPLACEMENT_SECONDS:
             return replace(PENDING, look_again_at=failed_at + REPLACEMENT_SECONDS)
         names = sorted({node_name(nodes[one.node_id]) for one in left if one.node_id in nodes})
-        return Finding(
+        return Convergence(
             Outcome.FAILED,
             f"the update skipped {len(left)} task{'s' * (len(left) > 1)} of an earlier revision on node "
             f"{and_more(names)}: tasks are not replaced on a paused node (see `swarmctl node ls`)",

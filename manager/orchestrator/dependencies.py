@@ -16,9 +16,9 @@ from common.services.revisions import current_revision, is_paused, is_under_way,
 from common.services.scaling import wants_no_tasks
 from manager.orchestrator.deploys import Stacks, hold_of, migrations_before
 from manager.orchestrator.runs import have_all_completed
+from manager.orchestrator.slot_rollouts import has_completed
 from manager.orchestrator.slots import ended_by_itself, is_wanted
 from manager.orchestrator.tasks import is_dirty
-from manager.orchestrator.trials import has_completed
 from manager.store.indexes import dependencies_of
 
 FindService = Callable[[str], Service | None]

@@ -16,17 +16,17 @@ from manager.orchestrator.slot_reconciler import (
 from manager.orchestrator.slots import ServiceView, Slot, slot_with
 from manager.orchestrator.steps import remove, start_task, stop
 from manager.orchestrator.tasks import satisfies_placement
-from manager.store.verdict import NewId, Verdict, merged
+from manager.store.decision import Decision, NewId, merged
 
 CHANGED_PER_LOOK_MAX = 500
 """The most nodes with changes per reconciliation, to keep it short; the next one follows at once."""
 
-_NOTHING = Verdict()
+_NOTHING = Decision()
 
 
 def decide(
     view: ServiceView, now: float, new_id: NewId, node_ids: Collection[str] | None = None
-) -> Verdict:
+) -> Decision:
     """Decides which tasks the service should have.
 
     With ``node_ids`` the view holds only the tasks on these nodes, and nothing that needs the budget is decided.
@@ -34,20 +34,20 @@ def decide(
     if not isinstance(view.service.spec.mode, Global):
         return _NOTHING
     slots = _slots(view, view.nodes if node_ids is None else node_ids)
-    verdicts: list[Verdict] = []
+    decisions: list[Decision] = []
     busy: set[tuple[int, str]] = set()
     for _, slot in sorted(slots.items()):
-        verdict = _one_node(slot, view, now, new_id)
-        verdicts.append(verdict)
-        if verdict.changes:
+        decision = _one_node(slot, view, now, new_id)
+        decisions.append(decision)
+        if decision.changes:
             busy.add(slot.key)
         if len(busy) >= CHANGED_PER_LOOK_MAX:
             break
     is_cut = len(busy) >= CHANGED_PER_LOOK_MAX
     if node_ids is None and not is_cut:
-        verdicts.append(advance(view, _updatable(slots.values(), view), busy, now, new_id))
+        decisions.append(advance(view, _updatable(slots.values(), view), busy, now, new_id))
     continues = is_cut or (busy and is_under_way(view.service))
-    return merged([*verdicts, Verdict(look_again_at=now if continues else None)])
+    return merged([*decisions, Decision(look_again_at=now if continues else None)])
 
 
 def _slots(view: ServiceView, node_ids: Collection[str]) -> dict[str, Slot]:
@@ -75,12 +75,12 @@ def takes_task(node: Node, view: ServiceView) -> bool:
     )
 
 
-def _one_node(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
+def _one_node(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Decision:
     node = view.nodes.get(slot.node_id)
     if node is None:
-        return Verdict(changes=remove((*slot.past, *slot.wanted)))
+        return Decision(changes=remove((*slot.past, *slot.wanted)))
     if node.spec.availability == Availability.DRAIN or not satisfies_placement(view.service, node):
-        return Verdict(changes=stop(slot.wanted, view))
+        return Decision(changes=stop(slot.wanted, view))
     if is_down(node):
         return _NOTHING  # its tasks may still run, and none can be started
     if slot.wanted:

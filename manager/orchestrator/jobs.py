@@ -37,6 +37,7 @@ from manager.orchestrator.restart import (
     start_at,
 )
 from manager.orchestrator.schedules import due_revision, on_due_revision, serving_revision
+from manager.orchestrator.slot_rollouts import deadline_after
 from manager.orchestrator.slots import (
     ServiceView,
     Slot,
@@ -51,9 +52,8 @@ from manager.orchestrator.slots import (
 )
 from manager.orchestrator.steps import remove, stop
 from manager.orchestrator.tasks import has_image, new_task, satisfies_placement
-from manager.orchestrator.trials import deadline_after
 from manager.store.changes import Create, SetDesiredState, Update
-from manager.store.verdict import NEVER, NewId, Verdict, merged, soonest
+from manager.store.decision import NEVER, Decision, NewId, merged, soonest
 from manager.volumes.claims import suits
 
 ATTEMPTS_MAX: Final = 3
@@ -66,22 +66,22 @@ class _Failure:
     task: Task | None = None
 
 
-def decide(view: ServiceView, progress: JobProgress, now: float, new_id: NewId) -> Verdict:
+def decide(view: ServiceView, progress: JobProgress, now: float, new_id: NewId) -> Decision:
     """Decides about the job's schedule and its latest run. The view holds the open tasks of ``progress``."""
     service, run = view.service, last_run(view.service)
     is_active = run is not None and _is_active(service, run)
     gone = [task for task in view.tasks if not task.slot and task.node_id not in view.nodes]
     left = [task for task in view.tasks if not (is_active and is_of_run(task, run))]
-    verdict = Verdict(changes=(*stop(filter(is_wanted, left), view), *remove(gone)))
+    decision = Decision(changes=(*stop(filter(is_wanted, left), view), *remove(gone)))
     if run is not None and is_active:
-        verdict = merged([verdict, _Look(view, run, progress, now, new_id).decide(left)])
-    if any(isinstance(change, Update) for change in verdict.changes):
-        return verdict  # a run that has just ended does not make the schedule skip the next one
+        decision = merged([decision, _Look(view, run, progress, now, new_id).decide(left)])
+    if any(isinstance(change, Update) for change in decision.changes):
+        return decision  # a run that has just ended does not make the schedule skip the next one
     if (after := runs.fired(service, now)) is not service:
         is_new = pending_run(after) not in (None, run)
-        return Verdict(changes=(Update(object=on_due_revision(after) if is_new else after),))
+        return Decision(changes=(Update(object=on_due_revision(after) if is_new else after),))
     instant = service.job_status.next_run_at if service.job_status is not None else 0.0
-    return replace(verdict, look_again_at=soonest(verdict.look_again_at, instant or None))
+    return replace(decision, look_again_at=soonest(decision.look_again_at, instant or None))
 
 
 def _is_active(service: Service, run: Run) -> bool:
@@ -117,15 +117,15 @@ class _Look:
         status = view.service.job_status
         self._one_off = None if status is None else status.one_off
 
-    def decide(self, earlier: list[Task]) -> Verdict:
+    def decide(self, earlier: list[Task]) -> Decision:
         """The next steps; ``earlier`` are tasks of other runs."""
         if self._waits_on_other_revision():
-            return Verdict(changes=(Update(object=on_due_revision(self._service)),))
+            return Decision(changes=(Update(object=on_due_revision(self._service)),))
         slots: dict[int | str, Slot] = {}
         slots.update(
             (by_node(self._tasks) if self._total is None else by_number(self._tasks)).items()
         )
-        verdicts, unfinished = [], 0
+        decisions, unfinished = [], 0
         is_pending = self._run.outcome is Outcome.PENDING
         for key, slot in slots.items():
             is_open = self._is_open(key, slot)
@@ -133,22 +133,24 @@ class _Look:
             if isinstance(step, _Failure):
                 if is_pending:
                     return self._fail(step)
-                step = Verdict(changes=stop(slot.wanted, self._view))  # on a node that joined later
-            verdicts.append(step)
+                step = Decision(
+                    changes=stop(slot.wanted, self._view)
+                )  # on a node that joined later
+            decisions.append(step)
             unfinished += is_open
         free = list(islice(self._free(slots), self._room(unfinished)))
         if is_pending and not unfinished and not free and self._has_enough():
             last = self._progress.last_completed
             after = runs.ended(self._service, self._now, last)
-            return merged([Verdict(changes=(Update(object=after),)), *verdicts])
+            return merged([Decision(changes=(Update(object=after),)), *decisions])
         due, failure = self._limit(earlier) if is_pending else (None, None)
         if failure is not None:
             return self._fail(failure)
         if not any(map(self._is_in_the_way, earlier)):
-            verdicts += map(self._create, free)
+            decisions += map(self._create, free)
             due = self._now if len(free) == CREATED_PER_LOOK_MAX else due
         waits = (at for at in map(self._given_up_at, earlier) if at > self._now)
-        return merged([*verdicts, Verdict(look_again_at=soonest(due, *waits))])
+        return merged([*decisions, Decision(look_again_at=soonest(due, *waits))])
 
     def _waits_on_other_revision(self) -> bool:
         """Whether a scheduled job was updated, released or rolled back before its run could start."""
@@ -165,10 +167,10 @@ class _Look:
             return bool(self._progress.done)
         return self._progress.first_open > self._total
 
-    def _fail(self, failure: _Failure) -> Verdict:
+    def _fail(self, failure: _Failure) -> Decision:
         after = runs.ended(self._service, self._now, failure.task, failure.reason)
         stopped = stop(filter(is_wanted, self._tasks), self._view)
-        return Verdict(changes=(Update(object=after), *stopped))
+        return Decision(changes=(Update(object=after), *stopped))
 
     # -------------------------------------------------------------------------------------- slots
 
@@ -183,13 +185,13 @@ class _Look:
             return False
         return bool(slot.wanted) or takes_task(node, self._view)
 
-    def _close(self, key: int | str, slot: Slot) -> Verdict | _Failure:
+    def _close(self, key: int | str, slot: Slot) -> Decision | _Failure:
         """A node that drops out of a global job after its task has started leaves the work undone."""
         if not slot.number and key not in self._progress.done:
             tried = [task for task in slot.tasks if task.running_at or has_failed(task)]
             if tried:
                 return self._failure(slot, tried[-1])
-        return Verdict(changes=stop(slot.wanted, self._view))
+        return Decision(changes=stop(slot.wanted, self._view))
 
     def _room(self, unfinished: int) -> int:
         mode = self._service.spec.mode
@@ -225,22 +227,22 @@ class _Look:
             return 0.0
         return node.updated_at + self._view.deadline_seconds if is_down(node) else 0.0
 
-    def _tend(self, slot: Slot) -> Verdict | _Failure:
+    def _tend(self, slot: Slot) -> Decision | _Failure:
         """Starts the slot's task when its time has come, and replaces one that has failed or is lost."""
         view, now = self._view, self._now
         if not slot.wanted:
             last = slot.past[-1]
-            return Verdict() if will_report_stop(last, view.nodes) else self._retry(slot, last)
+            return Decision() if will_report_stop(last, view.nodes) else self._retry(slot, last)
         task, *doubles = slot.wanted
         if doubles:
-            return Verdict(changes=stop(doubles, view))
+            return Decision(changes=stop(doubles, view))
         if has_ended(task):
             turn = start_at(task, slot.past, view.nodes, now) if _is_held(task) else now
-            return Verdict(look_again_at=turn) if turn > now else self._retry(slot, task)
+            return Decision(look_again_at=turn) if turn > now else self._retry(slot, task)
         is_started = was_assigned(task) and not _is_held(task)
         return self._tend_started(slot, task) if is_started else self._tend_waiting(slot, task)
 
-    def _tend_waiting(self, slot: Slot, task: Task) -> Verdict | _Failure:
+    def _tend_waiting(self, slot: Slot, task: Task) -> Decision | _Failure:
         node = self._view.node_of(task)
         is_suited = node is None or suits(task.spec, node) or self._view.holds(task)
         is_misplaced = is_lost(task, self._view) or not is_suited
@@ -249,10 +251,10 @@ class _Look:
         if (is_misplaced and task.slot) or is_lost(task, self._view) or self._is_outdated(task):
             return self._replace(slot, task)
         if not _is_held(task):
-            return Verdict()
+            return Decision()
         start = self._start_at(task, slot)
         raised = SetDesiredState(task_id=task.id, state=TaskState.RUNNING)
-        return Verdict(look_again_at=start) if start > self._now else Verdict(changes=(raised,))
+        return Decision(look_again_at=start) if start > self._now else Decision(changes=(raised,))
 
     def _is_outdated(self, task: Task) -> bool:
         """Whether the run has got another placement, restart policy or credentials since the task was created."""
@@ -267,7 +269,7 @@ class _Look:
             spec_of(self._service, revision).task_template
         )
 
-    def _tend_started(self, slot: Slot, task: Task) -> Verdict | _Failure:
+    def _tend_started(self, slot: Slot, task: Task) -> Decision | _Failure:
         """On a drained node the task may finish until the drain's deadline; its volumes move afterwards."""
         view, node = self._view, self._view.node_of(task)
         if node is None:
@@ -277,23 +279,23 @@ class _Look:
         is_late = view.holds(task) and task.created_at >= drain_deadline(node)  # they cannot move
         is_drained = takes_no_tasks(node) and not is_late
         if view.eviction(task) or (is_drained and drain_deadline(node) <= self._now):
-            return Verdict(changes=stop((task,), view))
-        return Verdict(look_again_at=drain_deadline(node) if is_drained else None)
+            return Decision(changes=stop((task,), view))
+        return Decision(look_again_at=drain_deadline(node) if is_drained else None)
 
-    def _tend_unreachable(self, slot: Slot, task: Task, node: Node) -> Verdict | _Failure:
+    def _tend_unreachable(self, slot: Slot, task: Task, node: Node) -> Decision | _Failure:
         """The task may still run. If it must not be repeated, its node is waited for until the deadline."""
         view = self._view
         may_run_twice = self._kind is not Kind.MIGRATION and bool(task.slot)
         if may_run_twice and is_lost(task, view) and self._may_retry(slot, task):
             return self._replace(slot, task)
         if self._run.outcome is not Outcome.PENDING:
-            return Verdict()
+            return Decision()
         if (due := deadline_after(node.updated_at, view)) > self._now:
-            return Verdict(look_again_at=due)
+            return Decision(look_again_at=due)
         lost = f"task {self._name(task)} has an unknown result: node {node_name(node)} is down"
         return _Failure(lost, task)
 
-    def _retry(self, slot: Slot, last: Task) -> Verdict | _Failure:
+    def _retry(self, slot: Slot, last: Task) -> Decision | _Failure:
         return (
             self._replace(slot, last) if self._may_retry(slot, last) else self._failure(slot, last)
         )
@@ -325,15 +327,15 @@ class _Look:
             return False
         return should_restart(last, slot, restart_policy(last, self._service))
 
-    def _replace(self, slot: Slot, last: Task) -> Verdict:
-        stopped = Verdict(changes=stop(slot.wanted, self._view))
+    def _replace(self, slot: Slot, last: Task) -> Decision:
+        stopped = Decision(changes=stop(slot.wanted, self._view))
         node = self._view.nodes.get(slot.node_id)
         if node is not None and not takes_task(node, self._view):
             return stopped
         past = {task.id: task for task in (*slot.past, last)}
         return merged([stopped, self._create(replace(slot, wanted=(), past=tuple(past.values())))])
 
-    def _create(self, slot: Slot) -> Verdict:
+    def _create(self, slot: Slot) -> Decision:
         """A scheduled run keeps its revision through updates, as long as that can run."""
         service, run = self._service, self._run
         is_kept = run.outcome is Outcome.PENDING and self._can_run_own_revision()
@@ -350,8 +352,8 @@ class _Look:
         task = replace(task, run=run.number, job_iteration=iteration, update_order=None)
         if (start := self._start_at(task, slot)) > self._now:
             task = replace(task, desired_state=TaskState.READY)
-            return Verdict(changes=(Create(object=task),), look_again_at=start)
-        return Verdict(changes=(Create(object=task),))
+            return Decision(changes=(Create(object=task),), look_again_at=start)
+        return Decision(changes=(Create(object=task),))
 
     def _start_at(self, task: Task, slot: Slot) -> float:
         """A revision that has run before waits for its dependencies like a restart."""

@@ -12,7 +12,7 @@ from common.services.disconnect import silence_seconds_until_stopped
 from manager.orchestrator.node_loss import orphaned
 from manager.orchestrator.slots import has_ended, was_assigned
 from manager.store.changes import Change
-from manager.store.verdict import Verdict, soonest
+from manager.store.decision import Decision, soonest
 
 LEASE_EXPIRED = (
     "stopped by its node, which had no contact with a manager for longer than the task allows"
@@ -54,7 +54,7 @@ class Silences:
         return at - since if version == node.version else 0.0
 
 
-def decide(view: SilentNode, now: float) -> Verdict:
+def decide(view: SilentNode, now: float) -> Decision:
     """Orphans the tasks whose lease has surely expired, and schedules the next check."""
     changes: list[Change] = []
     later: list[float] = []
@@ -66,4 +66,4 @@ def decide(view: SilentNode, now: float) -> Verdict:
             changes.append(orphaned(task, now, LEASE_EXPIRED))
         else:
             later.append(now + needed - view.silent_seconds)
-    return Verdict(changes=tuple(changes), look_again_at=soonest(*later))
+    return Decision(changes=tuple(changes), look_again_at=soonest(*later))

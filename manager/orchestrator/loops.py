@@ -26,8 +26,8 @@ from manager.orchestrator.slots import (
 from manager.orchestrator.steps import remove
 from manager.orchestrator.task_reaper import HistoryView
 from manager.orchestrator.views import decided
+from manager.store.decision import INLINE_TASKS_MAX, Decision, Deferred, NewId
 from manager.store.state import State
-from manager.store.verdict import INLINE_TASKS_MAX, Deferred, NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.placed_tasks import PlacedTasks
 
@@ -36,7 +36,7 @@ HISTORY_SETTLE_SECONDS = 0.25
 VERIFICATION_SETTLE_SECONDS = 0.5
 """A look reads all tasks of a service, so the changes of a large one that starts are collected."""
 
-_NOTHING = Verdict()
+_NOTHING = Decision()
 
 
 class VerificationLoop:
@@ -63,7 +63,7 @@ class VerificationLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision | Deferred:  # noqa: ARG002 - a Loop's
         """Judges the current revision of a service."""
         service = state.services.get(key)
         if service is None:
@@ -94,12 +94,12 @@ class RemovedServicesLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision | Deferred:  # noqa: ARG002 - a Loop's
         """Removes the tasks of a deleted service."""
         if key in state.services:
             return _NOTHING
         tasks = list(state.tasks_of_service(key))
-        removal = Deferred(lambda: Verdict(changes=remove(tasks)))
+        removal = Deferred(lambda: Decision(changes=remove(tasks)))
         return removal if len(tasks) > INLINE_TASKS_MAX else removal.decide()
 
 
@@ -134,7 +134,7 @@ class TaskReaperLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision | Deferred:  # noqa: ARG002 - a Loop's
         """Deletes old tasks of a service."""
         view = HistoryView(
             service=state.services.get(key),
@@ -166,7 +166,7 @@ class AttachmentTaskLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Deletes an attachment task if it is no longer needed."""
         task = state.tasks.get(key)
         return _NOTHING if task is None else task_reaper.decide_attachment(task, state.nodes)
@@ -197,7 +197,7 @@ class ConstraintLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Checks the tasks of one node."""
         node = state.nodes.get(key)
         if node is None:
@@ -242,7 +242,7 @@ class LeaseLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Checks the leases on one node."""
         node = state.nodes.get(key)
         if node is None or not is_down(node):

@@ -30,7 +30,7 @@ from manager.orchestrator.slots import (
 from manager.orchestrator.steps import remove, start_task
 from manager.orchestrator.tasks import is_of_failed_revision
 from manager.store.changes import Change
-from manager.store.verdict import NewId, Verdict, merged
+from manager.store.decision import Decision, NewId, merged
 
 CREATED_PER_LOOK_MAX = 500
 """The most tasks created per reconciliation, to keep it short; the next one follows at once."""
@@ -66,10 +66,10 @@ class _Slots:
         return number in self.steady or number in self.occupied
 
 
-def decide(view: ServiceView, now: float, new_id: NewId) -> Verdict:
+def decide(view: ServiceView, now: float, new_id: NewId) -> Decision:
     """Decides which tasks the service should have."""
     if not isinstance(view.service.spec.mode, Replicated):
-        return Verdict()
+        return Decision()
     slots = _slots(view)
     leaving = _leaving(view)
     replicas = wanted_replicas(view.service)
@@ -82,11 +82,11 @@ def decide(view: ServiceView, now: float, new_id: NewId) -> Verdict:
     kept = [slot for number, slot in sorted(slots.occupied.items()) if number not in given_up]
     fills = [start_task(slot, view, now, new_id) for slot in filled]
     tended = {slot.key: reconcile_slot(slot, view, now, new_id) for slot in kept}
-    busy = {key for key, verdict in tended.items() if verdict.changes}
+    busy = {key for key, decision in tended.items() if decision.changes}
     forgotten = [] if is_cut else [slot for slot in slots.dead.values() if slot not in filled]
     is_rolling = is_under_way(view.service)
     steady = (slots.get(number) for number in slots.steady if is_rolling and number not in given_up)
-    removal = Verdict(
+    removal = Decision(
         changes=_removal((*victims, *forgotten)),
         look_again_at=now if is_cut or ((busy or filled) and is_rolling) else None,
     )
@@ -104,13 +104,13 @@ def _to_create(view: ServiceView, missing: int) -> int:
     return min(missing, CREATED_PER_LOOK_MAX, max(fitting, 1))
 
 
-def decide_some(view: ServiceView, now: float, new_id: NewId) -> Verdict:
+def decide_some(view: ServiceView, now: float, new_id: NewId) -> Decision:
     """Reconciles single slots, without their number and without the budget."""
     slots = _slots(view)
-    verdicts = [
+    decisions = [
         reconcile_slot(slot, view, now, new_id) for _, slot in sorted(slots.occupied.items())
     ]
-    return merged([*verdicts, Verdict(look_again_at=now if slots.dead else None)])
+    return merged([*decisions, Decision(look_again_at=now if slots.dead else None)])
 
 
 def _slots(view: ServiceView) -> _Slots:

@@ -16,7 +16,7 @@ from common.model.task import Task, TaskState, was_refused
 from common.services.disconnect import must_end_first
 from manager.orchestrator.node_loss import will_report_stop
 from manager.orchestrator.slots import Slot, age, ended_by_itself
-from manager.store.verdict import NEVER
+from manager.store.decision import NEVER
 
 DEFAULT_DELAY_SECONDS = 5.0
 OLD_TASK_TIMEOUT_SECONDS = 60.0

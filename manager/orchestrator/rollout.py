@@ -32,8 +32,15 @@ from manager.orchestrator.budget import (
     spend,
     waits_for_move,
 )
-from manager.orchestrator.evidence import Evidence, evidence_of
+from manager.orchestrator.error_rate_check import ErrorRateCheck, check_error_rate
 from manager.orchestrator.node_loss import takes_no_tasks
+from manager.orchestrator.slot_rollouts import (
+    SlotRollout,
+    deadline_after,
+    deadline_of,
+    has_completed,
+    slot_rollouts_of,
+)
 from manager.orchestrator.slots import (
     ServiceView,
     Slot,
@@ -50,20 +57,13 @@ from manager.orchestrator.tasks import (
     starting_detail,
     update_config,
 )
-from manager.orchestrator.trials import (
-    Trial,
-    deadline_after,
-    deadline_of,
-    has_completed,
-    trials_of,
-)
 from manager.store.changes import Update
-from manager.store.verdict import NEVER, NewId, Verdict, merged
+from manager.store.decision import NEVER, Decision, NewId, merged
 
 
 def advance(
     view: ServiceView, slots: Iterable[Slot], busy: Collection[Key], now: float, new_id: NewId
-) -> Verdict:
+) -> Decision:
     """The next steps of the service's rollout, and of its other replacements.
 
     Args:
@@ -75,17 +75,17 @@ def advance(
     """
     if not is_under_way(view.service):
         slots = (slot for slot in slots if not _is_at_rest(slot, view))
-    trials = trials_of(slots, view)
-    if _starts(view, trials):
+    slot_rollouts = slot_rollouts_of(slots, view)
+    if _starts(view, slot_rollouts):
         return _stored(transitions.started(view.service, now))
-    evidence = evidence_of(view, now)
-    if evidence.holds_updates:
+    check = check_error_rate(view, now)
+    if check.holds_updates:
         view = replace(view, holds_updates=True)
-    steps, changed = spend(view, trials, busy, now, new_id)
+    steps, changed = spend(view, slot_rollouts, busy, now, new_id)
     if not is_under_way(view.service):
         return steps
-    judged = _Rollout(view, trials, {*busy, *changed}, now).judge(evidence)
-    poll = Verdict(look_again_at=evidence.look_again_at)
+    judged = _Rollout(view, slot_rollouts, {*busy, *changed}, now).judge(check)
+    poll = Decision(look_again_at=check.look_again_at)
     return judged if judged.changes else merged([steps, judged, poll])
 
 
@@ -98,89 +98,107 @@ def _is_at_rest(slot: Slot, view: ServiceView) -> bool:
     return is_running(task) and is_staying and not view.is_dirty(task)
 
 
-def _starts(view: ServiceView, trials: Sequence[Trial]) -> bool:
+def _starts(view: ServiceView, slot_rollouts: Sequence[SlotRollout]) -> bool:
     is_pending = current_revision(view.service).outcome is Outcome.PENDING
     is_due = is_pending and not is_unfinished(view.service)
-    return is_due and any(trial.is_outdated for trial in trials)
+    return is_due and any(slot_rollout.is_outdated for slot_rollout in slot_rollouts)
 
 
-def _stored(service: Service) -> Verdict:
-    return Verdict(changes=(Update(object=service),))
+def _stored(service: Service) -> Decision:
+    return Decision(changes=(Update(object=service),))
 
 
 class _Rollout:
     """One look at a rollout that is under way."""
 
     def __init__(
-        self, view: ServiceView, trials: Sequence[Trial], busy: Collection[Key], now: float
+        self,
+        view: ServiceView,
+        slot_rollouts: Sequence[SlotRollout],
+        busy: Collection[Key],
+        now: float,
     ) -> None:
-        self._view, self._trials, self._busy, self._now = view, trials, busy, now
+        self._view, self._slot_rollouts, self._busy, self._now = view, slot_rollouts, busy, now
         self._service = view.service
         self._config = update_config(view.service)
         self._is_canary_phase = awaits_promotion(view.service)
-        self._waiting = [trial for trial in trials if awaits_update(trial, view)]
+        self._waiting = [
+            slot_rollout for slot_rollout in slot_rollouts if awaits_update(slot_rollout, view)
+        ]
         self._coming = self._not_arrived()
 
-    def judge(self, evidence: Evidence) -> Verdict:
+    def judge(self, check: ErrorRateCheck) -> Decision:
         """The service to store, or when to look again."""
-        if evidence.exceeds_limit:
+        if check.exceeds_limit:
             self._service = transitions.with_excess_errors(self._service)
         misplaced = self._misplacement()
         due, overdue = self._deadline(misplaced)
-        cause = self._failure() or evidence.failure or overdue
+        cause = self._failure() or check.failure or overdue
         if cause and (
             self._is_canary_phase or self._config.failure_action != FailureAction.CONTINUE
         ):
             return self._fail(cause)
-        if (waits_for := misplaced or evidence.waits_for) != self._service.rollout.waits_for:
+        if (waits_for := misplaced or check.waits_for) != self._service.rollout.waits_for:
             return _stored(_waiting_for(self._service, waits_for))
         if self._is_canary_phase:
-            return merged([self._judge_canaries(evidence), Verdict(look_again_at=due)])
+            return merged([self._judge_canaries(check), Decision(look_again_at=due)])
         is_open = due is not None or self._busy or not is_allocated(self._service)
-        if (
-            is_open
-            or evidence.waits_for
-            or (self._waiting and not (overdue and self._is_blocked()))
-        ):
-            return Verdict(look_again_at=due)
-        arrivals = list(filter(None, (trial.monitored_from for trial in self._trials)))
+        if is_open or check.waits_for or (self._waiting and not (overdue and self._is_blocked())):
+            return Decision(look_again_at=due)
+        arrivals = list(
+            filter(None, (slot_rollout.monitored_from for slot_rollout in self._slot_rollouts))
+        )
         watched = max(arrivals, default=-NEVER) + monitor_seconds(self._config)
         if watched > self._now:
-            return Verdict(look_again_at=watched)
-        failures = [trial.failure for trial in self._trials if trial.failure is not None]
+            return Decision(look_again_at=watched)
+        failures = [
+            slot_rollout.failure
+            for slot_rollout in self._slot_rollouts
+            if slot_rollout.failure is not None
+        ]
         if failures and len(failures) == len(
             arrivals
         ):  # no failure ratio makes that a good revision
             cause = cause or _cause(failures)
-        rollout = replace(self._service.rollout, why_not_judged=evidence.why_not_judged)
+        rollout = replace(self._service.rollout, why_not_judged=check.why_not_judged)
         service = replace(self._service, rollout=rollout)
         return _stored(transitions.completed(service, self._now, cause, has_run=bool(arrivals)))
 
-    def _not_arrived(self) -> list[Trial]:
+    def _not_arrived(self) -> list[SlotRollout]:
         """The slots whose new task does not run now, and whose failure has not been counted."""
         view = self._view
         coming = [
-            trial
-            for trial in self._trials
-            if trial.slot.wanted
-            and trial.failure is None
-            and not _has_arrived(trial.newest, view)
-            and not view.is_dirty(trial.newest)
+            slot_rollout
+            for slot_rollout in self._slot_rollouts
+            if slot_rollout.slot.wanted
+            and slot_rollout.failure is None
+            and not _has_arrived(slot_rollout.newest, view)
+            and not view.is_dirty(slot_rollout.newest)
         ]
         if not any(map(keeps_running, view.tasks)) or not any(map(_is_unplaced, coming)):
             return coming
-        keeps_all = displaced(self._trials, view) == 0
+        keeps_all = displaced(self._slot_rollouts, view) == 0
         return [one for one in coming if not _is_unplaced(one) or (one.had_node and not keeps_all)]
 
     # ----------------------------------------------------------------------------------- failures
 
     def _failure(self) -> str:
         """The cause, if the failures exceed the maximum failure ratio. Canaries tolerate none."""
-        failed = [trial.failure for trial in self._trials if trial.failure is not None]
+        failed = [
+            slot_rollout.failure
+            for slot_rollout in self._slot_rollouts
+            if slot_rollout.failure is not None
+        ]
         ratio = self._config.max_failure_ratio
         if self._is_canary_phase:
             failed, ratio = [*failed, *self._failed_canaries()], -1.0
-        concerned = max(1, sum(trial.is_tried or trial.is_outdated for trial in self._trials))
+        concerned = max(
+            1,
+            sum(
+                slot_rollout.is_tried or slot_rollout.is_outdated
+                for slot_rollout in self._slot_rollouts
+            ),
+        )
         if failed and len(failed) / concerned > ratio:
             return _cause(failed)
         return next(filter(None, map(self._obstacle, self._coming)), "")
@@ -188,13 +206,13 @@ class _Rollout:
     def _failed_canaries(self) -> Iterable[Task]:
         """Canaries are monitored until their promotion."""
         number, since = current_revision(self._service).number, self._service.rollout.started_at
-        tasks = (task for trial in self._trials for task in trial.slot.tasks)
+        tasks = (task for slot_rollout in self._slot_rollouts for task in slot_rollout.slot.tasks)
         own = (task for task in tasks if task.revision == number and task.status.applied_at > since)
         return (task for task in own if has_failed(task) and not was_refused(task))
 
-    def _obstacle(self, trial: Trial) -> str:
+    def _obstacle(self, slot_rollout: SlotRollout) -> str:
         """Why a successor can never start, if it needs the place of a task that must keep running."""
-        old, new = trial.incumbent, trial.successor
+        old, new = slot_rollout.incumbent, slot_rollout.successor
         if new is None or not needs_its_place(old, new):
             return ""
         if self._is_canary_phase:
@@ -204,7 +222,7 @@ class _Rollout:
             f"because the image is missing: {missing}" if missing and not was_assigned(new) else ""
         )
 
-    def _fail(self, cause: str) -> Verdict:
+    def _fail(self, cause: str) -> Decision:
         service, view = self._service, self._view
         is_asked = self._config.failure_action == FailureAction.ROLLBACK
         rolls_back = is_asked and view.restorable_revision() is not None
@@ -217,28 +235,40 @@ class _Rollout:
     def _deadline(self, misplaced: str) -> tuple[float | None, str]:
         """When the next thing that the rollout waits for is overdue, and the cause if one is."""
         view, now = self._view, self._now
-        waits = [(deadline_of(trial.newest, trial.slot, view), trial) for trial in self._coming]
+        waits = [
+            (deadline_of(slot_rollout.newest, slot_rollout.slot, view), slot_rollout)
+            for slot_rollout in self._coming
+        ]
         stalls = misplaced or ("" if is_allocated(self._service) else self._service.endpoint.err)
         lost: list[float] = []
-        if self._is_canary_phase and self._waiting and not canaries_of(self._trials, view):
+        if self._is_canary_phase and self._waiting and not canaries_of(self._slot_rollouts, view):
             stalls = stalls or "no running task to start a canary alongside"
             # Canaries may have waited for long before a drain or scaling stopped them.
             number = current_revision(self._service).number
             lost = [task.updated_at for task in view.tasks if task.revision == number]
             lost += [now] if self._busy else []
-        deadlines: list[tuple[float, Trial | None]] = [*waits]
+        deadlines: list[tuple[float, SlotRollout | None]] = [*waits]
         if stalls:
-            arrivals = filter(None, (trial.monitored_from for trial in self._trials))
+            arrivals = filter(
+                None, (slot_rollout.monitored_from for slot_rollout in self._slot_rollouts)
+            )
             last = max((*arrivals, *lost), default=0.0) + self._config.delay_seconds
             deadlines.append((deadline_after(last, view), None))
         if not deadlines:
             return None, ""
         extended = deadline_after(now if view.waits_for_update else view.moved_at(now), view)
         moments = [
-            (max(at, extended, now + 1 if trial and trial.slot.key in self._busy else 0.0), trial)
-            for at, trial in deadlines
+            (
+                max(
+                    at,
+                    extended,
+                    now + 1 if slot_rollout and slot_rollout.slot.key in self._busy else 0.0,
+                ),
+                slot_rollout,
+            )
+            for at, slot_rollout in deadlines
         ]
-        late = [trial for at, trial in moments if at <= now]
+        late = [slot_rollout for at, slot_rollout in moments if at <= now]
         due = min((at for at, _ in moments if at > now), default=None)
         if not late:
             return due, ""
@@ -247,7 +277,7 @@ class _Rollout:
 
     def _is_blocked(self) -> bool:
         """Whether no slot that is still outdated can be updated."""
-        return all(waits_for_move(trial, self._view) for trial in self._waiting)
+        return all(waits_for_move(slot_rollout, self._view) for slot_rollout in self._waiting)
 
     def _misplacement(self) -> str:
         """Why a volume keeps a task on a node that the new constraints exclude; "" if none does."""
@@ -258,10 +288,10 @@ class _Rollout:
 
     # ----------------------------------------------------------------------------------- canaries
 
-    def _judge_canaries(self, evidence: Evidence) -> Verdict:
+    def _judge_canaries(self, check: ErrorRateCheck) -> Decision:
         """Records when the canaries are ready, and promotes them after the configured time."""
         service, rollout, now = self._service, self._service.rollout, self._now
-        canaries = canaries_of(self._trials, self._view)
+        canaries = canaries_of(self._slot_rollouts, self._view)
         is_full = len(canaries) >= rollout.canaries or not self._waiting
         are_up = is_full and all(
             is_serving(task, self._view.nodes) or has_completed(task) for task in canaries
@@ -275,11 +305,11 @@ class _Rollout:
         if is_ready != bool(rollout.canaries_ready_at):
             changed = replace(rollout, canaries_ready_at=now if is_ready else 0.0)
             return _stored(replace(service, rollout=changed))
-        if not is_ready or rollout.promote_after_seconds is None or evidence.waits_for:
-            return Verdict(look_again_at=ready_at if are_up and not is_ready else None)
+        if not is_ready or rollout.promote_after_seconds is None or check.waits_for:
+            return Decision(look_again_at=ready_at if are_up and not is_ready else None)
         promote_at = since + rollout.promote_after_seconds
         if promote_at > now:
-            return Verdict(look_again_at=promote_at)
+            return Decision(look_again_at=promote_at)
         return _stored(transitions.promoted(service, now))
 
 
@@ -299,9 +329,9 @@ def _has_arrived(task: Task, view: ServiceView) -> bool:
     return is_known_to_run(task, view.nodes) or has_completed(task)
 
 
-def _is_unplaced(trial: Trial) -> bool:
+def _is_unplaced(slot_rollout: SlotRollout) -> bool:
     """Such a slot holds up the rollout only if it had a node, and has not merely left its room to another slot."""
-    return trial.successor is None and is_unschedulable(trial.incumbent)
+    return slot_rollout.successor is None and is_unschedulable(slot_rollout.incumbent)
 
 
 def _why_late(task: Task, view: ServiceView) -> str:

@@ -22,8 +22,8 @@ from manager.autoscaling import autoscaler, transitions
 from manager.autoscaling.sleep import falls_asleep, has_containers
 from manager.autoscaling.view import Load, Loads
 from manager.store.changes import Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.anonymous import lost_by_sleep
 
@@ -61,7 +61,7 @@ class ScalingLoop:
         item = changed.new or changed.old
         return (item.id,) if item and _settings(changed.old) != _settings(changed.new) else ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Takes one sample, and decides."""
         service = state.services.get(key)
         if service is None or is_asleep(service) or not sleeping_slots(service):
@@ -69,19 +69,19 @@ class ScalingLoop:
         again = now + REPORT_SECONDS
         if has_containers(service, state.tasks_of_service(key)):
             awake = Update(object=transitions.fully_awake(service))
-            return Verdict(changes=(awake,), look_again_at=again)
+            return Decision(changes=(awake,), look_again_at=again)
         return replace(self._sample(state, key, now), look_again_at=again)
 
-    def _sample(self, state: State, key: str, now: float) -> Verdict:
+    def _sample(self, state: State, key: str, now: float) -> Decision:
         service = state.services.get(key)
         if service is None or is_asleep(service) or not measures_of(service):
             self._measurements.forget(key)
             self._histories.pop(key, None)
-            return Verdict()
+            return Decision()
         if autoscale_of(service.spec) is None:
             self._histories.pop(key, None)
             if sleep_after_seconds(service.spec) is None:
-                return Verdict()
+                return Decision()
         load = self._measurements.load_of(state, service)
         serving = [task for task in state.tasks_of_service(key) if is_serving(task, state.nodes)]
         if falls_asleep(service, serving, load, now) and not _must_stay_awake(state, service):
@@ -89,7 +89,7 @@ class ScalingLoop:
         else:
             after = self._autoscaled(service, serving, load, now)
         changes = () if after is service else (Update(object=after),)
-        return Verdict(changes=changes, look_again_at=now + REPORT_SECONDS)
+        return Decision(changes=changes, look_again_at=now + REPORT_SECONDS)
 
     def _autoscaled(
         self, service: Service, serving: Collection[Task], load: Load, now: float

@@ -39,9 +39,9 @@ from manager.orchestrator.slots import (
 from manager.orchestrator.tasks import update_order
 from manager.orchestrator.views import ServiceViews, decided, needs_budget, stack_key
 from manager.store.changes import Create, Update
+from manager.store.decision import Decision, Deferred, NewId, soonest
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
-from manager.store.verdict import Deferred, NewId, Verdict, soonest
 from manager.store.watch import Changed
 from manager.volumes.holds import HOLD_KINDS, held_services, why_held
 from manager.volumes.placed_tasks import affected_users
@@ -104,25 +104,25 @@ class ServiceLoop:
                     self._changed.note_service(service_id)
                 return held
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision | Deferred:
         """Reconciles a service or some of its slots."""
         service = state.services.get(key)
         if service is None:
             self._forget(key)
-            return Verdict()
+            return Decision()
         slots = self._changed.take(key, now)
         if _becomes_migration(state, service):
             view = ServiceView(service=service, tasks=state.tasks_of_service(key), nodes={})
             return decided(view, partial(_adopt_as_migration, now=now))
         if (after := _with_dependents(state, service)) is not service:
-            return Verdict(changes=(Update(object=after),))
+            return Decision(changes=(Update(object=after),))
         if service.job_status is not None:
             return self._reconcile_job(state, service, now, new_id)
         return self._reconcile_slots(state, service, slots, now, new_id)
 
     def _reconcile_slots(
         self, state: State, service: Service, slots: set[Key] | None, now: float, new_id: NewId
-    ) -> Verdict | Deferred:
+    ) -> Decision | Deferred:
         key, view = service.id, self._views.of(state, service, now)
         is_global = is_per_node(service.spec.mode)
         if slots is not None and not is_under_way(service) and view.waits_until is None:
@@ -141,31 +141,31 @@ class ServiceLoop:
         set_due = partial(self._set_due, key)
         return decided(view, lambda one: _with_wait(decide(one, now, new_id), one), set_due)
 
-    def _set_due(self, key: str, verdict: Verdict) -> Verdict:
-        self._changed.set_due(key, verdict.look_again_at)
-        return verdict
+    def _set_due(self, key: str, decision: Decision) -> Decision:
+        self._changed.set_due(key, decision.look_again_at)
+        return decision
 
     def _reconcile_job(
         self, state: State, service: Service, now: float, new_id: NewId
-    ) -> Verdict | Deferred:
+    ) -> Decision | Deferred:
         run, progress = last_run(service), self._progress.pop(service.id, None)
         if progress is None or not progress.is_of(run):
             progress = JobProgress(run, state.tasks_of_service(service.id))
         if pending_run(service) or service.id in self._per_node:
             self._progress[service.id] = progress
 
-        def decide(view: ServiceView) -> Verdict:
+        def decide(view: ServiceView) -> Decision:
             progress.summarize(view.tasks)
             if current_revision(service).is_held and not view.waits_for:
-                return Verdict(changes=(Update(object=transitions.released_to_schedule(service)),))
+                return Decision(changes=(Update(object=transitions.released_to_schedule(service)),))
             return _with_wait(jobs.decide(view, progress, now, new_id), view)
 
-        def note_created(verdict: Verdict) -> Verdict:
+        def note_created(decision: Decision) -> Decision:
             # The next look may come before the watch has reported these tasks.
-            for change in verdict.changes:
+            for change in decision.changes:
                 if isinstance(change, Create):
                     progress.note(change.object.id)
-            return verdict
+            return decision
 
         view = replace(self._views.of(state, service, now), tasks=progress.open_tasks(state.tasks))
         return decided(view, decide, note_created)
@@ -247,10 +247,10 @@ class ServiceLoop:
         return touched
 
 
-def _with_wait(verdict: Verdict, view: ServiceView) -> Verdict:
+def _with_wait(decision: Decision, view: ServiceView) -> Decision:
     if view.waits_until is None:
-        return verdict
-    return replace(verdict, look_again_at=soonest(verdict.look_again_at, view.waits_until))
+        return decision
+    return replace(decision, look_again_at=soonest(decision.look_again_at, view.waits_until))
 
 
 def _becomes_migration(state: State, service: Service) -> bool:
@@ -267,8 +267,8 @@ def _becomes_migration(state: State, service: Service) -> bool:
     )
 
 
-def _adopt_as_migration(view: ServiceView, now: float) -> Verdict:
-    return Verdict(changes=(Update(object=runs.adopted(view.service, view.tasks, now)),))
+def _adopt_as_migration(view: ServiceView, now: float) -> Decision:
+    return Decision(changes=(Update(object=runs.adopted(view.service, view.tasks, now)),))
 
 
 def _with_dependents(state: State, service: Service) -> Service:

@@ -20,6 +20,7 @@ from common.services.revisions import (
 from common.services.rollout_labels import drain_deadline
 from manager.orchestrator.node_loss import is_leaving, is_lost, takes_no_tasks
 from manager.orchestrator.restart import should_restart, start_at
+from manager.orchestrator.slot_rollouts import has_completed
 from manager.orchestrator.slots import (
     ServiceView,
     Slot,
@@ -45,18 +46,17 @@ from manager.orchestrator.steps import (
     stop_and_fill,
 )
 from manager.orchestrator.tasks import has_image, is_dirty
-from manager.orchestrator.trials import has_completed
 from manager.store.changes import SetDesiredState
-from manager.store.verdict import NewId, Verdict, merged
+from manager.store.decision import Decision, NewId, merged
 
-_NOTHING = Verdict()
+_NOTHING = Decision()
 Key = TypeVar("Key", int, str)
 RUNNING, REMOVE = TaskState.RUNNING, TaskState.REMOVE
 slot_of: Callable[[Task], int] = attrgetter("slot")
 node_of: Callable[[Task], str] = attrgetter("node_id")
 
 
-def reconcile_slot(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
+def reconcile_slot(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Decision:
     """Reconciles a slot, apart from the steps that need the service's budget."""
     has_canaries = slot.wanted and awaits_promotion(view.service)
     if has_canaries and (restarted := restart_beside_canary(slot, view, now, new_id)):
@@ -64,7 +64,7 @@ def reconcile_slot(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> 
     return _reconcile_wanted(slot, view, now, new_id)
 
 
-def _reconcile_wanted(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
+def _reconcile_wanted(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Decision:
     if not slot.wanted or (len(slot.wanted) == 1 and _is_fine(slot.wanted[0], view)):
         return _NOTHING
     if _is_stranded(slot, view):
@@ -76,7 +76,7 @@ def _reconcile_wanted(slot: Slot, view: ServiceView, now: float, new_id: NewId) 
     if not live:
         return _replace(slot, gone, view, now, new_id)
     leaving = (view.node_of(task) for task in live if is_leaving(task, view, now))
-    deadlines = [Verdict(look_again_at=drain_deadline(node)) for node in leaving if node]
+    deadlines = [Decision(look_again_at=drain_deadline(node)) for node in leaving if node]
     if len(gone) == 1 and len(live) == 1:
         return merged([_one_of_two(slot, gone[0], live[0], view, now, new_id), *deadlines])
     return merged([_keep(slot, live, gone, view, now), *deadlines])
@@ -118,7 +118,7 @@ def _blocked_by_dependency(slot: Slot, view: ServiceView) -> Task | None:
 
 def _keep(
     slot: Slot, live: tuple[Task, ...], gone: tuple[Task, ...], view: ServiceView, now: float
-) -> Verdict:
+) -> Decision:
     """Keeps the slot's task and its successor, and starts them when their time has come."""
     old, new = incumbent_and_successor(live)
     others = (*gone, *(task for task in live if task is not old and task is not new))
@@ -126,24 +126,24 @@ def _keep(
     may_start = (
         new is not None and starts_first(new, view) and is_wanted_beside(new, old, view, now)
     )
-    verdicts = [Verdict(changes=stop(others, view))]
+    decisions = [Decision(changes=stop(others, view))]
     for task in (old, new) if new is not None and may_start else (old,):
         if task.desired_state < RUNNING:
             start = may_run_at(task, past, view, now)
-            raised = Verdict(changes=(SetDesiredState(task_id=task.id, state=RUNNING),))
-            verdicts.append(Verdict(look_again_at=start) if start > now else raised)
-    return merged(verdicts)
+            raised = Decision(changes=(SetDesiredState(task_id=task.id, state=RUNNING),))
+            decisions.append(Decision(look_again_at=start) if start > now else raised)
+    return merged(decisions)
 
 
 def _one_of_two(
     slot: Slot, gone: Task, live: Task, view: ServiceView, now: float, new_id: NewId
-) -> Verdict:
+) -> Decision:
     """One task of a replacement has ended or is lost."""
     if incumbent_and_successor((gone, live))[1] is gone:
         return _successor_is_gone(slot, live, gone, view, now, new_id)
     if _must_bridge(slot, gone, live, view):
         if (turn := _turn(gone, slot, view, now)) > now:
-            return Verdict(look_again_at=turn)
+            return Decision(look_again_at=turn)
         # Two tasks that start at once could both write to a volume: the successor is created again later.
         is_exclusive = has_exclusive_data(gone, view) and starts_first(live, view)
         stopped = (gone, live) if is_exclusive else (gone,)
@@ -165,17 +165,17 @@ def _must_bridge(slot: Slot, old: Task, successor: Task, view: ServiceView) -> b
 
 def _successor_is_gone(
     slot: Slot, old: Task, gone: Task, view: ServiceView, now: float, new_id: NewId
-) -> Verdict:
+) -> Decision:
     """Tries again as the restart policy says, while the old task keeps running."""
     reason = reason_beside(gone, old, view)
     is_needed = is_wanted_beside(gone, old, view, now)
     if is_needed and has_completed(gone) and not awaits_promotion(view.service):
-        return Verdict(changes=stop((old, gone), view))
+        return Decision(changes=stop((old, gone), view))
     if not is_needed or not should_restart(gone, slot):
         kept = _keep(slot, (old,), (gone,), view, now)
         return replace(kept, changes=(*clear_move(old, gone), *kept.changes))
     if (turn := _turn(gone, slot, view, now)) > now:
-        return merged([_keep(slot, (old,), (), view, now), Verdict(look_again_at=turn)])
+        return merged([_keep(slot, (old,), (), view, now), Decision(look_again_at=turn)])
     order = UpdateOrder.START_FIRST if starts_first(gone, view) else UpdateOrder.STOP_FIRST
     retries = replace(slot, past=(*slot.past, replace(gone, desired_state=TaskState.SHUTDOWN)))
     created = create_successor(old, reason, order, view, now, new_id, retries=retries)
@@ -184,18 +184,18 @@ def _successor_is_gone(
 
 def _replace(
     slot: Slot, gone: tuple[Task, ...], view: ServiceView, now: float, new_id: NewId
-) -> Verdict:
+) -> Decision:
     """Replaces the slot's task, which has ended or is lost, if the restart policy says so."""
     last, _ = incumbent_and_successor(gone)
     others = tuple(task for task in gone if task is not last)
     turn = _turn(last, replace(slot, past=(*slot.past, *others)), view, now)
     if turn > now:
-        return Verdict(changes=stop(others, view), look_again_at=turn)
+        return Decision(changes=stop(others, view), look_again_at=turn)
     ended = replace(slot, wanted=(), past=tuple(sorted((*slot.past, *gone), key=age)))
     decisive = last if was_assigned(last) else ended.last_tried
     is_evicted = bool(view.eviction(last))  # no end of its own: the restart policy does not apply
     if not is_evicted and decisive is not None and not should_restart(decisive, ended):
-        return Verdict(changes=stop(gone, view))
+        return Decision(changes=stop(gone, view))
     return stop_and_fill(slot, gone, view, now, new_id, restarts=last)
 
 

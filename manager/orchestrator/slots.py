@@ -209,7 +209,7 @@ class ServiceView:
     load: Load | None = None
     """Set during a rollout that is judged by its responses."""
     holds_updates: bool = False
-    """No further slot is updated now (``evidence``)."""
+    """No further slot is updated now (``error_rate_check``)."""
 
     @property
     def deadline_seconds(self) -> float:

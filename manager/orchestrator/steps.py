@@ -36,7 +36,7 @@ from manager.orchestrator.tasks import (
     with_revision_of,
 )
 from manager.store.changes import Change, Create, SetDesiredState, Update
-from manager.store.verdict import NEVER, NewId, Verdict, soonest
+from manager.store.decision import NEVER, Decision, NewId, soonest
 from manager.volumes.claims import suits
 
 UPDATE, DRAIN, REBALANCE = ReplaceReason.UPDATE, ReplaceReason.DRAIN, ReplaceReason.REBALANCE
@@ -93,7 +93,7 @@ def has_exclusive_data(task: Task, view: ServiceView) -> bool:
 # ---------------------------------------------------------------------------- the slot's only task
 
 
-def start_task(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
+def start_task(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Decision:
     """Creates the task of an empty slot. An outdated last task is no model for it: it may have stopped long ago."""
     last = slot.last_tried
     last = None if last is None or view.is_dirty(last) else last
@@ -109,7 +109,7 @@ def stop_and_fill(  # noqa: PLR0913 - one of the two keywords
     *,
     restarts: Task | None = None,
     updates: Task | None = None,
-) -> Verdict:
+) -> Decision:
     """Stops tasks of a slot and creates the next one.
 
     With ``restarts`` it has the revision of that task, and with ``updates`` the current one. With neither it has the
@@ -185,7 +185,7 @@ def may_restart_on_own_revision(task: Task, view: ServiceView) -> bool:
 
 def restart_beside_canary(
     slot: Slot, view: ServiceView, now: float, new_id: NewId
-) -> Verdict | None:
+) -> Decision | None:
     """Restarts the old task of a slot that has only its canary left, such as after the constraint enforcer's stop."""
     canary = slot.wanted[0]
     if len(slot.wanted) > 1 or has_ended(canary) or view.is_dirty(canary):
@@ -231,7 +231,7 @@ def revision_for_new_replica(slot: Slot, view: ServiceView) -> Revision | None:
     return good
 
 
-def _created(task: Task, slot: Slot, view: ServiceView, now: float) -> Verdict:
+def _created(task: Task, slot: Slot, view: ServiceView, now: float) -> Decision:
     """Creates a task with desired state READY if it must wait, else RUNNING."""
     has_data = view.volumes is not None or keeps_anonymous_volumes(view.service.spec.labels)
     if has_data and task.update_order is UpdateOrder.START_FIRST:
@@ -240,7 +240,7 @@ def _created(task: Task, slot: Slot, view: ServiceView, now: float) -> Verdict:
     again = now if view.is_dirty(task) else None  # the rollout may take the slot next
     if start > now:
         task, again = replace(task, desired_state=TaskState.READY), soonest(again, start)
-    return Verdict(changes=(Create(object=task),), look_again_at=again)
+    return Decision(changes=(Create(object=task),), look_again_at=again)
 
 
 # ---------------------------------------------------------------------- a successor beside that task
@@ -255,7 +255,7 @@ def create_successor(  # noqa: PLR0913 - the inputs of one step
     new_id: NewId,
     *,
     retries: Slot | None = None,
-) -> Verdict:
+) -> Decision:
     """Creates a task beside a running one. Only an update changes the revision.
 
     ``retries`` is the slot, if the task follows a successor that has failed: the restart delay applies.
@@ -276,7 +276,7 @@ def create_successor(  # noqa: PLR0913 - the inputs of one step
     )
     if order is UpdateOrder.START_FIRST:
         return _created(task, slot, view, now)
-    return Verdict(changes=(Create(object=replace(task, desired_state=TaskState.READY)),))
+    return Decision(changes=(Create(object=replace(task, desired_state=TaskState.READY)),))
 
 
 def starts_first(successor: Task, view: ServiceView) -> bool:

@@ -9,6 +9,7 @@ from common.model.task import Task, TaskState
 from common.services.revisions import current_revision, is_unfinished
 from manager.orchestrator.jobs import ATTEMPTS_MAX
 from manager.orchestrator.restart import last_refusals, policy_of
+from manager.orchestrator.slot_rollouts import tries
 from manager.orchestrator.slots import (
     Slot,
     by_node,
@@ -20,9 +21,8 @@ from manager.orchestrator.slots import (
     is_wanted,
     was_assigned,
 )
-from manager.orchestrator.trials import tries
 from manager.store.changes import Delete
-from manager.store.verdict import Verdict
+from manager.store.decision import Decision
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +36,7 @@ class HistoryView:
     """The task history limit per slot, including the running task; negative: unlimited."""
 
 
-def decide(view: HistoryView) -> Verdict:
+def decide(view: HistoryView) -> Decision:
     """Deletes removed tasks that have stopped, and the oldest of each slot beyond the limit."""
     gone = [task for task in view.tasks if _is_finished(task, view.nodes)]
     if view.service is not None and view.service.job_status is not None:
@@ -44,7 +44,7 @@ def decide(view: HistoryView) -> Verdict:
     elif view.service is not None:
         for slot in _slots_with_a_past(view.tasks):
             gone += _forgettable(slot, view.service, view.limit)
-    return Verdict(changes=tuple(map(_delete, gone)))
+    return Decision(changes=tuple(map(_delete, gone)))
 
 
 def _of_job(view: HistoryView, service: Service) -> Iterator[Task]:
@@ -67,10 +67,10 @@ def _of_job(view: HistoryView, service: Service) -> Iterator[Task]:
                 yield from _forgettable(slot, service, limit)
 
 
-def decide_attachment(task: Task, nodes: Mapping[str, Node]) -> Verdict:
+def decide_attachment(task: Task, nodes: Mapping[str, Node]) -> Decision:
     """Deletes an attachment task once its container or its node is gone."""
     is_over = has_ended(task) or task.node_id not in nodes or _is_finished(task, nodes)
-    return Verdict(changes=(_delete(task),) if is_over else ())
+    return Decision(changes=(_delete(task),) if is_over else ())
 
 
 def _delete(task: Task) -> Delete:

@@ -6,13 +6,13 @@ from common.model.task import Task
 from common.services.revisions import current_revision, is_unfinished
 from common.services.scaling import wanted_replicas
 from manager.orchestrator import transitions
+from manager.orchestrator.slot_rollouts import has_completed
 from manager.orchestrator.slots import ServiceView, is_running, is_unschedulable, is_wanted
 from manager.orchestrator.tasks import configured_monitor_seconds, is_allocated, update_config
-from manager.orchestrator.trials import has_completed
 from manager.store.changes import Update
-from manager.store.verdict import Verdict
+from manager.store.decision import Decision
 
-_NOTHING = Verdict()
+_NOTHING = Decision()
 
 
 def is_unverified(service: Service) -> bool:
@@ -21,7 +21,7 @@ def is_unverified(service: Service) -> bool:
     return is_pending and service.job_status is None and not is_unfinished(service)
 
 
-def decide(view: ServiceView, now: float) -> Verdict:
+def decide(view: ServiceView, now: float) -> Decision:
     """Records the success once each replica that has a node has run for the monitor period, or has completed."""
     service = view.service
     if not is_unverified(service) or not is_allocated(service):
@@ -43,8 +43,8 @@ def decide(view: ServiceView, now: float) -> Verdict:
     running = (task.running_at for task in placed if is_running(task))
     watched = max(running, default=0.0) + configured_monitor_seconds(update_config(service))
     if watched > now:
-        return Verdict(look_again_at=watched)
-    return Verdict(changes=(Update(object=transitions.succeeded(service)),))
+        return Decision(look_again_at=watched)
+    return Decision(changes=(Update(object=transitions.succeeded(service)),))
 
 
 def _is_settled(task: Task, view: ServiceView) -> bool:

@@ -17,9 +17,9 @@ from manager.orchestrator.deploys import hold_of
 from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.slots import ServiceView, is_wanted
 from manager.orchestrator.task_reaper import HistoryView
+from manager.store.decision import INLINE_TASKS_MAX, Decision, Deferred
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
-from manager.store.verdict import INLINE_TASKS_MAX, Deferred, Verdict
 from manager.volumes.placed_tasks import placed_tasks, work_per_task
 
 View = TypeVar("View", ServiceView, HistoryView)
@@ -81,9 +81,9 @@ def stack_key(stack: str) -> str:
 
 def decided(
     view: View,
-    decide: Callable[[View], Verdict],
-    then: Callable[[Verdict], Verdict] = lambda verdict: verdict,
-) -> Verdict | Deferred:
+    decide: Callable[[View], Decision],
+    then: Callable[[Decision], Decision] = lambda decision: decision,
+) -> Decision | Deferred:
     """Decides now, or defers the decision about many tasks or volumes."""
     if _work(view) <= INLINE_TASKS_MAX:
         return then(decide(view))

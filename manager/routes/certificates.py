@@ -9,8 +9,8 @@ from common.routes.hosts import patterns_of
 from manager.routes.acme_names import is_orderable
 from manager.routes.acme_steps import order_at, two_thirds_of
 from manager.routes.routers import routing_of
+from manager.store.decision import soonest
 from manager.store.state import State
-from manager.store.verdict import soonest
 
 LOCAL_SECONDS: Final = 90 * 24 * 3600.0
 """The lifetime of a certificate of the local CA."""

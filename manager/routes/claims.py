@@ -15,9 +15,9 @@ from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL
 from common.routes.labels import Route, known_routes, plain_routes
 from manager.store.changes import Create, Delete, Update
+from manager.store.decision import Decision, NewId
 from manager.store.indexes import hosts_of
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 
 RELEASED_SECONDS: Final = 24 * 3600.0
@@ -85,23 +85,23 @@ def conflict_text(spec: ServiceSpec, route: Route, rival: Service, *, is_seen: b
     return f"host name {route.host} belongs to {owner}"
 
 
-def decide(state: State, name: str, now: float) -> Verdict:
+def decide(state: State, name: str, now: float) -> Decision:
     """Stores the owner of a host name, or that it has none."""
     host = state.route_hosts.get(name)
     owner = owner_of(host, state.services_by_host.of(name))
     if host is None:
         if owner is None or not is_enabled(state.cluster(), ROUTES):
-            return Verdict()
-        return Verdict(changes=(Create(object=RouteHost(id=name, stack=owner)),))
+            return Decision()
+        return Decision(changes=(Create(object=RouteHost(id=name, stack=owner)),))
     if owner is not None:
         claimed = replace(host, stack=owner, released_at=0.0)
-        return Verdict(changes=() if claimed == host else (Update(object=claimed),))
+        return Decision(changes=() if claimed == host else (Update(object=claimed),))
     released = replace(host, released_at=host.released_at or now)
     until = kept_until(released) if len(state.route_hosts) <= HOSTS_MAX else now
     if until <= now:
-        return Verdict(changes=(Delete(table="route_host", id=name, basis=host.version),))
+        return Decision(changes=(Delete(table="route_host", id=name, basis=host.version),))
     changes = () if released == host else (Update(object=released),)
-    return Verdict(changes=changes, look_again_at=until)
+    return Decision(changes=changes, look_again_at=until)
 
 
 def kept_until(host: RouteHost) -> float:
@@ -132,6 +132,6 @@ class ClaimLoop:
             return (host.id,)
         return [name for one in (old, new) if isinstance(one, Service) for name in hosts_of(one)]
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one name."""
         return decide(state, key, now)

@@ -7,12 +7,12 @@ from typing import Final
 from common.model.service import Outcome, Service, UpdateState
 from common.model.stack import Release
 from common.services.revisions import current_revision, is_under_way
-from manager.orchestrator.convergence import Finding
+from manager.orchestrator.convergence import Convergence
 from manager.services.stacks import releases
 from manager.store.changes import Change, Update
 from manager.store.confirmation import LeaderConfirmations, Unconfirmed
+from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict, soonest
 
 RECHECK_SECONDS: Final = 5.0
 """How often a success that is held back is checked for overdue nodes. A confirmation wakes the loop at once."""
@@ -20,27 +20,32 @@ _COMPLETED: Final = (UpdateState.COMPLETED, UpdateState.ROLLBACK_COMPLETED)
 
 
 class SuccessGate:
-    """Reviews verdicts before they are proposed, so that the decisions themselves need only the store."""
+    """Reviews decisions before they are proposed, so that the decisions themselves need only the store."""
 
     def __init__(self, confirmations: LeaderConfirmations, new_id: NewId) -> None:
         self._confirmations, self._new_id = confirmations, new_id
 
     def review(
-        self, state: State, verdict: Verdict, now: float, waiter: Hashable, wake: Callable[[], None]
-    ) -> Verdict:
-        """The verdict without a success that is not confirmed. ``wake`` is called when it may be decided again."""
-        again_at = soonest(verdict.look_again_at, now + RECHECK_SECONDS)
-        for change in verdict.changes:
+        self,
+        state: State,
+        decision: Decision,
+        now: float,
+        waiter: Hashable,
+        wake: Callable[[], None],
+    ) -> Decision:
+        """The decision without a success that is not confirmed. ``wake`` is called when it may be decided again."""
+        again_at = soonest(decision.look_again_at, now + RECHECK_SECONDS)
+        for change in decision.changes:
             match change:
                 case Update(object=Service() as service) if _completes(state, service):
                     since = current_revision(service).version
                     nodes = self._confirmations.check((service.id,), since, waiter, wake)
                     if not nodes:
                         continue
-                    others = tuple(one for one in verdict.changes if one is not change)
+                    others = tuple(one for one in decision.changes if one is not change)
                     if nodes.is_overdue:  # its tasks are fine: a pause or a rollback would not help
-                        return replace(verdict, changes=(*others, _noted(service, nodes.text)))
-                    return Verdict(changes=others, look_again_at=again_at)
+                        return replace(decision, changes=(*others, _noted(service, nodes.text)))
+                    return Decision(changes=others, look_again_at=again_at)
                 case Update(object=Release(id=release_id, outcome=Outcome.SUCCEEDED)):
                     release = state.releases.get(release_id)
                     if release is None or release.outcome is not Outcome.PENDING:
@@ -50,20 +55,20 @@ class SuccessGate:
                     if release.is_rollback:  # its credentials are as old as its images
                         nodes = replace(nodes, image=None)
                     if failed := _failure(nodes):
-                        return Verdict(
+                        return Decision(
                             changes=tuple(releases.ended(state, release, failed, self._new_id))
                         )
                     if nodes or nodes.image:
-                        return Verdict(look_again_at=again_at)
+                        return Decision(look_again_at=again_at)
                 case _:
                     pass
-        return verdict
+        return decision
 
 
-def _failure(nodes: Unconfirmed) -> Finding | None:
+def _failure(nodes: Unconfirmed) -> Convergence | None:
     if nodes.image and nodes.image.error:
-        return Finding(Outcome.FAILED, nodes.image.reason, nodes.image.service)
-    return Finding(Outcome.FAILED, f"{nodes.text}: {nodes.hint}") if nodes.is_overdue else None
+        return Convergence(Outcome.FAILED, nodes.image.reason, nodes.image.service)
+    return Convergence(Outcome.FAILED, f"{nodes.text}: {nodes.hint}") if nodes.is_overdue else None
 
 
 def _completes(state: State, after: Service) -> bool:

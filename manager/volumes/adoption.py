@@ -10,8 +10,8 @@ from common.model.task import Task, TaskState, may_run
 from common.model.volume import VolumeUser
 from common.services.service_volumes import mounts_volumes, volumes_of_service
 from manager.store.changes import Change, ClaimVolume, Update
+from manager.store.decision import Decision
 from manager.store.state import State
-from manager.store.verdict import Verdict
 from manager.volumes.claims import (
     active_move,
     follows_volumes,
@@ -26,11 +26,11 @@ REPORT_SECONDS = 2.0
 REPORTS_SECONDS_MAX = 60.0
 
 
-def adopt_all(state: State, now: float) -> Verdict:
+def adopt_all(state: State, now: float) -> Decision:
     """Claims the volumes that each slot used last; then lets the scheduler place tasks with volumes."""
     cluster = state.cluster()
     if cluster is None or cluster.has_adopted_volumes:
-        return Verdict()
+        return Decision()
     if cluster.rolled_back_at:
         return _await_reports(state, cluster, now)
     claims = [
@@ -41,22 +41,22 @@ def adopt_all(state: State, now: float) -> Verdict:
         for claim in _missing_claims(state, service, task)
     ]
     if claims:
-        return Verdict(changes=tuple(claims), look_again_at=now)
-    return Verdict(changes=(Update(object=changed(cluster, has_adopted_volumes=True)),))
+        return Decision(changes=tuple(claims), look_again_at=now)
+    return Decision(changes=(Update(object=changed(cluster, has_adopted_volumes=True)),))
 
 
-def _await_reports(state: State, cluster: Cluster, now: float) -> Verdict:
+def _await_reports(state: State, cluster: Cluster, now: float) -> Decision:
     """After a rollback, any node may know that a claimed copy was replaced: each reports first, or is down."""
     since, nodes = cluster.rolled_back_at, state.nodes.values()
     has_claims = len(nodes) > 1 and any(copy.users for copy in state.copies.values())
     if has_claims and since <= now < since + REPORTS_SECONDS_MAX:
         is_awaited = any(node.status.state is NodeState.UNKNOWN for node in nodes)
         if is_awaited or now < max(since, *(node.updated_at for node in nodes)) + REPORT_SECONDS:
-            return Verdict(look_again_at=now + REPORT_SECONDS / 4)
-    return Verdict(changes=(Update(object=changed(cluster, has_adopted_volumes=True)),))
+            return Decision(look_again_at=now + REPORT_SECONDS / 4)
+    return Decision(changes=(Update(object=changed(cluster, has_adopted_volumes=True)),))
 
 
-def follow_labels(state: State, service: Service) -> Verdict:
+def follow_labels(state: State, service: Service) -> Decision:
     """Drops the claims that ``swarmd.volume.pin=false`` has ended; claims the volumes of tasks that have none."""
     changes = list(_unpinned(state, service))
     for task in _last_users(state, service) if follows_volumes(service) else ():
@@ -65,7 +65,7 @@ def follow_labels(state: State, service: Service) -> Verdict:
         is_wanted = may_run(task) and task.desired_state <= TaskState.RUNNING
         if is_wanted and stays and suits(service.spec.task_template, node):
             changes += _missing_claims(state, service, task)
-    return Verdict(changes=tuple(changes))
+    return Decision(changes=tuple(changes))
 
 
 def _last_users(state: State, service: Service) -> list[Task]:

@@ -10,8 +10,8 @@ from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes, volumes_of_task
+from manager.store.decision import INLINE_TASKS_MAX, Decision, Deferred, NewId
 from manager.store.state import State
-from manager.store.verdict import INLINE_TASKS_MAX, Deferred, NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes import adoption, upkeep
 from manager.volumes.claims import tracks_volumes
@@ -49,15 +49,15 @@ class AdoptionLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision | Deferred:  # noqa: ARG002 - a Loop's
         """Adopts the volumes of one service, or of all."""
         if not tracks_volumes(state):
-            return Verdict()
+            return Decision()
         if key == _ALL:
             return adoption.adopt_all(state, now)
         service = state.services.get(key)
         if service is None:
-            return Verdict()
+            return Decision()
         claims = sum(len(copy.users) for copy in state.volumes.of_service(service.spec.name))
         count = max(claims, len(state.tasks_of_service(key)))
         if count * work_per_task(service) <= INLINE_TASKS_MAX:
@@ -92,7 +92,7 @@ class CopyLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one copy."""
         copy = state.copies.get(key)
-        return Verdict() if copy is None else upkeep.decide(state, copy, now)
+        return Decision() if copy is None else upkeep.decide(state, copy, now)

@@ -4,8 +4,8 @@ from common.model.copy import changed
 from common.model.node import NodeState, is_down_or_removed
 from common.model.volume import StaleReason, VolumeCopy
 from manager.store.changes import Change, Delete, Update
+from manager.store.decision import Decision
 from manager.store.state import State
-from manager.store.verdict import Verdict
 from manager.volumes.claims import (
     has_had_container,
     has_options,
@@ -33,10 +33,10 @@ FORMER_USERS_MAX = 64
 RECHECK_SECONDS = 3600.0
 
 
-def decide(state: State, copy: VolumeCopy, now: float) -> Verdict:
+def decide(state: State, copy: VolumeCopy, now: float) -> Decision:
     """The next change of a copy's record, if any."""
     if (successor := _on_rejoined_host(state, copy)) is not None:
-        return Verdict(changes=_handed_over(copy, successor))
+        return Decision(changes=_handed_over(copy, successor))
     if not copy.is_created and not copy.stale:
         return _confirm_or_release(state, copy)
     if copy.node_id not in state.nodes:
@@ -45,15 +45,15 @@ def decide(state: State, copy: VolumeCopy, now: float) -> Verdict:
         )
         is_due = forget_at <= now and not copy.move_id
         return (
-            Verdict(changes=(_delete(copy),))
+            Decision(changes=(_delete(copy),))
             if is_due
-            else Verdict(look_again_at=max(forget_at, now + 1))
+            else Decision(look_again_at=max(forget_at, now + 1))
         )
     after = with_outdated_mark(state, _with_present_users(state, _dated(state, copy, now)))
     if after is not copy:
-        return Verdict(changes=(Update(object=after),))
+        return Decision(changes=(Update(object=after),))
     if marks := tuple(undone_marks(state, copy)):
-        return Verdict(changes=marks)
+        return Decision(changes=marks)
     return _expire(state, copy, now)
 
 
@@ -86,12 +86,12 @@ def _delete(copy: VolumeCopy) -> Delete:
     return Delete(table="volume", id=copy.id, basis=copy.version)
 
 
-def _confirm_or_release(state: State, copy: VolumeCopy) -> Verdict:
+def _confirm_or_release(state: State, copy: VolumeCopy) -> Decision:
     if is_void(state, copy):
-        return Verdict(changes=(_delete(copy),))
+        return Decision(changes=(_delete(copy),))
     if any(map(has_had_container, tasks_of_users(state, copy))):
-        return Verdict(changes=(Update(object=changed(copy, is_created=True)),))
-    return Verdict()
+        return Decision(changes=(Update(object=changed(copy, is_created=True)),))
+    return Decision()
 
 
 def _on_rejoined_host(state: State, copy: VolumeCopy) -> VolumeCopy | None:
@@ -119,20 +119,20 @@ def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:
     return _delete(old), Update(object=heir)
 
 
-def _expire(state: State, copy: VolumeCopy, now: float) -> Verdict:
+def _expire(state: State, copy: VolumeCopy, now: float) -> Decision:
     """The source of a move outlasts its week while the copy that replaced it is unavailable or gone."""
     stale = copy.stale
     if stale is None or stale.reason is not StaleReason.MOVED:
-        return Verdict()
+        return Decision()
     if now < stale.since + STALE_SECONDS:
-        return Verdict(look_again_at=stale.since + STALE_SECONDS)
+        return Decision(look_again_at=stale.since + STALE_SECONDS)
     # An agent that is away must not find an old order when it returns.
     others = state.volumes.named(copy.name)
     is_expired = _is_ready(state, copy) and not any(_may_be_lost(state, one) for one in others)
     is_expired = is_expired and not Inventory(state).of(copy.name).is_last_copy(copy)
     if is_expired == stale.is_expired:
-        return Verdict(look_again_at=now + RECHECK_SECONDS)
-    return Verdict(
+        return Decision(look_again_at=now + RECHECK_SECONDS)
+    return Decision(
         changes=(Update(object=changed(copy, stale=changed(stale, is_expired=is_expired))),)
     )
 

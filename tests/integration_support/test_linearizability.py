@@ -108,9 +108,9 @@ def test_refuses(history: Sequence[Operation]) -> None:
 
 def test_says_where_it_went_wrong() -> None:
     fine, stale = op(0, 1, swap(None, 1)), op(2, 3, read(None))
-    verdict = check([stale, fine])
-    assert (verdict.key, verdict.value, verdict.stuck) == ("k", 1, (stale,))
-    assert "not linearizable: with k holding 1, none can come next of\n" in str(verdict)
+    result = check([stale, fine])
+    assert (result.key, result.value, result.stuck) == ("k", 1, (stale,))
+    assert "not linearizable: with k holding 1, none can come next of\n" in str(result)
 
 
 def test_starts_with_the_value_it_is_given() -> None:
@@ -128,8 +128,8 @@ def test_says_when_it_took_too_long() -> None:
 def test_a_wrong_key_counts_for_more_than_an_undecided_one() -> None:
     slow = [op(0, 9, Write(value=number), key="a") for number in range(9)]
     slow.append(op(10, 11, read("never written"), key="a"))
-    verdict = check([*slow, op(0, 1, read(7), key="b")], steps_max=100)
-    assert (verdict.outcome, verdict.key) == (Outcome.NOT_LINEARIZABLE, "b")
+    result = check([*slow, op(0, 1, read(7), key="b")], steps_max=100)
+    assert (result.outcome, result.key) == (Outcome.NOT_LINEARIZABLE, "b")
 
 
 def test_copes_with_a_long_history_with_many_unknown_outcomes() -> None:

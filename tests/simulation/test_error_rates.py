@@ -9,7 +9,7 @@ from common.model.policies import FailureAction
 from common.model.service import Outcome, UpdateState
 from common.protocol.network_records import Canaries
 from common.services.revisions import awaits_promotion
-from manager.orchestrator.evidence import FOR_RESPONSES
+from manager.orchestrator.error_rate_check import FOR_RESPONSES
 from manager.routes.canaries import canaries_of
 from manager.status.problems.survey import Survey
 from manager.status.progress import rollouts
@@ -160,7 +160,7 @@ async def test_without_requests_an_update_completes_but_not_without_reports():
         (50, ""),
     ],
 )
-async def test_a_deploy_warns_if_its_update_got_no_verdict(per_second, expected):
+async def test_a_deploy_warns_if_its_update_got_no_result(per_second, expected):
     def warnings(since):
         query = Query("web", since, {"revision": "2"})
         status = rollouts.status(web.world.state, query, web.world.clock.now())

@@ -345,10 +345,10 @@ class Operator:
                 await self._world.store.propose([Create(object=found)])
 
         if state.cluster().rolled_back_at:
-            finding = asyncio.create_task(find())
-            while not finding.done():
+            lookup = asyncio.create_task(find())
+            while not lookup.done():
                 await self.wait(0.5)
-            await finding
+            await lookup
 
     def _up(self) -> list[str]:
         return [name for name in self._state.nodes if name not in self._model.off]

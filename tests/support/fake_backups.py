@@ -30,8 +30,8 @@ from manager.data.backups.interfaces import ImageUnavailableError
 from manager.data.backups.runner import Runner
 from manager.dispatcher.backup_reports import part_updates
 from manager.store.changes import Create, Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.claims import tasks_mounting
 from tests.support.fake_storage import FakeStorage
@@ -119,17 +119,17 @@ class FakeBackups:
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         return list(state.nodes)
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         node, assigned = state.nodes.get(key), list(state.backup.assigned_to(key))
         assert len(assigned) <= 1
         if node is None or node.status.state is not NodeState.READY or not assigned:
-            return Verdict()
+            return Decision()
         part = assigned[0]
         due = self._since.setdefault((part.id, part.phase), now) + self.pass_seconds
         if now < due:
-            return Verdict(look_again_at=due)
+            return Decision(look_again_at=due)
         updates = part_updates(state, key, {part.id: self._progress(part)})
-        return Verdict(changes=tuple(update.change(state) for update in updates))
+        return Decision(changes=tuple(update.change(state) for update in updates))
 
     def _progress(self, part: BackupPart) -> PartProgress:
         disk = self.world.disks.of(part.node_id)

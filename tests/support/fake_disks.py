@@ -22,8 +22,8 @@ from common.protocol.volume_messages import AssignedMove, VolumeInventory
 from common.services.service_volumes import volumes_on_node
 from manager.dispatcher.progress_reports import move_updates
 from manager.dispatcher.volume_reports import inventory_updates
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.assignments import affected_nodes, volume_assignments
 from manager.volumes.claims import tracks_volumes
@@ -110,16 +110,16 @@ class FakeDisks:
             case _:
                 return sorted(affected_nodes(state, changed))
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         node = state.nodes.get(key)
         if node is None or node.status.state is not NodeState.READY:
-            return Verdict()
+            return Decision()
         self._nodes[key] = node
         for task in state.tasks_of_node(key) if self.creates_volumes else ():
             if TaskState.READY <= task.status.state <= TaskState.RUNNING:
                 self.mount(task, now)
         if not (tracks_volumes(state) and supports(node, VOLUMES)):
-            return Verdict()
+            return Decision()
         assigned = self.assign(state, key)
         for name in assigned.expired():
             self.remove(key, name)
@@ -128,7 +128,7 @@ class FakeDisks:
         updates = inventory_updates(state, key, self._inventory(key))
         updates = updates or move_updates(state, key, progress)
         changes = tuple(update.change(state) for update in updates)
-        return Verdict(changes=changes, look_again_at=now + LOOK_SECONDS if progress else None)
+        return Decision(changes=changes, look_again_at=now + LOOK_SECONDS if progress else None)
 
     def _inventory(self, node_id: str) -> VolumeInventory:
         assigned = self.assigned[node_id]

@@ -12,7 +12,7 @@ from common.model.standby import Standby, StandbyProgress
 from manager.cluster.control_loop import run_together
 from manager.data.standbys.assignments import standby_assignments
 from manager.dispatcher.progress_reports import standby_updates
-from manager.store.verdict import Verdict
+from manager.store.decision import Decision
 from manager.volumes.assignments import affected_nodes
 from tests.support.fake_disks import FakeVolume
 from tests.support.world import World
@@ -60,7 +60,7 @@ class StandbyAgents:
 
     def reconcile(self, state, key, now, new_id):
         if not self._is_ready(key):
-            return Verdict()
+            return Decision()
         assigned = {one.id: one for one in standby_assignments(state, key)}
         reports = self._reports[key]
         for standby_id in sorted(self.stored[key].keys() - assigned.keys()):
@@ -79,7 +79,7 @@ class StandbyAgents:
         changes = self._inventory_changes(state, key, now, new_id)
         changes += (update.change(state) for update in standby_updates(state, key, reports))
         is_busy = any(one.pass_id or one.promotion for one in assigned.values())
-        return Verdict(
+        return Decision(
             changes=tuple(changes), look_again_at=now + STEP_SECONDS if is_busy else None
         )
 

@@ -29,9 +29,9 @@ from manager.data.restores.queries import swarm_restore
 from manager.data.restores.swarm_state import SwarmSource, restored_objects
 from manager.dispatcher.progress_reports import restore_updates
 from manager.store.changes import Create, Delete, Update
+from manager.store.decision import Decision, NewId
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 from tests.stories.volume_commands import mount_of
 from tests.support.builders import node
@@ -87,13 +87,13 @@ class RestoringAgents:
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         return list(state.nodes)
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         own = state.nodes.get(key)
         if own is None or own.status.state is not NodeState.READY:
-            return Verdict()
+            return Decision()
         reports = {one.id: self._step(key, one, now) for one in restore_assignments(state, key)}
         changes = tuple(update.change(state) for update in restore_updates(state, key, reports))
-        return Verdict(changes=changes, look_again_at=now + 1 if reports else None)
+        return Decision(changes=changes, look_again_at=now + 1 if reports else None)
 
     def _step(self, node_id: str, assigned: AssignedRestore, now: float) -> RestoreProgress:
         name, disk = assigned.name, self.world.disks.of(node_id)

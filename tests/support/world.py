@@ -27,10 +27,10 @@ from manager.node import run_loops
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import image_of
 from manager.store.changes import Create, Delete, ObserveTask, Update
+from manager.store.decision import Decision, NewId
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State
 from manager.store.store import Store, memory_store
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.lineage import rolled_back
 from tests.support.builders import node
@@ -358,15 +358,15 @@ class Agents:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         task = state.tasks.get(key)
         if task is None or not S.ASSIGNED <= task.status.state <= S.RUNNING:
-            return Verdict()
+            return Decision()
         own = state.nodes.get(task.node_id)
         if own is None or own.status.state != NodeState.READY:
-            return Verdict()
+            return Decision()
         seen, again = self._behaviour(task, now)
         if seen is None:
-            return Verdict(look_again_at=again)
+            return Decision(look_again_at=again)
         status = TaskStatus(state=seen, timestamp=now, err=_error(task, seen))
-        return Verdict(changes=(ObserveTask(task_id=key, node_id=own.id, status=status),))
+        return Decision(changes=(ObserveTask(task_id=key, node_id=own.id, status=status),))

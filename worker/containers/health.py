@@ -217,7 +217,7 @@ async def _probe(pid: int, target: ProbeTarget) -> ExecResult:
             await asyncio.get_running_loop().sock_connect(opened, (address, target.port))
             if target.path is None:
                 return ExecResult(code=0, output=f"port {target.port} is open".encode())
-            return verdict_of(await _ask(opened, target))
+            return result_of(await _ask(opened, target))
         except OSError as error:
             reason = reason or f"port {target.port}: {error.strerror or error}".encode()
         finally:
@@ -264,7 +264,7 @@ def request_of(target: ProbeTarget) -> bytes:
     return ("\r\n".join(lines) + "\r\n\r\n").encode("ascii")
 
 
-def verdict_of(answer: bytes) -> ExecResult:
+def result_of(answer: bytes) -> ExecResult:
     """Evaluates an HTTP response: a status from 200 to 399 is healthy."""
     head, _, body = answer.partition(_HEAD_END)
     status = head.split(b"\r\n", 1)[0]

@@ -121,7 +121,7 @@ class ImagePruner:
         by_id = (prefix := id_prefix(reference)) is not None and stored.id[7:].startswith(prefix)
         name = None if by_id else reference_or_none(reference)
         users = sorted(self._catalog.containers_of(stored.id))
-        verdict = removal_of(
+        removal = removal_of(
             image_id=stored.id,
             reference=reference,
             name=name.key if name else "",
@@ -129,17 +129,17 @@ class ImagePruner:
             users=[Usage(container_id=key, running=is_running(key)) for key in users],
             force=force,
         )
-        if isinstance(verdict, str):
-            raise ConflictError(verdict)
+        if isinstance(removal, str):
+            raise ConflictError(removal)
         for one in self.sleepers():
-            if self._id_of(one.image) == stored.id and takes_image(verdict, one.image):
+            if self._id_of(one.image) == stored.id and takes_image(removal, one.image):
                 raise ConflictError(
                     f"conflict: unable to remove {reference} (cannot be forced) - image is being "
                     f"used by the sleeping service {one.name}",
                     hint="remove the service, or scale it to 0",
                 )
-        await self._forget(stored, verdict)
-        return verdict
+        await self._forget(stored, removal)
+        return removal
 
     async def prune(
         self, wanted: Callable[[Image], bool], used_names: Collection[str] = ()

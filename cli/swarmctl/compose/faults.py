@@ -13,7 +13,7 @@ from common.errors import InvalidInputError
 
 FAULTS_SHOWN_MAX: Final = 50
 """Of one stack; a file that is no compose file at all has one in every line."""
-FINDINGS_MAX: Final = 1000
+DIAGNOSTICS_MAX: Final = 1000
 """Reading ends at this many faults; further warnings are dropped."""
 TEXT_SHOWN_MAX: Final = 1000
 """Characters of a key, a message or a hint, which may quote a huge value."""
@@ -70,7 +70,7 @@ class FaultyFileError(InvalidInputError):
 
 
 @dataclass(slots=True)
-class Findings:
+class Diagnostics:
     """What reading has found so far, so that all of it can be told at once."""
 
     faults: list[Fault] = field(default_factory=list)
@@ -86,12 +86,12 @@ class Findings:
             FaultyFileError: there are too many faults to continue.
         """
         self.faults.append(fault)
-        if len(self.faults) >= FINDINGS_MAX:
+        if len(self.faults) >= DIAGNOSTICS_MAX:
             self.check()
 
     def warn(self, warning: Fault) -> None:
         """Notes a warning, once."""
-        is_full = len(self.warnings) >= FINDINGS_MAX
+        is_full = len(self.warnings) >= DIAGNOSTICS_MAX
         self.warnings[
             Fault(Place(), "", "further warnings are omitted") if is_full else warning
         ] = None

@@ -10,7 +10,7 @@ from typing import Any, Final
 from typing_extensions import override
 
 from cli.swarmctl.compose.document import Items, Scalar, Table, Value, Way
-from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text, nearest
+from cli.swarmctl.compose.faults import Diagnostics, Fault, Place, key_text, nearest
 
 Json = Any
 """Canonical JSON, as ``docker compose config --format json`` prints it."""
@@ -32,7 +32,7 @@ class Reading:
     directory: Path
     """What relative paths start from."""
     home: Path
-    findings: Findings
+    diagnostics: Diagnostics
     places: dict[Way, Place] = field(default_factory=dict)
     """Where each key stands, for faults that show later."""
 
@@ -53,11 +53,11 @@ class Spot:
 
     def fault(self, message: str, hint: str = "") -> None:
         """Notes that something is wrong here; the reading goes on, to find all that is."""
-        self.reading.findings.fault(Fault(self.place, key_text(self.way), message, hint))
+        self.reading.diagnostics.fault(Fault(self.place, key_text(self.way), message, hint))
 
     def warn(self, message: str, hint: str = "") -> None:
         """Notes that something here has no effect."""
-        self.reading.findings.warn(Fault(self.place, key_text(self.way), message, hint))
+        self.reading.diagnostics.warn(Fault(self.place, key_text(self.way), message, hint))
 
 
 class Kind:

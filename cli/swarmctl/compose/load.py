@@ -10,9 +10,9 @@ from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import DOCUMENT_BYTES_MAX, Document, Way, read_documents
 from cli.swarmctl.compose.env_file import read_env_files
 from cli.swarmctl.compose.faults import (
+    Diagnostics,
     Fault,
     FaultyFileError,
-    Findings,
     Place,
     key_text,
     nearest,
@@ -58,7 +58,7 @@ def load(request: Request) -> Project:
     directory = request.directory or _folder(request.files[0])
     directory = Path(os.path.abspath(directory))  # noqa: PTH100 - links stay as they are
     loading = _Loading(request)
-    variables = _variables(request, directory, loading.findings.budget)
+    variables = _variables(request, directory, loading.diagnostics.budget)
     data = loading.files([Path(file) for file in request.files], directory, variables)
     name = request.name or project_name(
         variables.get("COMPOSE_PROJECT_NAME", "") or data.get("name", "") or directory.name
@@ -66,11 +66,11 @@ def load(request: Request) -> Project:
     profiles = [*request.profiles, *variables.get("COMPOSE_PROFILES", "").split(",")]
     if not name:
         hint = "set the top-level name key, using letters, digits, - and _"
-        loading.findings.fault(Fault(Place(), "", "project name must not be empty", hint))
+        loading.diagnostics.fault(Fault(Place(), "", "project name must not be empty", hint))
     if len(name) > NAME_CHARACTERS_MAX:
         message = f"project name has more than {NAME_CHARACTERS_MAX} characters"
-        loading.findings.fault(Fault(Place(), "", message))
-    loading.findings.check()
+        loading.diagnostics.fault(Fault(Place(), "", message))
+    loading.diagnostics.check()
     project = normalize(
         data,
         name=name,
@@ -78,9 +78,9 @@ def load(request: Request) -> Project:
         variables=variables,
         profiles=frozenset(filter(None, profiles)),
         places=loading.places,
-        findings=loading.findings,
+        diagnostics=loading.diagnostics,
     )
-    loading.findings.check()
+    loading.diagnostics.check()
     return project
 
 
@@ -105,7 +105,7 @@ def merged(request: Request) -> Json:
     loading, data = _Loading(request), None
     for file in request.files:
         for document in loading.documents(Path(file)):
-            reading = Reading(Path(), Path(), loading.findings)
+            reading = Reading(Path(), Path(), loading.diagnostics)
             found = Kind().read(document.root, Spot(reading, (), document.place))
             data = _over(_cleared(data if isinstance(data, dict) else {}, document.cleared), found)
     return data
@@ -143,7 +143,7 @@ class _Loading:
 
     def __init__(self, request: Request) -> None:
         self._request, self._count = request, 0
-        self.findings = Findings()
+        self.diagnostics = Diagnostics()
         self.places: dict[Way, Place] = {}
 
     def files(
@@ -183,7 +183,7 @@ class _Loading:
                     content, name = opened.read(DOCUMENT_BYTES_MAX + 1), str(path)
             except OSError as error:
                 raise _fault(path, f"cannot be read: {error.strerror}") from None
-        documents = read_documents(content, name, self.findings.budget)
+        documents = read_documents(content, name, self.diagnostics.budget)
         self._count += len(documents)
         if self._count > FILES_MAX:
             raise _fault(path, f"a stack has at most {FILES_MAX} files or YAML documents")
@@ -194,9 +194,9 @@ class _Loading:
     ) -> dict[str, Any]:
         """One document in canonical form."""
         home = Path(variables.get("HOME", variables.get("USERPROFILE", "/")))
-        reading = Reading(directory, home, self.findings, self.places)
+        reading = Reading(directory, home, self.diagnostics, self.places)
         with within_budget(Place(document.place.file)):
-            root = fill_in(document.root, variables, self.findings)
+            root = fill_in(document.root, variables, self.diagnostics)
             found: dict[str, Any] = (
                 PROJECT.read(root, Spot(reading, (), document.place)) if root else {}
             )
@@ -234,7 +234,7 @@ class _Loading:
         base, depth = self._extended(wanted, other, variables, bases, (*chain, link))
         self._check_depth(way, depth)
         with within_budget(self.places.get(way, Place()), way):
-            self.findings.budget.spend_on(base)
+            self.diagnostics.budget.spend_on(base)
         cleared = () if file else source.cleared.get(name, ())
         source.resolved[name] = SERVICE.merge(_cleared(base, cleared), service), depth + 1
         return source.resolved[name]
@@ -242,7 +242,7 @@ class _Loading:
     def _check_depth(self, way: Way, depth: int) -> None:
         if depth >= EXTENDS_DEPTH_MAX:
             self._fault(way, f"a chain of extends has more than {EXTENDS_DEPTH_MAX} services")
-            self.findings.check()
+            self.diagnostics.check()
 
     def _base(
         self, path: Path, variables: Mapping[str, str], bases: dict[Path, _Source]
@@ -280,7 +280,7 @@ class _Loading:
         env_files = [directory / file for file in include.get("env_file", []) if file]
         if not env_files and inner != directory and os.path.isfile(inner / ".env"):  # noqa: PTH113 - false for an invalid name, too
             env_files = [inner / ".env"]
-        known = read_env_files(env_files, variables, self.findings.budget)
+        known = read_env_files(env_files, variables, self.diagnostics.budget)
         other = self.files(paths, inner, known, including)
         for section in _SECTIONS:
             present = found.setdefault(section, {})
@@ -291,7 +291,7 @@ class _Loading:
 
     def _fault(self, way: Way, message: str, hint: str = "") -> None:
         place = self.places.get(way, Place())
-        self.findings.fault(Fault(place, key_text(way), message, hint))
+        self.diagnostics.fault(Fault(place, key_text(way), message, hint))
 
 
 def _fault(path: Path, message: str) -> FaultyFileError:

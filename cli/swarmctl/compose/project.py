@@ -10,7 +10,7 @@ from typing import Any, Final
 from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import Way
 from cli.swarmctl.compose.env_file import layered, read_env_file
-from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text, nearest, within_budget
+from cli.swarmctl.compose.faults import Diagnostics, Fault, Place, key_text, nearest, within_budget
 from cli.swarmctl.compose.graph import CycleError, depth_first
 from cli.swarmctl.compose.kinds import Json
 from common.labels.table import SCHEDULE
@@ -108,10 +108,10 @@ def normalize(  # noqa: PLR0913 - what the files say, and what they are read wit
     variables: Mapping[str, str],
     profiles: frozenset[str],
     places: Mapping[Way, Place],
-    findings: Findings,
+    diagnostics: Diagnostics,
 ) -> Project:
     """The project that merged files describe; what does not fit together becomes a fault."""
-    work = _Normalizing(directory, variables, places, findings)
+    work = _Normalizing(directory, variables, places, diagnostics)
     services = data.get("services", {})
     active = {
         key: work.service(key, value)
@@ -125,7 +125,7 @@ def normalize(  # noqa: PLR0913 - what the files say, and what they are read wit
         extensions={key: value for key, value in data.items() if key.startswith("x-")},
         variables=variables,
         places=places,
-        local_paths=frozenset(findings.local_paths),
+        local_paths=frozenset(diagnostics.local_paths),
         migrations=frozenset(
             other
             for service in services.values()
@@ -159,18 +159,18 @@ class _Normalizing:
         directory: Path,
         variables: Mapping[str, str],
         places: Mapping[Way, Place],
-        findings: Findings,
+        diagnostics: Diagnostics,
     ) -> None:
         self._directory, self._variables = directory, variables
-        self._places, self._findings = places, findings
+        self._places, self._diagnostics = places, diagnostics
         self._size = Budget()
 
     def _fault(self, way: Way, message: str, hint: str = "") -> None:
         fault = Fault(_place(self._places, way), key_text(way), message, hint)
-        self._findings.fault(fault)
+        self._diagnostics.fault(fault)
 
     def _warn(self, way: Way, message: str) -> None:
-        self._findings.warn(Fault(_place(self._places, way), key_text(way), message))
+        self._diagnostics.warn(Fault(_place(self._places, way), key_text(way), message))
 
     # ------------------------------------------------------------------------------------ services
 
@@ -223,7 +223,7 @@ class _Normalizing:
             if os.path.isfile(path):  # noqa: PTH113 - false for a name that is too long, too
                 known = layered(self._variables, found)
                 read = read_env_file(
-                    path, known, self._findings.budget, raw=file.get("format") == "raw"
+                    path, known, self._diagnostics.budget, raw=file.get("format") == "raw"
                 )
                 found |= {key: value for key, value in read.items() if value is not None}
             elif file.get("required", True):
@@ -240,7 +240,7 @@ class _Normalizing:
                 way = ("services", name, "label_file", position)
                 self._fault(way, f"label file {file} not found")
                 continue
-            given = read_env_file(Path(file), self._variables, self._findings.budget)
+            given = read_env_file(Path(file), self._variables, self._diagnostics.budget)
             labels |= {key: value or "" for key, value in given.items()}
         if labels:
             service["labels"] = {**labels, **service.get("labels", {})}
@@ -305,7 +305,7 @@ class _Normalizing:
             volumes=found["volumes"],
             secrets=found["secrets"],
             configs=found["configs"],
-            warnings=tuple(self._findings.warnings),
+            warnings=tuple(self._diagnostics.warnings),
         )
 
     def _named(self, project: str, section: str, name: str, given: Json) -> dict[str, Any]:

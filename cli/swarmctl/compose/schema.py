@@ -48,7 +48,7 @@ class Command(Kind):
         if len(text) > COMMAND_CHARACTERS_MAX:
             at.fault(f"has more than {COMMAND_CHARACTERS_MAX} characters", "write it as a list")
             return []
-        at.reading.findings.budget.spend(len(text) // _CHARACTERS_PER_VALUE)
+        at.reading.diagnostics.budget.spend(len(text) // _CHARACTERS_PER_VALUE)
         try:
             return arguments.command(text)
         except ValueError as error:

@@ -90,7 +90,7 @@ def absolute(text: str, at: Spot) -> str:
         found = str(at.reading.home) + text[1:]
     else:
         found = str(_normal(at.reading.directory / text))
-    at.reading.findings.budget.spend(characters=len(found))
+    at.reading.diagnostics.budget.spend(characters=len(found))
     return found
 
 
@@ -129,7 +129,7 @@ def ports(text: str, at: Spot) -> list[Json]:
         at.fault(f"invalid port {text!r}: {protocol} is not one of {', '.join(_PROTOCOLS)}")
     host_ip = _address(address.strip("[]"), at)
     with within_budget(at.place, at.way):
-        at.reading.findings.budget.spend(_VALUES_PER_PORT * len(targets))
+        at.reading.diagnostics.budget.spend(_VALUES_PER_PORT * len(targets))
     if len(targets) == 1 and len(sources) > 1:
         texts = [published]  # one of them, as the node chooses
     else:
@@ -204,7 +204,7 @@ def with_paths(mount: dict[str, Any], at: Spot) -> dict[str, Any]:
         is_of_the_node = mount["source"].startswith("/") and os.name == "nt"
         found["source"] = mount["source"] if is_of_the_node else absolute(mount["source"], at)
         if not mount["source"].startswith("/"):
-            at.reading.findings.local_paths.add(found["source"])
+            at.reading.diagnostics.local_paths.add(found["source"])
     return found
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.swarmctl.compose.document import Way
-from cli.swarmctl.compose.faults import Fault, FaultyFileError, Findings, key_text, within_budget
+from cli.swarmctl.compose.faults import Diagnostics, Fault, FaultyFileError, key_text, within_budget
 from cli.swarmctl.compose.labels import NAMESPACE
 from cli.swarmctl.compose.mounts import local_binds, with_inherited_volumes
 from cli.swarmctl.compose.project import Project, mode_of
@@ -79,15 +79,15 @@ def stack_of(project: Project, placed: Placed) -> Stack:
     Raises:
         FaultyFileError: it wants what a swarm does not have; or a secret's or config's file cannot be read.
     """
-    findings = Findings(warnings=dict.fromkeys(project.warnings))
+    diagnostics = Diagnostics(warnings=dict.fromkeys(project.warnings))
     project = with_inherited_volumes(project)
     for key, reason, instead, is_refused in unsupported(project):
         fault = Fault(project.place(key), key_text(key), reason, instead)
-        (findings.fault if is_refused else findings.warn)(fault)
-    findings.check()
+        (diagnostics.fault if is_refused else diagnostics.warn)(fault)
+    diagnostics.check()
     own = {NAMESPACE_LABEL: project.name}
     payloads = {
-        section: _payloads(project, section, own, findings) for section in ("secrets", "configs")
+        section: _payloads(project, section, own, diagnostics) for section in ("secrets", "configs")
     }
     services, dependencies = {}, {}
     leaves_out_nodes = placed.node_id and not (placed.everything or placed.is_only_node)
@@ -97,23 +97,23 @@ def stack_of(project: Project, placed: Placed) -> Stack:
         try:
             with within_budget(project.place(way), way):
                 spec = service_spec(project, name, own, placed)
-                findings.budget.spend_on(spec)
+                diagnostics.budget.spend_on(spec)
         except FaultyFileError:
             raise
         except (ValueError, InvalidInputError) as error:
-            findings.fault(Fault(project.place(way), key_text(way), str(error)))
+            diagnostics.fault(Fault(project.place(way), key_text(way), str(error)))
             continue
         if leaves_out_nodes and mode_of(service).startswith("global"):
             for path in local_binds(project, service):
                 message = f"this global service runs only on this node, because it mounts {path}"
                 hint = "use a config, or an absolute path that exists on every node"
-                findings.warn(Fault(project.place(way), key_text(way), message, hint))
+                diagnostics.warn(Fault(project.place(way), key_text(way), message, hint))
         spec["Labels"] |= {IMAGE_LABEL: service["image"]}
         if found := tuple(_dependencies(project, service)):
             dependencies[full] = found
             spec["Labels"][DEPENDS_ON] = label_value(found)
         services[full] = spec
-    findings.check()
+    diagnostics.check()
     sections = ("networks", "secrets", "configs", "volumes")
     return Stack(
         name=project.name,
@@ -128,7 +128,7 @@ def stack_of(project: Project, placed: Placed) -> Stack:
         configs=payloads["configs"],
         external={section: _external(getattr(project, section)) for section in sections},
         dependencies=dependencies,
-        warnings=tuple(findings.warnings),
+        warnings=tuple(diagnostics.warnings),
     )
 
 
@@ -176,7 +176,7 @@ def _network(network: Json, own: Mapping[str, str]) -> Json:
 
 
 def _payloads(
-    project: Project, section: str, own: Mapping[str, str], findings: Findings
+    project: Project, section: str, own: Mapping[str, str], diagnostics: Diagnostics
 ) -> dict[str, Payload]:
     found, total = {}, 0
     mounted = {
@@ -193,7 +193,7 @@ def _payloads(
             fault = Fault(
                 project.place(way), key_text(way), f"{item.get('file', '')} {reason}".strip()
             )
-            findings.fault(fault)
+            diagnostics.fault(fault)
             continue
         total += len(data)
         if total > PAYLOADS_BYTES_MAX:

@@ -58,7 +58,7 @@ _BUILD_WARNED: Final = ("cache_to", "entitlements", "isolation", "privileged", "
 BRIDGE_OPTIONS: Final = "com.docker.network.bridge."
 
 
-class Finding(NamedTuple):
+class UnsupportedKey(NamedTuple):
     """A key that is not honoured."""
 
     way: Way
@@ -76,7 +76,7 @@ _SHARED_NETWORK: Final = Refusal(
 )
 
 
-def unsupported(project: Project) -> Iterator[Finding]:
+def unsupported(project: Project) -> Iterator[UnsupportedKey]:
     """What of a project is refused or has no effect."""
     for name, service in project.services.items():
         for found in (
@@ -105,14 +105,14 @@ def build_warnings(project: Project, names: Iterable[str]) -> Iterator[Fault]:
             yield Fault(project.place(way), key_text(way), found.reason, found.instead)
 
 
-def _no_effect(way: Way, reason: str, instead: str = "") -> Finding:
-    return Finding(way, f"has no effect: {reason}", instead)
+def _no_effect(way: Way, reason: str, instead: str = "") -> UnsupportedKey:
+    return UnsupportedKey(way, f"has no effect: {reason}", instead)
 
 
-def _of_keys(service: Json) -> Iterator[Finding]:
+def _of_keys(service: Json) -> Iterator[UnsupportedKey]:
     for key in service:
         if key in REFUSED:
-            yield Finding((key,), *REFUSED[key], is_refused=True)
+            yield UnsupportedKey((key,), *REFUSED[key], is_refused=True)
         elif key in WARNED:
             yield _no_effect((key,), WARNED[key])
     deploy = service.get("deploy", {})
@@ -124,19 +124,21 @@ def _of_keys(service: Json) -> Iterator[Finding]:
         yield _no_effect(("restart",), "overridden by deploy.restart_policy")
 
 
-def _of_sharing(project: Project, service: Json) -> Iterator[Finding]:
+def _of_sharing(project: Project, service: Json) -> Iterator[UnsupportedKey]:
     if service.get("network_mode", "").startswith(_SHARED):
-        yield Finding(("network_mode",), *_SHARED_NETWORK, is_refused=True)
+        yield UnsupportedKey(("network_mode",), *_SHARED_NETWORK, is_refused=True)
     for key in ("pid", "ipc", "uts"):
         if service.get(key, "").startswith(_SHARED):
-            yield Finding((key,), "tasks may run on different nodes", "remove it", is_refused=True)
+            yield UnsupportedKey(
+                (key,), "tasks may run on different nodes", "remove it", is_refused=True
+            )
     for position, text in enumerate(service.get("volumes_from", [])):
         if reason := _not_inherited(project, text):
             instead = "use a named volume in both services"
-            yield Finding(("volumes_from", position), reason, instead, is_refused=True)
+            yield UnsupportedKey(("volumes_from", position), reason, instead, is_refused=True)
 
 
-def _of_jobs(project: Project, name: str, service: Json) -> Iterator[Finding]:
+def _of_jobs(project: Project, name: str, service: Json) -> Iterator[UnsupportedKey]:
     deploy, is_migration = service.get("deploy", {}), name in project.migrations
     for key in ("update_config", "rollback_config"):
         if is_job(service) and key in deploy:
@@ -144,18 +146,20 @@ def _of_jobs(project: Project, name: str, service: Json) -> Iterator[Finding]:
     if is_scheduled(service) and is_migration:
         reason = "a deploy does not run a scheduled job, so no service can wait for its completion"
         instead = "remove the schedule or the depends_on"
-        yield Finding(("deploy", "labels"), reason, instead, is_refused=True)
+        yield UnsupportedKey(("deploy", "labels"), reason, instead, is_refused=True)
     replicas = deploy.get("replicas", service.get("scale", 1))
     if is_migration and replicas > 1 and mode_of(service) == "replicated":
         way = ("scale",) if "scale" in service else ("deploy", "replicas")
-        yield Finding(way, f"this migration runs {replicas} times at once", "set it to 1")
+        yield UnsupportedKey(way, f"this migration runs {replicas} times at once", "set it to 1")
     for other, given in service.get("depends_on", {}).items():
         if given["condition"] == COMPLETED and not given["required"] and other in project.services:
             reason = f"{name} does not wait for {other}, and also starts if it fails"
-            yield Finding(("depends_on", other, "required"), reason, "remove required: false")
+            yield UnsupportedKey(
+                ("depends_on", other, "required"), reason, "remove required: false"
+            )
 
 
-def _of_networks(service: Json) -> Iterator[Finding]:
+def _of_networks(service: Json) -> Iterator[UnsupportedKey]:
     for network, end in (service.get("networks") or {}).items():
         for key in sorted(set(end or {}) - {"aliases", "driver_opts"}):
             yield _no_effect(
@@ -169,7 +173,7 @@ def _of_networks(service: Json) -> Iterator[Finding]:
         )
 
 
-def _of_mounts(project: Project, service: Json) -> Iterator[Finding]:
+def _of_mounts(project: Project, service: Json) -> Iterator[UnsupportedKey]:
     for position, mount in enumerate(service.get("volumes", [])):
         way: Way = ("volumes", position)
         for kind in ("bind", "volume", "tmpfs", "image"):
@@ -182,7 +186,7 @@ def _of_mounts(project: Project, service: Json) -> Iterator[Finding]:
             yield _no_effect((*way, "volume", "labels"), "the volume is external")
 
 
-def _of_resources(service: Json) -> Iterator[Finding]:
+def _of_resources(service: Json) -> Iterator[UnsupportedKey]:
     resources = service.get("deploy", {}).get("resources", {})
     reservations, reserved = (
         resources.get("reservations", {}),
@@ -213,7 +217,7 @@ def _of_resources(service: Json) -> Iterator[Finding]:
             yield _no_effect((*way, "options"), reason)
 
 
-def _of_image(service: Json) -> Iterator[Finding]:
+def _of_image(service: Json) -> Iterator[UnsupportedKey]:
     if service["command"] == [] and not service["entrypoint"]:
         reason = "as with docker compose, an empty command selects the image's command"
         yield _no_effect(("command",), reason, "to run the entrypoint alone, set entrypoint")
@@ -225,7 +229,7 @@ def _of_image(service: Json) -> Iterator[Finding]:
     yield from _of_build(build)
 
 
-def _of_build(build: Json) -> Iterator[Finding]:
+def _of_build(build: Json) -> Iterator[UnsupportedKey]:
     for key in _BUILD_WARNED:
         if build.get(key):
             yield _no_effect(("build", key), "the builder does not support it")
@@ -235,7 +239,7 @@ def _of_build(build: Json) -> Iterator[Finding]:
             yield _no_effect(way, "set it with RUN --mount in the Dockerfile")
 
 
-def _of_network(network: Json) -> Iterator[Finding]:
+def _of_network(network: Json) -> Iterator[UnsupportedKey]:
     if network.get("enable_ipv4") is False:
         yield _no_effect(("enable_ipv4",), "swarm networks always have IPv4")
     ipam = network.get("ipam", {})

@@ -6,7 +6,7 @@ from typing import Final
 
 from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import Items, Scalar, Table, Value, Way
-from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text
+from cli.swarmctl.compose.faults import Diagnostics, Fault, Place, key_text
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
 _BRACE: Final = re.compile(r"\$\{|\}")
@@ -148,13 +148,13 @@ class _Template:
         return found or ""
 
 
-def fill_in(root: Value, variables: Mapping[str, str], findings: Findings) -> Value:
+def fill_in(root: Value, variables: Mapping[str, str], diagnostics: Diagnostics) -> Value:
     """A document with all its texts filled in; keys stay as they are."""
 
     def fill(value: Value, way: Way) -> Value:
         match value:
             case Scalar() if "$" in value:
-                return _filled(value, way, variables, findings)
+                return _filled(value, way, variables, diagnostics)
             case Table():
                 table = Table(value.place)
                 table.places = value.places
@@ -171,13 +171,15 @@ def fill_in(root: Value, variables: Mapping[str, str], findings: Findings) -> Va
     return fill(root, ())
 
 
-def _filled(text: Scalar, way: Way, variables: Mapping[str, str], findings: Findings) -> Scalar:
+def _filled(
+    text: Scalar, way: Way, variables: Mapping[str, str], diagnostics: Diagnostics
+) -> Scalar:
     def unset(name: str) -> None:
         message = f'The "{name}" variable is not set. Defaulting to a blank string.'
-        findings.warn(Fault(Place(text.place.file), "", message))
+        diagnostics.warn(Fault(Place(text.place.file), "", message))
 
     try:
-        return Scalar.of(interpolate_within(findings.budget, text, variables, unset), text.place)
+        return Scalar.of(interpolate_within(diagnostics.budget, text, variables, unset), text.place)
     except TemplateError as error:
-        findings.fault(Fault(text.place, key_text(way), str(error), error.hint))
+        diagnostics.fault(Fault(text.place, key_text(way), str(error), error.hint))
         return text

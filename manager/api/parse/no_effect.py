@@ -22,7 +22,7 @@ WARNINGS_MAX: Final = 16
 _QUOTED_MAX: Final = 100
 _ANY_NODE: Final = Node(id="")
 
-_Finding = tuple[str, str]
+_IgnoredField = tuple[str, str]
 """A field, and why it has no effect."""
 
 
@@ -59,12 +59,12 @@ def of_secret_or_config(spec: SecretSpec | ConfigSpec) -> list[str]:
     return _worded([("Templating.Options", "the template driver has no options")])
 
 
-def _worded(found: list[_Finding]) -> list[str]:
+def _worded(found: list[_IgnoredField]) -> list[str]:
     unique = list(dict.fromkeys(found))[:WARNINGS_MAX]
     return [f"{field[:_QUOTED_MAX]} has no effect: {reason}" for field, reason in unique]
 
 
-def _of_template(template: TaskSpec) -> Iterator[_Finding]:
+def _of_template(template: TaskSpec) -> Iterator[_IgnoredField]:
     resources = template.resources
     if resources and resources.swap_bytes is not None and not resources.limits.memory_bytes:
         yield "Resources.SwapBytes", "it requires a memory limit"
@@ -77,7 +77,7 @@ def _of_template(template: TaskSpec) -> Iterator[_Finding]:
             yield f"placement preference {key!r}", "use node.labels.NAME or engine.labels.NAME"
 
 
-def _of_networks(spec: ServiceSpec) -> Iterator[_Finding]:
+def _of_networks(spec: ServiceSpec) -> Iterator[_IgnoredField]:
     preferred = spec.task_template.networks
     if preferred and spec.networks and preferred != spec.networks:
         yield "Networks", "TaskTemplate.Networks replaces it"
@@ -89,7 +89,7 @@ def _of_networks(spec: ServiceSpec) -> Iterator[_Finding]:
                 yield f"Networks.DriverOpts {option!r}", "the network's driver does not support it"
 
 
-def _of_container(container: ContainerSpec, raw: Any) -> Iterator[_Finding]:  # noqa: ANN401
+def _of_container(container: ContainerSpec, raw: Any) -> Iterator[_IgnoredField]:  # noqa: ANN401
     seccomp = container.privileges.seccomp if container.privileges else None
     if seccomp is not None and seccomp.profile and seccomp.mode != "custom":
         yield "Seccomp.Profile", "it requires custom mode"
@@ -104,7 +104,7 @@ def _of_container(container: ContainerSpec, raw: Any) -> Iterator[_Finding]:  # 
         yield "Configs.Runtime", "it applies only to credential specs on Windows"
 
 
-def _of_mount(mount: Mount) -> Iterator[_Finding]:
+def _of_mount(mount: Mount) -> Iterator[_IgnoredField]:
     if mount.consistency not in ("", "default", "consistent"):
         yield "Mounts.Consistency", "mounts are always consistent on Linux"
     for kind, field, options in (

@@ -11,7 +11,7 @@ from manager.data.backups.catalog import for_each
 from manager.data.backups.interfaces import Storage
 from manager.data.backups.records import snapshots_of
 
-_NO_VERDICT: Final = (
+_INCONCLUSIVE: Final = (
     Failure.NOT_INSTALLED,
     Failure.NO_BACKEND,
     Failure.UNREACHABLE,
@@ -59,7 +59,7 @@ async def check_storage(
             else:
                 await repository.check(read_data=read_data, lock=False)
         except ResticError as failure:
-            if failure.failure in _NO_VERDICT:
+            if failure.failure in _INCONCLUSIVE:
                 raise
             error = str(failure)
         result = Checked(name=f"volume-{series}" if series else "state", error=error)

@@ -13,8 +13,8 @@ from common.model.backup import Backup, BackupPart, DumpBackup, PartDump, PartPh
 from common.model.node import Node, NodeState, node_name
 from common.model.task import slot_name
 from manager.data.backups import parts
+from manager.store.decision import NewId
 from manager.store.state import State
-from manager.store.verdict import NewId
 from manager.volumes.claims import name_of_node
 
 ERROR_CHARS_MAX: Final = 700

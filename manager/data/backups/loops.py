@@ -9,8 +9,8 @@ from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 
 _KEYS: Final = (CONFIG_ID,)
@@ -31,7 +31,7 @@ class BackupScheduleLoop:
         """The settings, if there are any."""
         return self.keys(state)
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Starts a backup if one is due."""
         from manager.data.backups.schedule import start_when_due  # noqa: PLC0415 - only with backups
 
@@ -56,7 +56,7 @@ class BackupPartLoop:
             return _KEYS if isinstance(item, Backup) else ()
         return () if isinstance(item, Task) and not mounts_volumes(item.spec) else _KEYS
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about all parts."""
         from manager.data.backups.transitions import advance  # noqa: PLC0415 - only with backups
 

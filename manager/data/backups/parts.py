@@ -30,8 +30,8 @@ from common.services.service_volumes import volumes_on_node
 from manager.data.backups.dumps import dump_series
 from manager.orchestrator.tasks import is_dirty
 from manager.store.changes import Change, Create, Delete, Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.volumes.claims import is_missing, tasks_mounting
 from manager.volumes.histories import history_of, records_histories
 from manager.volumes.holds import is_held
@@ -121,19 +121,19 @@ def begin(state: State, part: BackupPart, now: float, outage: str) -> BackupPart
     )
 
 
-def advance(state: State, part: BackupPart, now: float, new_id: NewId) -> Verdict:
+def advance(state: State, part: BackupPart, now: float, new_id: NewId) -> Decision:
     """The next transition of a part on which an agent works."""
     if part.stops_users and now >= part.hold_until:
         error = f"the stop of its services timed out after {now - part.phase_at:.0f} s (label swarmd.backup.timeout)"
-        return Verdict(changes=(Update(object=failed(part, error, now)),))
+        return Decision(changes=(Update(object=failed(part, error, now)),))
     if (successor := _next_phase(state, part, now)) is not None:
-        return Verdict(changes=(Update(object=successor),))
+        return Decision(changes=(Update(object=successor),))
     deadline = part.hold_until if part.stops_users else part.updated_at + STALL_SECONDS
     error = _failure(state, part) or ("its node reported no progress" if now >= deadline else "")
     if not error:
-        return Verdict(look_again_at=deadline)
+        return Decision(look_again_at=deadline)
     if part.attempt >= ATTEMPTS_MAX or part.stops_users:  # a service is stopped only once
-        return Verdict(changes=(Update(object=failed(part, error, now)),))
+        return Decision(changes=(Update(object=failed(part, error, now)),))
     retry = replace(
         part,
         id=new_id(),
@@ -142,7 +142,7 @@ def advance(state: State, part: BackupPart, now: float, new_id: NewId) -> Verdic
         phase_at=now,
         progress=PartProgress(),
     )
-    return Verdict(changes=(_delete(part), Create(object=retry)))
+    return Decision(changes=(_delete(part), Create(object=retry)))
 
 
 def failed(part: BackupPart, error: str, now: float) -> BackupPart:

@@ -50,8 +50,8 @@ from manager.data.backups.records import failures_of, record_of, saved_by_nodes,
 from manager.data.backups.retention import BACKUPS_MAX, last_copies
 from manager.data.backups.schedule import require_config
 from manager.store.changes import Change, Create, Delete, Update
+from manager.store.decision import NewId
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
-from manager.store.verdict import NewId
 
 PHASE_SECONDS_MAX: Final = 12 * 3600.0
 """For each phase here. A restic command that makes no progress ends much earlier."""

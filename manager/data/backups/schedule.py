@@ -9,8 +9,8 @@ from common.model.backup import Backup, BackupConfig, BackupSpec
 from common.services.schedule import next_cron_instant
 from manager.data.restores.queries import awaits_swarm_restore
 from manager.store.changes import Change, Create, Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 
 _NAMES: Final = ("--schedule", "--timezone")
 
@@ -65,14 +65,14 @@ def start(
     return Create(object=backup), Update(object=config)
 
 
-def start_when_due(state: State, now: float, new_id: NewId) -> Verdict:
+def start_when_due(state: State, now: float, new_id: NewId) -> Decision:
     """Instants that passed without a leader, or during another backup, result in one backup."""
     config = state.backup.config()
     if config is None or config.is_paused or not config.next_run_at:
-        return Verdict()
+        return Decision()
     if now < config.next_run_at:
-        return Verdict(look_again_at=config.next_run_at)
+        return Decision(look_again_at=config.next_run_at)
     if obstacle(state):
-        return Verdict(look_again_at=now + 60)
+        return Decision(look_again_at=now + 60)
     config = replace(config, next_run_at=next_run(config.spec, now))
-    return Verdict(changes=start(config, new_id(), now, is_scheduled=True))
+    return Decision(changes=start(config, new_id(), now, is_scheduled=True))

@@ -23,8 +23,8 @@ from common.model.backup import (
 from common.restic.errors import is_outage
 from manager.data.backups import dump_parts, parts
 from manager.store.changes import Change, Create, Delete, Update
+from manager.store.decision import Decision, NewId, merged
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict, merged
 
 NODES_AT_ONCE_MAX: Final = 16
 """Nodes that write to the repository at the same time. Each works on one part."""
@@ -61,32 +61,32 @@ def cancel(backup: Backup, now: float) -> tuple[Change, ...]:
     return (Update(object=failed(backup, CANCELLED, now)),)
 
 
-def advance(state: State, now: float, new_id: NewId) -> Verdict:
+def advance(state: State, now: float, new_id: NewId) -> Decision:
     """Starts and advances the parts of the running backup, and deletes all others."""
     backup = state.backup.active()
     current = backup.id if backup is not None and backup.outcome is BackupOutcome.RUNNING else ""
     left = [part for part in state.backup_parts.values() if part.backup_id != current]
     if left:
         left.sort(key=lambda part: not part.is_assigned)  # these may hold services
-        return Verdict(
+        return Decision(
             changes=tuple(Delete(table="backup_part", id=part.id) for part in left[:CHANGES_MAX])
         )
     if backup is None or backup.phase is not BackupPhase.VOLUMES:
-        return Verdict()
+        return Decision()
     active = [part for part in state.backup.parts_of(backup.id) if part.is_active]
     if not active:
         dumps = islice(dump_parts.missing_parts(state, backup, new_id), CHANGES_MAX)
         commit = Update(object=enter(backup, BackupPhase.COMMITTING, now))
-        return Verdict(changes=tuple(Create(object=part) for part in dumps) or (commit,))
+        return Decision(changes=tuple(Create(object=part) for part in dumps) or (commit,))
     deadline = backup.phase_at + BACKUP_SECONDS_MAX
     if now >= deadline:
         error = f"the backup did not finish within {BACKUP_SECONDS_MAX / 3600:g} hours"
         late = (parts.failed(part, error, now) for part in active[:CHANGES_MAX])
-        return Verdict(changes=tuple(Update(object=part) for part in late))
+        return Decision(changes=tuple(Update(object=part) for part in late))
     assigned = [part for part in active if part.is_assigned]
     return merged(
         [
-            Verdict(look_again_at=deadline),
+            Decision(look_again_at=deadline),
             *(parts.advance(state, part, now, new_id) for part in assigned),
             *_begin_parts(state, backup, active, now, new_id),
         ]
@@ -110,7 +110,7 @@ def volume_results(state: State, backup: Backup) -> list[VolumeBackup]:
 
 def _begin_parts(
     state: State, backup: Backup, active: Sequence[BackupPart], now: float, new_id: NewId
-) -> Iterator[Verdict]:
+) -> Iterator[Decision]:
     """A retry comes before the other parts of its node. A service is stopped on one node at a time."""
     planned = {volume.series: volume for volume in backup.volumes}
     dumps = {dump.series: dump for dump in backup.dumps}
@@ -132,14 +132,14 @@ def _begin_parts(
             begun = dump_parts.begin(state, part, dump, now, outages)
         elif moved := parts.follow_moves(state, part, volumes, new_id):
             changes += len(moved)
-            yield Verdict(changes=moved)
+            yield Decision(changes=moved)
             continue
         else:
             begun = parts.begin(state, part, now, outages.get(part.node_id, ""))
         if not isinstance(begun, BackupPart):
             if part.attempt > 1 and begun <= now + parts.RETRY_SECONDS:
                 busy.add(part.node_id)
-            yield Verdict(look_again_at=begun)
+            yield Decision(look_again_at=begun)
         elif not begun.is_assigned or (
             begun.node_id not in busy and stopped.isdisjoint(begun.stops)
         ):
@@ -147,4 +147,4 @@ def _begin_parts(
                 busy.add(begun.node_id)
                 stopped.update(begun.stops)
             changes += 1
-            yield Verdict(changes=(Update(object=begun),))
+            yield Decision(changes=(Update(object=begun),))

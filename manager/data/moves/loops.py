@@ -8,8 +8,8 @@ from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes
 from manager.data.moves import planner, transitions
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.assignments import copies_of_changed_service
 
@@ -45,10 +45,10 @@ class EvacuationLoop:
             case _:
                 return sorted({copy.node_id for copy in copies_of_changed_service(state, changed)})
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Plans the moves from one node."""
         node = state.nodes.get(key)
-        return Verdict() if node is None else planner.evacuate(state, node, now, new_id)
+        return Decision() if node is None else planner.evacuate(state, node, now, new_id)
 
 
 class GatheringLoop:
@@ -69,10 +69,10 @@ class GatheringLoop:
             return ()
         return (task.service_id,) if task.status.err and mounts_volumes(task.spec) else ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Plans a move for one service."""
         service = state.services.get(key)
-        return Verdict() if service is None else planner.gather(state, service, now, new_id)
+        return Decision() if service is None else planner.gather(state, service, now, new_id)
 
 
 class MoveLoop:
@@ -106,7 +106,7 @@ class MoveLoop:
                 return [copy.move_id for copy in copies if copy.move_id]
         return [move.id for move in moves if move.is_active]
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one move."""
         move = state.moves.get(key)
-        return Verdict() if move is None else transitions.advance(state, move, now)
+        return Decision() if move is None else transitions.advance(state, move, now)

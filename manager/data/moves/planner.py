@@ -11,8 +11,8 @@ from common.model.volume import MoveCause, MovePhase, VolumeMove
 from manager.data.moves import transitions
 from manager.data.moves.checks import target_obstacle, why_not_ready
 from manager.store.changes import Change, Update
+from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict, soonest
 from manager.volumes.claims import (
     has_data,
     is_evacuated,
@@ -58,7 +58,7 @@ class Plan:
     blocked: str = ""
 
 
-def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
+def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Decision:
     """Moves the volumes of a drained node, and those whose services' constraints exclude the node."""
     changes: list[Change] = []
     again: float | None = None
@@ -74,7 +74,7 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
         waits = not has_turn or _waits_for_other_move(state, group, now)
         found = Plan() if waits else plan(state, group, cause, now)
         has_turn = has_turn and not found.target_id  # the next one is planned with this one's load
-        # A long verdict is split into entries: the changes that start a move must be in the first one.
+        # A long decision is split into entries: the changes that start a move must be in the first one.
         place = 0 if found.target_id else len(changes)
         changes[place:place] = _carry_out(state, found, group, cause, new_id)
         blocked += bool(found.blocked)
@@ -85,7 +85,7 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
         one for one in state.volumes.on_node(node.id) if one.blocked and one.name not in needed
     )
     changes += [Update(object=replace(copy, blocked="")) for copy in freed]
-    return Verdict(changes=tuple(changes), look_again_at=again)
+    return Decision(changes=tuple(changes), look_again_at=again)
 
 
 def _may_need_moves(state: State, node: Node) -> bool:
@@ -156,7 +156,7 @@ def refusals_text(refusals: Sequence[Refusal]) -> str:
     return shown + more or "there is no other node"
 
 
-def gather(state: State, service: Service, now: float, new_id: NewId) -> Verdict:
+def gather(state: State, service: Service, now: float, new_id: NewId) -> Decision:
     """Moves a volume that a waiting task shares with other services to a node that suits them all."""
     locator = Locator(state)
     waits = False
@@ -168,11 +168,11 @@ def gather(state: State, service: Service, now: float, new_id: NewId) -> Verdict
         if wanted is not None and not wanted[0].move_id:
             group, target = group_of(state, wanted[0]), state.nodes[wanted[1]]
             if not obstacle_to_move(state, group, target, now):
-                return Verdict(
+                return Decision(
                     changes=transitions.start(state, new_id(), group, target.id, MoveCause.SHARING),
                     look_again_at=now + BLOCKED_SECONDS,
                 )
-    return Verdict(look_again_at=now + BLOCKED_SECONDS if waits else None)
+    return Decision(look_again_at=now + BLOCKED_SECONDS if waits else None)
 
 
 def obstacle_to_move(

@@ -23,8 +23,8 @@ from common.model.volume import (
 from common.services.disconnect import stop_grace_seconds
 from manager.data.moves.checks import target_obstacle
 from manager.store.changes import Change, Create, Delete, Update
+from manager.store.decision import Decision
 from manager.store.state import State
-from manager.store.verdict import Verdict
 from manager.volumes.claims import is_evacuated, name_of_node, tasks_mounting
 from manager.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.volumes.histories import branched, history_of, records_histories
@@ -71,13 +71,13 @@ def fail(state: State, move: VolumeMove, error: str, now: float) -> tuple[Change
     return Update(object=failed), *released
 
 
-def advance(state: State, move: VolumeMove, now: float) -> Verdict:
+def advance(state: State, move: VolumeMove, now: float) -> Decision:
     """The next transition of a move, if any."""
     if not move.is_active:
         return _forget_when_old(state, move, now)
     sources = _sources(state, move)
     if len(sources) < len(move.volumes):
-        return Verdict(changes=fail(state, move, "the volume was removed", now))
+        return Decision(changes=fail(state, move, "the volume was removed", now))
     group = group_of(state, sources[0])
     move_on = _is_ready_for_next_phase(state, move)
     error = move.progress.error or _node_failure(state, move) or _cancellation(state, move, group)
@@ -85,10 +85,10 @@ def advance(state: State, move: VolumeMove, now: float) -> Verdict:
     if not error and not move_on and now >= deadline:
         error = f"it timed out while {move.phase.value}"
     if error := error or (_obstacle(state, move, group) if move_on else ""):
-        return Verdict(changes=fail(state, move, error, now))
+        return Decision(changes=fail(state, move, error, now))
     if not move_on:
-        return Verdict(look_again_at=deadline)
-    return Verdict(changes=_next_phase(state, move, group, now))
+        return Decision(look_again_at=deadline)
+    return Decision(changes=_next_phase(state, move, group, now))
 
 
 def _sources(state: State, move: VolumeMove) -> list[VolumeCopy]:
@@ -208,8 +208,8 @@ def _switch(state: State, move: VolumeMove, source: VolumeCopy, now: float) -> I
     yield Update(object=copy) if replaced else Create(object=copy)
 
 
-def _forget_when_old(state: State, move: VolumeMove, now: float) -> Verdict:
+def _forget_when_old(state: State, move: VolumeMove, now: float) -> Decision:
     later = sum(one.created_at > move.created_at for one in state.volumes.moves_of(move.volumes[0]))
     if now < move.ended_at + KEPT_SECONDS and later < KEPT_PER_VOLUME_MAX:
-        return Verdict(look_again_at=move.ended_at + KEPT_SECONDS)
-    return Verdict(changes=(Delete(table="volume_move", id=move.id, basis=move.version),))
+        return Decision(look_again_at=move.ended_at + KEPT_SECONDS)
+    return Decision(changes=(Delete(table="volume_move", id=move.id, basis=move.version),))

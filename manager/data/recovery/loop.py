@@ -10,8 +10,8 @@ from common.model.service import Service
 from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 
 
@@ -32,9 +32,9 @@ class RecoveryLoop:
             return ()
         return [one.id for one in state.recoveries.values() if one.is_active or one is changed.new]
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about one recovery."""
         from manager.data.recovery.transitions import advance  # noqa: PLC0415 - rarely needed
 
         recovery = state.recoveries.get(key)
-        return Verdict() if recovery is None else advance(state, recovery, now, new_id)
+        return Decision() if recovery is None else advance(state, recovery, now, new_id)

@@ -9,8 +9,8 @@ from common.model.standby import Promotion, Standby
 from manager.data.recovery.replaced import replaced_data
 from manager.data.recovery.retirement import discard, release, written_until
 from manager.store.changes import Change, Update
+from manager.store.decision import Decision
 from manager.store.state import State
-from manager.store.verdict import Verdict
 from manager.volumes.claims import name_of_node
 from manager.volumes.histories import history_id, promoted
 from manager.volumes.inventory import Inventory
@@ -19,7 +19,7 @@ PROMOTION_SECONDS_MAX: Final = 600.0
 """It renames directories, but may have to apply the last pass first."""
 
 
-def promote(state: State, group: RecoveredGroup, now: float) -> Verdict | str:
+def promote(state: State, group: RecoveredGroup, now: float) -> Decision | str:
     """The next step for a group without writers; or, once the promotion has ended, its error or ""."""
     standby = state.standbys[group.standby_id]
     promotion, report = standby.promotion, standby.target
@@ -31,7 +31,7 @@ def promote(state: State, group: RecoveredGroup, now: float) -> Verdict | str:
             for name in names
         }
         promotion = Promotion(id=group.promotion_id, started_at=now, replaced=replaced)
-        return Verdict(changes=(Update(object=replace(standby, promotion=promotion, pass_id="")),))
+        return Decision(changes=(Update(object=replace(standby, promotion=promotion, pass_id="")),))
     host = name_of_node(state, standby.target_id)
     if report.ended_id == promotion.id:
         if report.error:
@@ -39,7 +39,7 @@ def promote(state: State, group: RecoveredGroup, now: float) -> Verdict | str:
         if all(is_installed(state, standby, name) for name in names):
             return ""
     if now < promotion.started_at + PROMOTION_SECONDS_MAX:
-        return Verdict(look_again_at=promotion.started_at + PROMOTION_SECONDS_MAX)
+        return Decision(look_again_at=promotion.started_at + PROMOTION_SECONDS_MAX)
     return f"node {host} has not installed the standby"
 
 

@@ -10,8 +10,8 @@ from manager.data.recovery.plan import Plan, migrations_to_repeat, recovery_of, 
 from manager.data.recovery.replaced import replaced_data
 from manager.data.restores.requests import source_of
 from manager.store.changes import Change, Create, Delete, Update
+from manager.store.decision import NewId
 from manager.store.state import State
-from manager.store.verdict import NewId
 from manager.volumes.inventory import InBackup, Inventory
 
 Keys = tuple[Callable[[str], str], Mapping[str, str]]

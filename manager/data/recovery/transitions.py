@@ -20,11 +20,11 @@ from manager.data.recovery.plan import services_of
 from manager.data.recovery.promotion import promote
 from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
 from manager.orchestrator import runs
-from manager.orchestrator.convergence import PENDING, SUCCEEDED, Finding, Goal, judge, worst
+from manager.orchestrator.convergence import PENDING, SUCCEEDED, Convergence, Goal, judge, worst
 from manager.orchestrator.slots import is_wanted
 from manager.store.changes import Change, Delete, Update
+from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict, soonest
 from manager.volumes.claims import is_node_lost, live_users
 from manager.volumes.migrations import is_undone, migrations_of, undone_marks, with_dependents
 from manager.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
@@ -35,12 +35,12 @@ STABLE_SECONDS: Final = 5.0
 ERRORS_MAX: Final = 10
 
 
-def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Verdict:
+def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Decision:
     """The next step of a recovery."""
     if not recovery.is_active:
         if now < recovery.ended_at + KEPT_SECONDS:
-            return Verdict(look_again_at=recovery.ended_at + KEPT_SECONDS)
-        return Verdict(changes=(Delete(table="recovery", id=recovery.id),))
+            return Decision(look_again_at=recovery.ended_at + KEPT_SECONDS)
+        return Decision(changes=(Delete(table="recovery", id=recovery.id),))
     due = None
     for group in recovery.groups:
         step = (
@@ -50,13 +50,13 @@ def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Verd
             return step
         due = soonest(due, step.look_again_at)
     if changes := _start_migrations(state, recovery, now):
-        return Verdict(changes=changes)
-    findings = list(_findings(state, recovery, now))
-    if any(one.outcome is Outcome.PENDING for one in findings):
-        return Verdict(look_again_at=soonest(due, worst(findings).look_again_at))
-    errors = dict.fromkeys(one.reason for one in findings if one.outcome is Outcome.FAILED)
+        return Decision(changes=changes)
+    results = list(_results(state, recovery, now))
+    if any(one.outcome is Outcome.PENDING for one in results):
+        return Decision(look_again_at=soonest(due, worst(results).look_again_at))
+    errors = dict.fromkeys(one.reason for one in results if one.outcome is Outcome.FAILED)
     ended = replace(recovery, ended_at=now, error="\n".join(list(errors)[:ERRORS_MAX]))
-    return Verdict(changes=(Update(object=ended),))
+    return Decision(changes=(Update(object=ended),))
 
 
 def awaited_services(state: State, recovery: Recovery) -> list[Service]:
@@ -118,19 +118,19 @@ def goal_of(state: State, recovery: Recovery) -> Goal:
 
 def _switch(
     state: State, recovery: Recovery, group: RecoveredGroup, now: float, new_id: NewId
-) -> Verdict:
+) -> Decision:
     if switch.is_restoring(state, group):
-        return Verdict()  # the restore has its own deadlines
+        return Decision()  # the restore has its own deadlines
     if not all(cluster.has_adopted_volumes for cluster in state.clusters.values()):
         # After a rollback, a node may report that this switch has already happened.
-        return Verdict()
+        return Decision()
     error = switch.failure(state, group)
     if not error and (task := next(switch.writers(state, recovery, group), None)):
         if now < recovery.created_at + STOPPING_SECONDS_MAX:
-            return Verdict(look_again_at=recovery.created_at + STOPPING_SECONDS_MAX)
+            return Decision(look_again_at=recovery.created_at + STOPPING_SECONDS_MAX)
         error = f"a task of service {task.service_name} has not stopped"
     if not error and group.standby_id:
-        if isinstance(step := promote(state, group, now), Verdict):
+        if isinstance(step := promote(state, group, now), Decision):
             return step
         error = step
     if error:
@@ -140,16 +140,16 @@ def _switch(
         after = replace(group, switched_at=now, move_id=new_id() if moves else "")
         changes = tuple(switch.switched(state, recovery, after, now))
     groups = tuple(after if one is group else one for one in recovery.groups)
-    return Verdict(changes=(Update(object=replace(recovery, groups=groups)), *changes))
+    return Decision(changes=(Update(object=replace(recovery, groups=groups)), *changes))
 
 
-def _mark(state: State, group: RecoveredGroup) -> Verdict:
+def _mark(state: State, group: RecoveredGroup) -> Decision:
     """The upkeep of copies does the same, but the recovery must not end before it."""
     for volume in group.volumes if group.switched_at else ():
         for copy in state.volumes.named(volume.name):
             if copy.users and (marks := tuple(undone_marks(state, copy))):
-                return Verdict(changes=marks)
-    return Verdict()
+                return Decision(changes=marks)
+    return Decision()
 
 
 def _start_migrations(state: State, recovery: Recovery, now: float) -> tuple[Change, ...]:
@@ -163,27 +163,27 @@ def _start_migrations(state: State, recovery: Recovery, now: float) -> tuple[Cha
     return ()
 
 
-def _prerequisites(state: State, recovery: Recovery, migration: Service, now: float) -> Finding:
+def _prerequisites(state: State, recovery: Recovery, migration: Service, now: float) -> Convergence:
     """A migration need not declare the service that it connects to."""
     name, goal = migration.spec.name, replace(goal_of(state, recovery), stable_seconds=0.0)
     later = {one.id for one in with_dependents(state, (name,))}
     users = _switched_services(state, recovery)
-    findings = [_moves(state, recovery.groups)]
+    results = [_moves(state, recovery.groups)]
     for other in awaited_services(state, recovery):
         if other.id in later:
             continue
         if other.job_status is None:
             if other.spec.name in users and migration in migrations_of(state, (other.spec.name,)):
-                findings.append(_of_service(state, other, goal, now))
+                results.append(_of_service(state, other, goal, now))
         elif is_undone(other) and migration in with_dependents(state, (other.spec.name,)):
-            findings.append(_of_run(recovery, other) or PENDING)
-    return worst(findings)
+            results.append(_of_run(recovery, other) or PENDING)
+    return worst(results)
 
 
 # ------------------------------------------------------------------------------------- the outcome
 
 
-def _findings(state: State, recovery: Recovery, now: float) -> Iterator[Finding]:
+def _results(state: State, recovery: Recovery, now: float) -> Iterator[Convergence]:
     """The recovery ends when none is pending: one failure does not keep other services from their data."""
     for group in recovery.groups:
         names, move = (
@@ -191,9 +191,9 @@ def _findings(state: State, recovery: Recovery, now: float) -> Iterator[Finding]
             state.moves.get(group.move_id),
         )
         if group.error:
-            yield Finding(Outcome.FAILED, f"failed to recover {names}: {group.error}")
+            yield Convergence(Outcome.FAILED, f"failed to recover {names}: {group.error}")
         elif move is not None and move.error:
-            yield Finding(Outcome.FAILED, f"failed to move the recovered {names}: {move.error}")
+            yield Convergence(Outcome.FAILED, f"failed to move the recovered {names}: {move.error}")
         elif group.is_open:
             yield PENDING
     yield _moves(state, recovery.groups)
@@ -206,26 +206,28 @@ def _findings(state: State, recovery: Recovery, now: float) -> Iterator[Finding]
             yield _of_service(state, service, goal, now)
 
 
-def _moves(state: State, groups: Iterable[RecoveredGroup]) -> Finding:
+def _moves(state: State, groups: Iterable[RecoveredGroup]) -> Convergence:
     moves = filter(None, (state.moves.get(group.move_id) for group in groups))
     return PENDING if any(move.is_active for move in moves) else SUCCEEDED
 
 
-def _of_service(state: State, service: Service, goal: Goal, now: float) -> Finding:
+def _of_service(state: State, service: Service, goal: Goal, now: float) -> Convergence:
     volumes = placed_tasks(state, service)
     tasks = filter(is_wanted, state.tasks_of_service(service.id))
     if volumes is not None and any(volumes.eviction(task) for task in tasks if may_run(task)):
         return PENDING  # it runs on a copy that the switch has replaced
-    finding = judge(state, service, goal, now)
-    return replace(finding, reason=f"service {service.spec.name} is not running: {finding.reason}")
+    convergence = judge(state, service, goal, now)
+    return replace(
+        convergence, reason=f"service {service.spec.name} is not running: {convergence.reason}"
+    )
 
 
-def _of_migration(state: State, recovery: Recovery, migration: Service, now: float) -> Finding:
+def _of_migration(state: State, recovery: Recovery, migration: Service, now: float) -> Convergence:
     found = _of_run(recovery, migration)
     return found or worst([PENDING, _prerequisites(state, recovery, migration, now)])
 
 
-def _of_run(recovery: Recovery, migration: Service) -> Finding | None:
+def _of_run(recovery: Recovery, migration: Service) -> Convergence | None:
     """Of a migration that is undone; None until it has been started. A run has its own limits."""
     name, run = migration.spec.name, last_run(migration)
     if pending_run(migration) is not None:
@@ -233,4 +235,4 @@ def _of_run(recovery: Recovery, migration: Service) -> Finding | None:
     if name not in recovery.migrations:
         return None
     reason = run.reason if run else "it was recreated"
-    return Finding(Outcome.FAILED, f"the migration {name} failed: {reason}")
+    return Convergence(Outcome.FAILED, f"the migration {name} failed: {reason}")

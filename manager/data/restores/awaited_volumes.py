@@ -15,8 +15,8 @@ from common.services.service_volumes import slot_of_volume, volumes_of_service
 from common.services.volume_labels import is_pinned
 from manager.data.restores.requests import source_of
 from manager.data.restores.spare_copies import spare_copies
+from manager.store.decision import NewId
 from manager.store.state import State
-from manager.store.verdict import NewId
 from manager.volumes.claims import (
     has_data,
     has_options,

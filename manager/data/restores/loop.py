@@ -8,8 +8,8 @@ from common.model.restore import Restore, VolumeRestore
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 
 
@@ -47,12 +47,12 @@ class RestoreLoop:
                 return list(state.restores)
         return [volume.restore_id for volume in volumes]
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one restore."""
         from manager.data.restores.transitions import advance  # noqa: PLC0415 - most swarms never restore
 
         restore = state.restores.get(key)
-        return Verdict() if restore is None else advance(state, restore, now)
+        return Decision() if restore is None else advance(state, restore, now)
 
 
 def _only_counts_bytes(changed: Changed) -> bool:

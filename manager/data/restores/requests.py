@@ -26,8 +26,8 @@ from common.text.wording import and_more
 from manager.data.restores import transitions
 from manager.data.restores.placement import can_restore
 from manager.store.changes import Change, Create, Update
+from manager.store.decision import NewId
 from manager.store.state import State
-from manager.store.verdict import NewId
 from manager.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_options,

@@ -26,10 +26,10 @@ from manager.orchestrator.slots import (
     is_wanted,
     was_assigned,
 )
+from manager.store.decision import NewId
 from manager.store.kinds import KINDS, StoredObject, check_computed
 from manager.store.state import State
 from manager.store.tables import InRestore
-from manager.store.verdict import NewId
 
 NODE_WAIT_SECONDS: Final = 120.0
 """The default for ``Restore.node_wait_seconds``."""

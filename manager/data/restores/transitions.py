@@ -33,8 +33,8 @@ from manager.data.restores.placement import (
 )
 from manager.data.restores.resumed_tasks import resumed_tasks
 from manager.store.changes import Change, Delete, Update
+from manager.store.decision import Decision, soonest
 from manager.store.state import State
-from manager.store.verdict import Verdict, soonest
 from manager.volumes.claims import is_missing
 from manager.volumes.histories import history_id, records_histories, restored
 from manager.volumes.holds import running_users
@@ -55,24 +55,24 @@ KEPT_MAX: Final = 32
 CANCELLED: Final = "it was cancelled"
 
 
-def advance(state: State, restore: Restore, now: float) -> Verdict:
+def advance(state: State, restore: Restore, now: float) -> Decision:
     """The next transitions of a restore and its volumes."""
     if changes := recognize_successors(state, restore):
-        return Verdict(changes=changes)
+        return Decision(changes=changes)
     volumes = sorted(state.restore.volumes_of(restore.id), key=lambda one: (one.name, one.id))
     if not restore.is_active:
         return _after_the_end(state, restore, volumes, now)
     if all(volume.is_finished for volume in volumes):
-        return Verdict(changes=(Update(object=replace(restore, ended_at=now, environment={})),))
+        return Decision(changes=(Update(object=replace(restore, ended_at=now, environment={})),))
     if restore.node_wait_seconds and node_wait_ends_at(state, restore) <= now:
-        return Verdict(changes=(Update(object=replace(restore, node_wait_seconds=0.0)),))
+        return Decision(changes=(Update(object=replace(restore, node_wait_seconds=0.0)),))
     if restore.is_swarm and (
         again := tuple(islice(_lost_again(state, volumes), CHANGES_PER_LOOK_MAX))
     ):
-        return Verdict(changes=again)
+        return Decision(changes=again)
     look = _Look(state, restore, volumes, now)
-    verdict = look.decide() if restore.is_swarm else look.decide_together()
-    return replace(verdict, changes=verdict.changes or skip_spare_copies(state, restore))
+    decision = look.decide() if restore.is_swarm else look.decide_together()
+    return replace(decision, changes=decision.changes or skip_spare_copies(state, restore))
 
 
 def fail(restore: Restore, error: str, now: float) -> Change:
@@ -111,17 +111,17 @@ def _lost_again(state: State, volumes: Sequence[VolumeRestore]) -> Iterator[Chan
 
 def _after_the_end(
     state: State, restore: Restore, volumes: Sequence[VolumeRestore], now: float
-) -> Verdict:
+) -> Decision:
     if left := [after for one in volumes if (after := _closed(one)) != one][:CHANGES_PER_LOOK_MAX]:
-        return Verdict(changes=tuple(Update(object=volume) for volume in left))
+        return Decision(changes=tuple(Update(object=volume) for volume in left))
     recovery = state.recoveries.get(restore.recovery_id)
     if recovery is not None and recovery.is_active:
-        return Verdict(look_again_at=max(restore.ended_at + KEPT_SECONDS, now + STALL_SECONDS))
+        return Decision(look_again_at=max(restore.ended_at + KEPT_SECONDS, now + STALL_SECONDS))
     later = sum(one.created_at > restore.created_at for one in state.restores.values())
     if now < restore.ended_at + KEPT_SECONDS and later < KEPT_MAX:
-        return Verdict(look_again_at=restore.ended_at + KEPT_SECONDS)
+        return Decision(look_again_at=restore.ended_at + KEPT_SECONDS)
     rows = [Delete(table="volume_restore", id=one.id) for one in volumes[:CHANGES_PER_LOOK_MAX]]
-    return Verdict(changes=tuple(rows) or (Delete(table="restore", id=restore.id),))
+    return Decision(changes=tuple(rows) or (Delete(table="restore", id=restore.id),))
 
 
 def _ahead_in_recovery(state: State, restore: Restore) -> Iterator[str]:
@@ -150,7 +150,7 @@ class _Look:
         self._fetching.update(_ahead_in_recovery(state, restore))
         self._due: float | None = None
 
-    def decide(self, *, may_install: bool = True) -> Verdict:
+    def decide(self, *, may_install: bool = True) -> Decision:
         """Advances each volume on its own."""
         changes: list[Change] = []
         placed = self._placed()
@@ -163,9 +163,9 @@ class _Look:
                 break  # another volume may have the same task, and an entry changes it only once
         if self._restore.node_wait_seconds:
             self._look_again(node_wait_ends_at(self._state, self._restore))
-        return Verdict(changes=tuple(changes), look_again_at=self._due)
+        return Decision(changes=tuple(changes), look_again_at=self._due)
 
-    def decide_together(self) -> Verdict:
+    def decide_together(self) -> Decision:
         """Stages all volumes, then stops their users, then installs them."""
         restore, now = self._restore, self._now
         is_committed = any(map(_may_have_changed, self._volumes))
@@ -173,14 +173,14 @@ class _Look:
             is_lost = volume.node_id not in self._state.nodes
             error = self._failure(volume) or self._relocation(volume)
             if error and (is_lost or not is_committed):
-                return Verdict(changes=(fail(restore, f"volume {volume.name}: {error}", now),))
+                return Decision(changes=(fail(restore, f"volume {volume.name}: {error}", now),))
         if is_committed:
             return self.decide()
         if any(one.progress.stage is RestoreStage.FETCHING for one in self._open):
             # An agent that has restarted downloads again: the services can run meanwhile.
             released = (Update(object=replace(restore, stopped_at=0.0)),)
             return (
-                Verdict(changes=released) if restore.stopped_at else self.decide(may_install=False)
+                Decision(changes=released) if restore.stopped_at else self.decide(may_install=False)
             )
         users = [task for volume in self._open for task in self._users(volume)]
         if not restore.stopped_at:
@@ -189,22 +189,22 @@ class _Look:
             return self.decide()
         return self._wait_for(users[0], restore.stopped_at, "has not stopped")
 
-    def _stop(self, users: Collection[Task]) -> Verdict:
+    def _stop(self, users: Collection[Task]) -> Decision:
         """Neither a job, which may be a migration, nor a backup of the volume is interrupted."""
         if any(map(self._is_being_saved, self._open)):
-            return Verdict()  # the backup has its own deadlines
+            return Decision()  # the backup has its own deadlines
         if job := next((task for task in users if self._is_job(task)), None):
             staged_at = max(volume.updated_at for volume in self._open)
             return self._wait_for(job, staged_at, "is still running")
         stopped = Update(object=replace(self._restore, stopped_at=self._now))
-        return Verdict(changes=(stopped, *self._with_present_users()))
+        return Decision(changes=(stopped, *self._with_present_users()))
 
-    def _wait_for(self, task: Task, since: float, what: str) -> Verdict:
+    def _wait_for(self, task: Task, since: float, what: str) -> Decision:
         if self._now < since + STOPPING_SECONDS_MAX:
             changes = tuple(self._with_present_users())
-            return Verdict(changes=changes, look_again_at=since + STOPPING_SECONDS_MAX)
+            return Decision(changes=changes, look_again_at=since + STOPPING_SECONDS_MAX)
         error = f"a task of service {task.service_name} {what}"
-        return Verdict(changes=(fail(self._restore, error, self._now),))
+        return Decision(changes=(fail(self._restore, error, self._now),))
 
     def _with_present_users(self) -> Iterator[Change]:
         """The orchestrator finds a hold by the names of the services."""

@@ -20,8 +20,8 @@ from common.text.spans import exact_span
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
 from manager.store.changes import Change, Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.volumes.claims import name_of_node
 from manager.volumes.groups import VolumeGroup, groups_on
 from manager.volumes.holds import running_writers
@@ -34,16 +34,16 @@ RETRY_SECONDS: Final = 15.0
 """The pause after a recovery that has failed."""
 
 
-def decide(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
+def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     """Notes when the writers of a node have stopped, then fails over one group at a time."""
     if changes := tuple(_fence_marks(state, node_id, now)):
-        return Verdict(changes=changes)
+        return Decision(changes=changes)
     is_due = is_down(state.nodes.get(node_id))
     groups = list(filter(wants_failover, groups_on(state, node_id))) if is_due else []
     for group in groups:
         if isinstance(planned := failover_plan(state, group, now), Plan):
-            return Verdict(changes=tuple(start(state, planned, None, now, new_id)))
-    return Verdict(look_again_at=now + RECHECK_SECONDS if groups else None)
+            return Decision(changes=tuple(start(state, planned, None, now, new_id)))
+    return Decision(look_again_at=now + RECHECK_SECONDS if groups else None)
 
 
 def wants_failover(group: VolumeGroup) -> bool:

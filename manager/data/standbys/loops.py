@@ -10,8 +10,8 @@ from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.assignments import copies_of_changed_service
 from manager.volumes.standbys import wants_standby
@@ -41,11 +41,13 @@ class StandbyPlacementLoop:
                 sources = (one.source_id for one in _standbys(state, changed))
                 return [*sources, *(copy.node_id for copy in copies)]
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about the standbys of one source."""
         from manager.data.standbys.placement import place  # noqa: PLC0415 - only with standbys
 
-        return place(state, key, now, new_id) if is_enabled(state.cluster(), STANDBY) else Verdict()
+        return (
+            place(state, key, now, new_id) if is_enabled(state.cluster(), STANDBY) else Decision()
+        )
 
 
 class StandbyPassLoop:
@@ -63,13 +65,13 @@ class StandbyPassLoop:
         """The affected standbys."""
         return [one.id for one in _standbys(state, changed)] if state.standbys else ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about one standby."""
         from manager.data.standbys import passes, placement  # noqa: PLC0415 - only with standbys
 
         standby = state.standbys.get(key)
         if standby is None:
-            return Verdict()
+            return Decision()
         if standby.is_discarded:
             return placement.await_deletion(state, standby)
         return passes.advance(state, standby, now, new_id)
@@ -90,7 +92,7 @@ class FailoverLoop:
         """The sources of the affected standbys."""
         return [one.source_id for one in _standbys(state, changed)] if state.standbys else ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about the standbys of one source."""
         from manager.data.standbys.failover import decide  # noqa: PLC0415 - only with standbys
 

@@ -8,8 +8,8 @@ from common.model.node import NodeState
 from common.model.standby import FREEZES_KEPT, Standby
 from manager.data.standbys.targets import FAILURES_MAX
 from manager.store.changes import Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.volumes.claims import is_missing, is_node_lost, name_of_node
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.holds import hold_of_move
@@ -29,7 +29,7 @@ RETRY_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 60.0
 
 
-def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Verdict:
+def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Decision:
     """Ends the pass in progress, or requests the next one."""
     group = _copyable_group(state, standby)
     interval = None if group is None else wanted_interval(group)
@@ -38,13 +38,13 @@ def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Verdic
             return _write(ended)
         if interval is None:
             return _write(replace(standby, pass_id="", ended_at=now))
-        return Verdict(look_again_at=standby.started_at + PASS_SECONDS_MAX)
+        return Decision(look_again_at=standby.started_at + PASS_SECONDS_MAX)
     if group is None or interval is None or not _are_connected(state, standby):
-        return Verdict()
+        return Decision()
     due = max(_due_at(standby, interval), standby.started_at + shortest_interval(state, group))
     # A start in the future means that the clock was set back.
     if standby.started_at <= now < due:
-        return Verdict(look_again_at=due)
+        return Decision(look_again_at=due)
     return _write(replace(standby, pass_id=new_id(), started_at=now))
 
 
@@ -68,8 +68,8 @@ def _freezes(state: State, group: VolumeGroup) -> list[tuple[float, ...]]:
     return [one.freezes for one in standbys if one.freezes and _are_connected(state, one)]
 
 
-def _write(standby: Standby) -> Verdict:
-    return Verdict(changes=(Update(object=standby),))
+def _write(standby: Standby) -> Decision:
+    return Decision(changes=(Update(object=standby),))
 
 
 def _copyable_group(state: State, standby: Standby) -> VolumeGroup | None:

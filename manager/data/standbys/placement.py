@@ -10,8 +10,8 @@ from common.model.volume import StaleReason
 from manager.data.recovery.retirement import is_superseded, release, retire
 from manager.data.standbys import targets
 from manager.store.changes import Change, Create, Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.volumes.claims import is_missing, is_node_lost
 from manager.volumes.groups import VolumeGroup, groups_on, suits_all
 from manager.volumes.histories import history_id, history_of
@@ -32,37 +32,37 @@ AVOID_SECONDS: Final = 600.0
 AVOIDED_MAX: Final = 32
 
 
-def place(state: State, node_id: str, now: float, new_id: NewId) -> Verdict:
+def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     """The next changes. Standbys are created one at a time, so that each counts for the placement of the next."""
     standbys = list(state.standbys_by_source.of(node_id))
     if changes := tuple(filter(None, (_relocated(state, one) for one in standbys))):
-        return Verdict(changes=changes)
+        return Decision(changes=changes)
     cluster = state.cluster()
     if cluster is None or not cluster.has_adopted_volumes:
-        return Verdict(look_again_at=now + RECHECK_SECONDS)
+        return Decision(look_again_at=now + RECHECK_SECONDS)
     if not _is_ready(state, node_id):  # its standbys may be all that is left
         unusable = (one for one in standbys if _is_passed_over(state, one))
-        return Verdict(changes=tuple(retire(state, one) for one in unusable))
+        return Decision(changes=tuple(retire(state, one) for one in unusable))
     groups = [group for group in groups_on(state, node_id) if wanted_interval(group)]
     kept = {one.id for one in standbys if _is_indispensable(state, one)}
     for group in groups:
         wanted = _wanted(state, group, now, new_id)
         for one in wanted:
             if (known := state.standbys.get(one.id)) is not one:
-                return Verdict(changes=(Update(object=one) if known else Create(object=one),))
+                return Decision(changes=(Update(object=one) if known else Create(object=one),))
         kept.update(one.id for one in wanted)
-    return Verdict(
+    return Decision(
         changes=tuple(retire(state, one) for one in standbys if one.id not in kept),
         look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
     )
 
 
-def await_deletion(state: State, standby: Standby) -> Verdict:
+def await_deletion(state: State, standby: Standby) -> Decision:
     """Deletes the record of a discarded standby once its node has deleted the data, or is not to."""
     is_done = standby.target.ended_id == standby.id or standby.target_id not in state.nodes
     if is_done or (_is_ready(state, standby.target_id) and not is_superseded(state, standby)):
-        return Verdict(changes=(release(standby),))
-    return Verdict()
+        return Decision(changes=(release(standby),))
+    return Decision()
 
 
 def _is_passed_over(state: State, standby: Standby) -> bool:

@@ -5,8 +5,8 @@ from typing import Never
 
 from common.model.routes import RouteHost
 from common.system.clock import Clock
+from manager.store.decision import NewId
 from manager.store.store import Store
-from manager.store.verdict import NewId
 from manager.store.watch import WatchLaggedError
 
 

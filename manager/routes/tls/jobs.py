@@ -19,8 +19,8 @@ from manager.routes.certificates import Job, plan
 from manager.routes.routers import is_selected, is_serving, routing_of
 from manager.routes.tls.errors import AcmeError
 from manager.store.changes import Change, Create, Update
+from manager.store.decision import NewId
 from manager.store.store import Store
-from manager.store.verdict import NewId
 
 if TYPE_CHECKING:
     import manager.routes.tls.acme_client

@@ -15,9 +15,9 @@ from manager.routes.routers import routing_of
 from manager.routes.tls.jobs import Jobs, Network
 from manager.routes.tls.local_ca import issue, new_ca
 from manager.store.changes import Create, Delete, Update
+from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
 from manager.store.store import Store
-from manager.store.verdict import NewId, Verdict, soonest
 from manager.store.watch import Changed
 
 QUEUED_SECONDS: Final = 60.0
@@ -66,11 +66,11 @@ class CertificateLoop:
         names = state.route_hosts if patterns else ()
         return [name for name in names if not patterns.isdisjoint(patterns_of(name))]
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Stores the certificate and the thumbprint of one host, or queues its job."""
         host = state.route_hosts.get(key)
         if host is None or host.released_at:
-            return Verdict()
+            return Decision()
         wanted = plan(state, host, now)
         certificate = wanted.certificate
         if certificate is None:
@@ -79,19 +79,19 @@ class CertificateLoop:
             certificate = issue(ca, key, now)
         new = replace(host, certificate=certificate, acme_thumbprint=wanted.thumbprint)
         if new != host:
-            return Verdict(changes=(Update(object=new),))
+            return Decision(changes=(Update(object=new),))
         if wanted.job is None:
-            return Verdict(look_again_at=wanted.look_again_at)
+            return Decision(look_again_at=wanted.look_again_at)
         self._queue_job(key)
-        return Verdict(look_again_at=soonest(wanted.look_again_at, now + QUEUED_SECONDS))
+        return Decision(look_again_at=soonest(wanted.look_again_at, now + QUEUED_SECONDS))
 
-    def _create_ca(self, state: State, now: float, new_id: NewId) -> Verdict:
+    def _create_ca(self, state: State, now: float, new_id: NewId) -> Decision:
         if 0 <= now - self._ca_proposed_at < CA_SECONDS:
-            return Verdict(look_again_at=now + CA_SECONDS)
+            return Decision(look_again_at=now + CA_SECONDS)
         self._ca_proposed_at = now
         routing = replace(routing_of(state), local_ca=new_ca(new_id(), now))
         change = Update(object=routing) if routing.version else Create(object=routing)
-        return Verdict(changes=(change,))
+        return Decision(changes=(change,))
 
 
 class OrderExpiryLoop:
@@ -109,10 +109,10 @@ class OrderExpiryLoop:
         """The order itself."""
         return (changed.new.id,) if changed.new else ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one order."""
         if (order := state.acme_orders.get(key)) is None:
-            return Verdict()
+            return Decision()
         if now < kept_until(order):
-            return Verdict(look_again_at=kept_until(order))
-        return Verdict(changes=(Delete(table="acme_order", id=key),))
+            return Decision(look_again_at=kept_until(order))
+        return Decision(changes=(Delete(table="acme_order", id=key),))

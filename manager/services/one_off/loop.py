@@ -5,8 +5,8 @@ from typing import Final
 
 from common.model.service import Service
 from manager.store.changes import Delete
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 
 LEASE_SECONDS: Final = 15.0
@@ -42,16 +42,16 @@ class OneOffLoop:
         service = changed.new or changed.old
         return (service.id,) if isinstance(service, Service) and is_one_off(service) else ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Removes the job if its lease has expired."""
         del new_id
         job = state.services.get(key)
         if job is None:
             self._seen.pop(key, None)
-            return Verdict()
+            return Decision()
         if key not in self._seen or self._seen[key][0] != job.version:
             self._seen[key] = job.version, now
         expires_at = self._seen[key][1] + LEASE_SECONDS
         if now < expires_at:
-            return Verdict(look_again_at=expires_at)
-        return Verdict(changes=(Delete(table="service", id=key, basis=job.version),))
+            return Decision(look_again_at=expires_at)
+        return Decision(changes=(Delete(table="service", id=key, basis=job.version),))

@@ -15,11 +15,11 @@ from common.model.restore import Restore
 from common.model.service import Service
 from common.model.task import ReplaceReason, Task
 from common.services.revisions import current_revision
+from manager.orchestrator.slot_rollouts import reason_of
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
-from manager.orchestrator.trials import reason_of
 from manager.services.rebalance.planner import has_local_data, plan, task_totals
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.anonymous import current_anonymous_volumes
 
@@ -106,14 +106,14 @@ class RebalanceLoop:
             found = self._failures[service.id] = _Failures(number, -RETRY_SECONDS)
         return found
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Plans the moves of one service."""
         self._now = now
         if not self._is_automatic(state, key):
-            return Verdict()
+            return Decision()
         failures = self._failures_of(state.services[key])
         if (retry_at := failures.last_at + RETRY_SECONDS) > now:
-            return Verdict(look_again_at=retry_at)
+            return Decision(look_again_at=retry_at)
         stable_at = {
             node.id: self._open_since.setdefault(node.id, now) + STABLE_SECONDS
             for node in state.nodes.values()
@@ -125,12 +125,12 @@ class RebalanceLoop:
         if self._is_restored(state, service):
             has_data = not all(one.is_scratch for one in current_anonymous_volumes(state, service))
             if has_data and service.spec.labels.get(REBALANCE.name) != "auto":
-                return Verdict()  # a VOLUME of its image, which a move would leave behind
+                return Decision()  # a VOLUME of its image, which a move would leave behind
             if young:  # nodes join one after the other: move the tasks once, after the last
-                return Verdict(look_again_at=max(young.values()))
+                return Decision(look_again_at=max(young.values()))
             totals = self._totals_at(state)
         changes = plan(state, service, avoided, totals).changes
-        return Verdict(changes=changes, look_again_at=min(young.values(), default=None))
+        return Decision(changes=changes, look_again_at=min(young.values(), default=None))
 
     def _totals_at(self, state: State) -> Counter[str]:
         """Services that are planned in the same state share them, or all would choose the same node."""

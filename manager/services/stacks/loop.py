@@ -7,19 +7,19 @@ from common.model.node import Node
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
 from common.model.task import Task
-from manager.orchestrator.convergence import Finding
+from manager.orchestrator.convergence import Convergence
 from manager.services.stacks import releases, restore
 from manager.services.stacks.history import history_of, services_of
 from manager.services.stacks.outcome import judge
+from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict, soonest
 from manager.store.watch import Changed
 
 LEASE_SECONDS: Final = 30.0
 """How long the client of a release that is not submitted yet may be silent."""
 EMPTY_STACK_SECONDS: Final = 60.0
 """How long the last release of a stack without services is kept, so that its client can read the outcome."""
-_ABANDONED: Final = Finding(
+_ABANDONED: Final = Convergence(
     Outcome.FAILED, "the client stopped responding before it submitted all services"
 )
 
@@ -60,38 +60,40 @@ class ReleaseLoop:
             case _:
                 return list(self._pending)
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about the latest release of one stack."""
         history = history_of(state, key)
         if not history or history[-1].outcome is not Outcome.PENDING:
             self._pending.pop(key, None)
-            return _forget_if_empty(state, history[-1], now) if history else Verdict()
+            return _forget_if_empty(state, history[-1], now) if history else Decision()
         release = history[-1]
         if self._pending.get(key, (0, 0.0))[0] != release.version:
             self._pending[key] = release.version, now
         if release.is_rollback and not release.is_submitted:
             return restore.advance(state, history, now, new_id)
-        finding = _verdict(state, release, self._pending[key][1] + LEASE_SECONDS, now)
-        if finding.outcome is Outcome.PENDING:
-            return Verdict(look_again_at=finding.look_again_at)
-        return Verdict(changes=tuple(releases.ended(state, release, finding, new_id)))
+        convergence = _convergence(state, release, self._pending[key][1] + LEASE_SECONDS, now)
+        if convergence.outcome is Outcome.PENDING:
+            return Decision(look_again_at=convergence.look_again_at)
+        return Decision(changes=tuple(releases.ended(state, release, convergence, new_id)))
 
 
-def _verdict(state: State, release: Release, lease_ends_at: float, now: float) -> Finding:
+def _convergence(state: State, release: Release, lease_ends_at: float, now: float) -> Convergence:
     """Unless it is atomic, a failed service does not keep the client from submitting the others."""
-    finding = judge(state, release, now)
-    has_failed = finding.outcome is Outcome.FAILED
+    convergence = judge(state, release, now)
+    has_failed = convergence.outcome is Outcome.FAILED
     if release.is_submitted or (has_failed and release.is_atomic):
-        return finding
+        return convergence
     if now < lease_ends_at:
-        return Finding(Outcome.PENDING, look_again_at=soonest(finding.look_again_at, lease_ends_at))
-    return finding if has_failed or finding.outcome is Outcome.SUPERSEDED else _ABANDONED
+        return Convergence(
+            Outcome.PENDING, look_again_at=soonest(convergence.look_again_at, lease_ends_at)
+        )
+    return convergence if has_failed or convergence.outcome is Outcome.SUPERSEDED else _ABANDONED
 
 
-def _forget_if_empty(state: State, latest: Release, now: float) -> Verdict:
+def _forget_if_empty(state: State, latest: Release, now: float) -> Decision:
     if services_of(state, latest.stack):
-        return Verdict()
+        return Decision()
     due = latest.updated_at + EMPTY_STACK_SECONDS
     if now < due:
-        return Verdict(look_again_at=due)
-    return Verdict(changes=tuple(releases.removed(state, latest.stack)))
+        return Decision(look_again_at=due)
+    return Decision(changes=tuple(releases.removed(state, latest.stack)))

@@ -5,26 +5,26 @@ from dataclasses import replace
 from common.model.service import Outcome, Service
 from common.model.stack import Member, Release
 from manager.orchestrator import convergence
-from manager.orchestrator.convergence import Finding, Goal, worst
+from manager.orchestrator.convergence import Convergence, Goal, worst
 from manager.orchestrator.dependencies import waits_for
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 
 
-def judge(state: State, release: Release, now: float) -> Finding:
+def judge(state: State, release: Release, now: float) -> Convergence:
     """The outcome of the services that a release has written so far."""
     found = [(one.name, judge_member(state, release, one, now)) for one in release.members]
-    finding = worst([replace(finding, service=name) for name, finding in found])
-    if finding.reason:
-        return replace(finding, reason=f"service {finding.service}: {finding.reason}")
-    return finding
+    result = worst([replace(result, service=name) for name, result in found])
+    if result.reason:
+        return replace(result, reason=f"service {result.service}: {result.reason}")
+    return result
 
 
-def judge_member(state: State, release: Release, member: Member, now: float) -> Finding:
+def judge_member(state: State, release: Release, member: Member, now: float) -> Convergence:
     """The outcome of one service of a release."""
     service = state.services.get(member.service_id)
     if service is None:
-        return Finding(Outcome.SUPERSEDED, "removed by another client")
+        return Convergence(Outcome.SUPERSEDED, "removed by another client")
     return convergence.judge(state, service, goal_of(state, release, member, service), now)
 
 

@@ -9,7 +9,7 @@ from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release, Stack
 from common.services.revisions import current_revision, revision_numbered
-from manager.orchestrator.convergence import Finding
+from manager.orchestrator.convergence import Convergence
 from manager.services.stacks.history import (
     History,
     history_of,
@@ -26,8 +26,8 @@ from manager.services.stacks.history import (
 from manager.services.stacks.outcome import judge
 from manager.services.stacks.restore import warnings_of
 from manager.store.changes import Change, Create, Delete, Update
+from manager.store.decision import NewId
 from manager.store.state import State
-from manager.store.verdict import NewId
 
 TEXT_LENGTH_MAX: Final = 500
 """Of a message or a reason."""
@@ -282,18 +282,18 @@ def submitted(state: State, release_id: str) -> list[Change]:
 # ---------------------------------------------------------------------------------------- the end
 
 
-def ended(state: State, release: Release, finding: Finding, new_id: NewId) -> list[Change]:
+def ended(state: State, release: Release, convergence: Convergence, new_id: NewId) -> list[Change]:
     """Records the outcome of the pending release. The failure of an atomic one starts its rollback."""
     history = history_of(state, release.stack)
-    if finding.outcome is Outcome.SUCCEEDED:
+    if convergence.outcome is Outcome.SUCCEEDED:
         return _stored(state, [*history[:-1], _succeeded(state, history)])
     history[-1] = replace(
         release,
-        outcome=finding.outcome,
-        reason=finding.reason[:TEXT_LENGTH_MAX],
-        failed_service=finding.service if finding.outcome is Outcome.FAILED else "",
+        outcome=convergence.outcome,
+        reason=convergence.reason[:TEXT_LENGTH_MAX],
+        failed_service=convergence.service if convergence.outcome is Outcome.FAILED else "",
     )
-    if release.is_atomic and finding.outcome is Outcome.FAILED:
+    if release.is_atomic and convergence.outcome is Outcome.FAILED:
         target = f"rollback to {release.previous}" if release.previous else "removal"
         rollback = Release(
             id=new_id(),

@@ -24,8 +24,8 @@ from manager.services.stacks.history import (
     services_of,
 )
 from manager.store.changes import Change, Create, Delete, Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 
 SERVICES_PER_ENTRY_MAX: Final = 50
 ENTRY_BYTES: Final = 1024 * 1024
@@ -60,7 +60,7 @@ def _warnings(state: State, member: Member) -> Iterator[str]:
     yield from suspension_warnings(with_kept_labels(spec, service.spec, Occasion.STACK))
 
 
-def advance(state: State, history: History, now: float, new_id: NewId) -> Verdict:
+def advance(state: State, history: History, now: float, new_id: NewId) -> Decision:
     """The next writes of the pending rollback. It is submitted when none is left."""
     release = history[-1]
     target = numbered(history, release.previous)
@@ -78,14 +78,14 @@ def advance(state: State, history: History, now: float, new_id: NewId) -> Verdic
     ]
     in_use = {what for service in surplus for what in _data_of(service.spec)}
     if ready := [one for one in todo if not (in_use and _takes_over(state, one, in_use))]:
-        return Verdict(changes=_restore_some(state, release, ready, now, new_id))
+        return Decision(changes=_restore_some(state, release, ready, now, new_id))
     due = release.created_at + REMOVAL_DELAY_SECONDS
     if surplus and release.undoes and now < due:
-        return Verdict(look_again_at=due)
+        return Decision(look_again_at=due)
     if surplus:
         removals = (Delete(table="service", id=one.id) for one in surplus[:SERVICES_PER_ENTRY_MAX])
-        return Verdict(changes=(*removals, Update(object=release)))
-    return Verdict(changes=(Update(object=_submitted(state, release, wanted)),))
+        return Decision(changes=(*removals, Update(object=release)))
+    return Decision(changes=(Update(object=_submitted(state, release, wanted)),))
 
 
 def _takes_over(state: State, member: Member, in_use: set[str]) -> bool:

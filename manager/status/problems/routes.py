@@ -19,7 +19,7 @@ EXPIRY_WARNING_SECONDS: Final = 14 * 24 * 3600.0
 REASONS_MAX: Final = 10
 
 
-class _Finding(NamedTuple):
+class _HostProblem(NamedTuple):
     kind: str
     reason: str
     command: str
@@ -64,21 +64,23 @@ class RouteCheck:
 
     def service_problems(self, service: Service) -> Iterator[Problem]:
         """Its routes that are not served, and the certificates of the hosts whose first route it has."""
-        findings: list[_Finding] = []
+        host_problems: list[_HostProblem] = []
         for route in plain_routes(service.spec.labels):
             if conflict := self._view.conflict_of(service, route):
                 command = swarmctl("route ls")
-                findings.append(_Finding("route-conflict", conflict, command, is_critical=True))
+                host_problems.append(
+                    _HostProblem("route-conflict", conflict, command, is_critical=True)
+                )
             elif (host := self._view.host_of(service, route)) and self._view.is_first(
                 service, route
             ):
-                findings += self._acme_findings(host)
+                host_problems += self._acme_problems(host)
                 yield from self._user_problems(host)
         for kind in _STATES:
-            if of_kind := [one for one in findings if one.kind == kind]:
+            if of_kind := [one for one in host_problems if one.kind == kind]:
                 yield _problem(service, of_kind)
 
-    def _acme_findings(self, host: RouteHost) -> Iterator[_Finding]:
+    def _acme_problems(self, host: RouteHost) -> Iterator[_HostProblem]:
         settings, last = routing_of(self._state).acme, host.acme_certificate
         served = host.certificate.source if host.certificate else None
         is_late = last is not None and self._now >= last.not_after - last.lifetime_seconds / 12
@@ -96,10 +98,10 @@ class RouteCheck:
         else:
             return
         if last is None or served is Source.USER:
-            yield _Finding("certificate-order", f"{host.id}: {cause}", command)
+            yield _HostProblem("certificate-order", f"{host.id}: {cause}", command)
         else:
             reason = f"{host.id}: {cause}; the certificate {self._expiry(last)}"
-            yield _Finding("certificate-renewal", reason, command, self._now >= last.not_after)
+            yield _HostProblem("certificate-renewal", reason, command, self._now >= last.not_after)
 
     def _user_problems(self, host: RouteHost) -> Iterator[Problem]:
         """A certificate that another one outlasts needs no attention."""
@@ -131,8 +133,8 @@ class RouteCheck:
         return f"{verb} at {_moment(certificate.not_after)}"
 
 
-def _problem(service: Service, findings: Sequence[_Finding]) -> Problem:
-    first = min(findings, key=lambda one: not one.is_critical)
+def _problem(service: Service, host_problems: Sequence[_HostProblem]) -> Problem:
+    first = min(host_problems, key=lambda one: not one.is_critical)
     problem = Problem(
         type=ObjectType.SERVICE,
         id=service.id,
@@ -141,7 +143,7 @@ def _problem(service: Service, findings: Sequence[_Finding]) -> Problem:
         state=_STATES[first.kind],
         severity=Severity.CRITICAL if first.is_critical else Severity.WARNING,
         command=first.command,
-        reasons=tuple(dict.fromkeys(one.reason for one in findings)),
+        reasons=tuple(dict.fromkeys(one.reason for one in host_problems)),
     )
     if (more := len(problem.reasons) - REASONS_MAX) > 0:
         return replace(problem, reasons=(*problem.reasons[:REASONS_MAX], f"and {more} more"))

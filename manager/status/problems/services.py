@@ -25,7 +25,7 @@ from manager.status.problems.problem import (
     swarmctl,
 )
 from manager.status.problems.restarts import RestartLoops, SlotKey
-from manager.status.problems.slots import Finding, check_slot
+from manager.status.problems.slots import SlotProblem, check_slot
 from manager.store.state import State
 
 REASONS_MAX: Final = 10
@@ -164,16 +164,16 @@ class ServiceCheck:
     def _check(self, tasks: list[Task], loops: RestartLoops) -> str:
         """Returns the kind of the slot's problem, or ""."""
         tasks.sort(key=age, reverse=True)
-        finding = check_slot(tasks, self._state.nodes, loops, self._waits_for, self._now)
-        if finding is None:
+        slot_problem = check_slot(tasks, self._state.nodes, loops, self._waits_for, self._now)
+        if slot_problem is None:
             return ""
-        self._note(finding, tasks[0])
-        return finding.kind
+        self._note(slot_problem, tasks[0])
+        return slot_problem.kind
 
-    def _note(self, finding: Finding, task: Task) -> None:
-        reasons = self._affected.setdefault(finding.kind, {})
-        has_room = finding.reason in reasons or len(reasons) < REASONS_MAX
-        slots = reasons.setdefault(finding.reason if has_room else _OTHER_REASONS, _Affected())
+    def _note(self, slot_problem: SlotProblem, task: Task) -> None:
+        reasons = self._affected.setdefault(slot_problem.kind, {})
+        has_room = slot_problem.reason in reasons or len(reasons) < REASONS_MAX
+        slots = reasons.setdefault(slot_problem.reason if has_room else _OTHER_REASONS, _Affected())
         node = self._state.nodes.get(task.node_id)
         slots.count += 1
         insort(slots.first, (task.slot, node_name(node) if node else task.node_id))

@@ -14,7 +14,7 @@ _FAILED: Final = (TaskState.FAILED, TaskState.REJECTED)
 _UNITS: Final = ((86400, "day"), (3600, "hour"), (60, "minute"), (1, "second"))
 
 
-class Finding(NamedTuple):
+class SlotProblem(NamedTuple):
     """The problem of a slot."""
 
     kind: str
@@ -34,7 +34,7 @@ def check_slot(
     loops: RestartLoops,
     waits_for: Callable[[], str],
     now: float,
-) -> Finding | None:
+) -> SlotProblem | None:
     """The problem of a slot, if it has one.
 
     Args:
@@ -47,23 +47,25 @@ def check_slot(
     current = next(filter(is_wanted, tasks), tasks[0])
     serving = next((task for task in tasks if is_serving(task, nodes)), None)
     if is_wanted(current) and current.status.state <= TaskState.PENDING and current.status.err:
-        return Finding("pending", current.status.err)
+        return SlotProblem("pending", current.status.err)
     reason = loops.reason(tasks, serving, now)
-    loop = Finding("crash-loop", reason) if reason else None
+    loop = SlotProblem("crash-loop", reason) if reason else None
     if serving is not None:
         return loop
     if current.status.state is TaskState.COMPLETE:
         return loop or _exited(current, tasks)
     node = nodes.get(current.node_id)
     if node is not None and is_down(node):
-        return Finding("node-down", f"node {node_name(node)} is down")
+        return SlotProblem("node-down", f"node {node_name(node)} is down")
     return loop or _not_running(current, tasks, waits_for, now)
 
 
-def _exited(task: Task, tasks: Sequence[Task]) -> Finding | None:
+def _exited(task: Task, tasks: Sequence[Task]) -> SlotProblem | None:
     if not (_is_server(task) and is_settled(slot_with(list(tasks)))):
         return None
-    return Finding("exited", "it exited with code 0, and its restart policy does not restart it")
+    return SlotProblem(
+        "exited", "it exited with code 0, and its restart policy does not restart it"
+    )
 
 
 def _is_server(task: Task) -> bool:
@@ -80,21 +82,21 @@ def _is_server(task: Task) -> bool:
 
 def _not_running(
     current: Task, tasks: Sequence[Task], waits_for: Callable[[], str], now: float
-) -> Finding:
+) -> SlotProblem:
     status = current.status
     if is_running(current) and status.err:
-        return Finding("unhealthy", status.err)
+        return SlotProblem("unhealthy", status.err)
     if has_ended(current) or not is_wanted(current):
-        return Finding("failed", current.why_stopped or error_of(current))
+        return SlotProblem("failed", current.why_stopped or error_of(current))
     if reason := status.err or (waits_for() if current.desired_state is TaskState.READY else ""):
-        return Finding("starting", reason)
+        return SlotProblem("starting", reason)
     previous = next(filter(has_ended, tasks), None)
     if previous is not None and previous.status.state in _FAILED:
-        return Finding("failed", error_of(previous))
+        return SlotProblem("failed", error_of(previous))
     if status.state is TaskState.PREPARING and status.message not in ("", "preparing"):
-        return Finding("starting", status.message)
+        return SlotProblem("starting", status.message)
     seconds = now - (status.applied_at or status.timestamp or current.created_at)
-    return Finding("starting", f"{status.state.name.lower()} for {_duration(seconds)}")
+    return SlotProblem("starting", f"{status.state.name.lower()} for {_duration(seconds)}")
 
 
 def _duration(seconds: float) -> str:

@@ -69,8 +69,8 @@ def backup_status(state: State, query: Query, _now: float) -> Status:
         status = status._replace(warnings=(*status.warnings, warning))
     if backup.outcome is BackupOutcome.COMPLETE:
         return status._replace(state=OperationState.SUCCEEDED, reason=_summary(backup))
-    verdict = "is partial" if backup.outcome is BackupOutcome.PARTIAL else "failed"
-    reason = "\n  ".join((f"backup {backup.id[:12]} {verdict}:", *failures_of(backup)))
+    ending = "is partial" if backup.outcome is BackupOutcome.PARTIAL else "failed"
+    reason = "\n  ".join((f"backup {backup.id[:12]} {ending}:", *failures_of(backup)))
     return status._replace(state=OperationState.FAILED, reason=reason)
 
 

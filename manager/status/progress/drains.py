@@ -14,8 +14,8 @@ from common.services.volume_labels import leaves_volumes
 from common.text.wording import and_more
 from manager.status.progress.kind import OperationKind, Query
 from manager.status.progress.volume_moves import progress_row, volumes_text
+from manager.store.decision import soonest
 from manager.store.state import State
-from manager.store.verdict import soonest
 from manager.store.watch import Changed
 from manager.volumes.claims import name_of_node
 from manager.volumes.problems import CopyState, copy_state, services_of

@@ -11,9 +11,9 @@ from common.model.service import Service
 from common.model.task import ReplaceReason, Task, TaskState, is_serving
 from common.operation import OperationState, Row, Status
 from common.text.wording import and_more
+from manager.orchestrator.slot_rollouts import deadline_after, deadline_of
 from manager.orchestrator.slots import ServiceView, Slot, age, by_number, has_failed
 from manager.orchestrator.tasks import configured_monitor_seconds, update_config
-from manager.orchestrator.trials import deadline_after, deadline_of
 from manager.status.progress.kind import OperationKind, Query
 from manager.store.state import State
 from manager.store.watch import Changed

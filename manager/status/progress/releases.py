@@ -20,14 +20,14 @@ from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import is_rollback
 from manager.orchestrator.convergence import Goal, moved_at, tasks_of_last_run
 from manager.orchestrator.dependencies import waits_for
-from manager.orchestrator.evidence import FOR_BASELINE, FOR_RESPONSES
+from manager.orchestrator.error_rate_check import FOR_BASELINE, FOR_RESPONSES
 from manager.orchestrator.slots import has_ended, is_running, is_unschedulable, is_wanted
 from manager.orchestrator.tasks import is_dirty
 from manager.services.stacks.outcome import goal_of, judge_member
 from manager.status.progress import runs, services
 from manager.status.progress.kind import Deployed, OperationKind, Query
+from manager.store.decision import soonest
 from manager.store.state import State
-from manager.store.verdict import soonest
 from manager.store.watch import Changed
 
 UNPLACED_SECONDS: Final = 60.0
@@ -56,13 +56,13 @@ def status(state: State, query: Query, now: float) -> Status:
         for member in sorted(release.members, key=lambda one: one.name)
     ]
     rows = {part.row.name: part.row for part in parts}
-    verdict, reason = services.STATES[release.outcome], release.reason
+    result, reason = services.STATES[release.outcome], release.reason
     if not is_closed:
-        verdict = _open_state(state, release, rows)
+        result = _open_state(state, release, rows)
         failures = (f"service {row.name}: {row.error}" for row in rows.values() if row.error)
-        reason = "" if verdict is OperationState.RUNNING else reason or next(failures, "")
+        reason = "" if result is OperationState.RUNNING else reason or next(failures, "")
     warnings = release.warnings
-    if verdict is not OperationState.RUNNING:  # only now are the images known
+    if result is not OperationState.RUNNING:  # only now are the images known
         for member in release.members:
             if service := state.services.get(member.service_id):
                 warnings += tuple(services.volume_warnings(state, service))
@@ -70,7 +70,7 @@ def status(state: State, query: Query, now: float) -> Status:
     return Status(
         "release",
         release.id,
-        verdict,
+        result,
         reason,
         rows=tuple(row for part in parts for row in (part.row, *part.details)),
         warnings=warnings,
@@ -131,32 +131,32 @@ class _Service:
     def part(self, query: Query, *, is_closed: bool) -> _Part:
         state, release, member = self._state, self._release, self._member
         service = state.services.get(member.service_id)
-        verdict, reason, look_again_at = self._verdict(service, is_closed=is_closed)
+        result, reason, look_again_at = self._result(service, is_closed=is_closed)
         if service is None:
-            return _Part(Row(member.name, "removed", verdict, error=reason))
+            return _Part(Row(member.name, "removed", result, error=reason))
         goal = goal_of(state, release, member, service)
-        text, progress, logs = self._progress(service, goal, verdict)
-        if verdict is OperationState.RUNNING and not (reason or release.is_rollback):
+        text, progress, logs = self._progress(service, goal, result)
+        if result is OperationState.RUNNING and not (reason or release.is_rollback):
             is_manual = service.rollout.promote_after_seconds is None
             if is_manual and services.has_ready_canaries(service, goal, progress):
-                verdict, text = OperationState.PAUSED, f"{text}, canaries ready"
+                result, text = OperationState.PAUSED, f"{text}, canaries ready"
             elif query.number("deadline") != 0 and (unplaced := self._unplaced(service)):
                 since = max(unplaced[0], member.submitted_at, moved_at(state, service, self._now))
                 if self._now < since + UNPLACED_SECONDS:
                     look_again_at = soonest(look_again_at, since + UNPLACED_SECONDS)
                 else:
-                    verdict = OperationState.FAILED
+                    result = OperationState.FAILED
                     reason = f"{unplaced[1]}, for {UNPLACED_SECONDS:g} seconds"
-        if verdict is OperationState.SUCCEEDED:
+        if result is OperationState.SUCCEEDED:
             text, logs = text + ", converged" * (service.job_status is None), ()
-        elif reason and verdict is not OperationState.RUNNING:
+        elif reason and result is not OperationState.RUNNING:
             text += ", failed"
-        row = Row(member.name, text, verdict, *progress[:2], error=reason, log_tasks=logs)
+        row = Row(member.name, text, result, *progress[:2], error=reason, log_tasks=logs)
         unfilled = (one for one in progress.details if one.state is OperationState.RUNNING)
         details = sorted(unfilled, key=lambda one: not one.error)[:DETAILS_MAX]
         return _Part(row, tuple(details), look_again_at)
 
-    def _verdict(
+    def _result(
         self, service: Service | None, *, is_closed: bool
     ) -> tuple[OperationState, str, float | None]:
         release, member = self._release, self._member
@@ -167,16 +167,16 @@ class _Service:
                 return OperationState.FAILED, stored, None
             is_good = services.STATES[release.outcome] is OperationState.SUCCEEDED
             return OperationState.SUCCEEDED if is_good else OperationState.SUPERSEDED, "", None
-        finding = judge_member(self._state, release, member, self._now)
-        if is_cause and finding.outcome is not Outcome.FAILED:  # it is being restarted
+        convergence = judge_member(self._state, release, member, self._now)
+        if is_cause and convergence.outcome is not Outcome.FAILED:  # it is being restarted
             return OperationState.FAILED, stored, None
-        if service is None or (release.is_atomic and finding.outcome is Outcome.FAILED):
-            return services.STATES[finding.outcome], finding.reason, None
+        if service is None or (release.is_atomic and convergence.outcome is Outcome.FAILED):
+            return services.STATES[convergence.outcome], convergence.reason, None
         goal = goal_of(self._state, release, member, service)
-        return *services.verdict_of(service, goal, finding), finding.look_again_at
+        return *services.result_of(service, goal, convergence), convergence.look_again_at
 
     def _progress(
-        self, service: Service, goal: Goal, verdict: OperationState
+        self, service: Service, goal: Goal, result: OperationState
     ) -> tuple[str, services.Progress, tuple[str, ...]]:
         """The text, the counts, and the tasks with relevant logs."""
         state, name, run = self._state, self._member.name, last_run(service)
@@ -191,7 +191,7 @@ class _Service:
             return text, services.Progress(0, 0, ()), ()
         tasks, has_succeeded = (
             tasks_of_last_run(state, service),
-            verdict is OperationState.SUCCEEDED,
+            result is OperationState.SUCCEEDED,
         )
         progress = services.run_progress(service, tasks, has_succeeded=has_succeeded)
         waiting = waits_for(service, state)

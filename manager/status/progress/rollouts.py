@@ -17,7 +17,7 @@ from common.services.revisions import (
 )
 from common.services.scaling import autoscale_of, is_asleep
 from manager.orchestrator.convergence import Goal, judge
-from manager.orchestrator.evidence import FOR_RESPONSES
+from manager.orchestrator.error_rate_check import FOR_RESPONSES
 from manager.status.progress import services
 from manager.status.progress.kind import Deployed, OperationKind, Query
 from manager.store.state import State
@@ -42,54 +42,52 @@ def status(state: State, query: Query, now: float) -> Status:
     )
     if (goal.revision or 0) > current_revision(service).number:
         return Status("rollout", service.id, OperationState.RUNNING)  # a stale read
-    finding = judge(state, service, goal, now)
-    verdict, reason = services.verdict_of(service, goal, finding)
+    convergence = judge(state, service, goal, now)
+    result, reason = services.result_of(service, goal, convergence)
     progress = services.replica_progress(state, service, goal, OVERALL, now)
     is_back = goal.revision is not None and is_rollback(service)
     is_replaced = goal.revision not in (None, current_revision(service).number)
     follows_load = autoscale_of(service.spec) or is_asleep(service)
     replicas = None if follows_load else query.number("replicas")
     if replicas not in (None, progress.total) and not is_replaced:
-        verdict = OperationState.SUPERSEDED
+        result = OperationState.SUPERSEDED
         reason = (
             f"another client changed the number of replicas from {replicas} to {progress.total}"
         )
     notes: tuple[str, ...] = ()
-    if verdict is OperationState.RUNNING and services.has_ready_canaries(service, goal, progress):
-        verdict, text = _at_canaries(service, is_goal=bool(query.number("canaries")))
-        reason, notes = (text, ()) if verdict is OperationState.SUCCEEDED else ("", (text,))
+    if result is OperationState.RUNNING and services.has_ready_canaries(service, goal, progress):
+        result, text = _at_canaries(service, is_goal=bool(query.number("canaries")))
+        reason, notes = (text, ()) if result is OperationState.SUCCEEDED else ("", (text,))
     warnings: tuple[str, ...] = ()
     if goal.revision is None and (rollout := _unfinished_rollout(service)):
-        if verdict is OperationState.SUCCEEDED:
+        if result is OperationState.SUCCEEDED:
             name = service.spec.name
             warnings = (f"service {name}: {rollout}; replicas may run an earlier revision",)
         elif reason:
             reason += f"; {rollout}"
     if goal.revision is not None:
-        warnings += tuple(_about_data(state, service, goal.revision, verdict))
-    if verdict is OperationState.SUCCEEDED:
+        warnings += tuple(_about_data(state, service, goal.revision, result))
+    if result is OperationState.SUCCEEDED:
         warnings += services.error_rate_warnings(service, query.since)
     text = f"{'rolling back update: ' * is_back}{progress.done} out of {progress.total} tasks"
     logs = services.log_tasks(services.troubled_tasks(state, service, goal))
-    overall = Row(OVERALL, text, verdict, progress.done, progress.total, log_tasks=logs)
+    overall = Row(OVERALL, text, result, progress.done, progress.total, log_tasks=logs)
     is_verifying = progress.done >= progress.total and not is_under_way(service)
-    verify = (_VERIFY,) if verdict is OperationState.RUNNING and is_verifying else ()
+    verify = (_VERIFY,) if result is OperationState.RUNNING and is_verifying else ()
     return Status(
         "rollout",
         service.id,
-        verdict,
+        result,
         reason,
         rows=(overall, *progress.details, *verify),
         warnings=warnings,
         notes=notes,
-        look_again_at=finding.look_again_at,
+        look_again_at=convergence.look_again_at,
     )
 
 
-def _about_data(
-    state: State, service: Service, revision: int, verdict: OperationState
-) -> list[str]:
-    if verdict is OperationState.SUCCEEDED:
+def _about_data(state: State, service: Service, revision: int, result: OperationState) -> list[str]:
+    if result is OperationState.SUCCEEDED:
         return services.volume_warnings(state, service)
     return [] if revision == current_revision(service).number else removed_standby_warnings(service)
 

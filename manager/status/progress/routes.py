@@ -17,7 +17,7 @@ WAIT_SECONDS: Final = 30.0
 WARNINGS_MAX: Final = 5
 
 
-class RouteVerdict(NamedTuple):
+class RouteReadiness(NamedTuple):
     """Without ``waits_for`` and ``failure``, the routes are served once the routers have the store's ``version``."""
 
     waits_for: str = ""
@@ -28,23 +28,23 @@ class RouteVerdict(NamedTuple):
 
 def judge_routes(
     state: State, services: Sequence[Service], sees: Sees, since: float, now: float
-) -> RouteVerdict:
+) -> RouteReadiness:
     """``state`` is not filtered; the texts name only services that the client ``sees``."""
     if conflict := next(iter(_conflicts(state, services, sees)), ""):
-        return RouteVerdict(failure=conflict)
+        return RouteReadiness(failure=conflict)
     nodes = selected_nodes(state)
     faults = {node_name(node): text for node in nodes if (text := fault_of(state, node, sees))}
     is_served = any(is_serving(state, node) for node in nodes)
     if not is_served and all(fault_of(state, node, sees) for node in nodes):
         causes = and_more([f"{name}: {text}" for name, text in sorted(faults.items())])
         cause = causes or "no node that is up satisfies the constraints for routers"
-        return RouteVerdict(failure=f"no node serves routes ({cause})")
+        return RouteReadiness(failure=f"no node serves routes ({cause})")
     missing = _without_certificate(state, services)
     if missing or not is_served:
         what = f"the certificate of {missing}" if missing else "a node to serve routes"
         if now >= max(since, *_changes(state, services)) + WAIT_SECONDS:
-            return RouteVerdict(failure=f"timed out waiting for {what}; see `swarmctl status`")
-        return RouteVerdict(waits_for=what)
+            return RouteReadiness(failure=f"timed out waiting for {what}; see `swarmctl status`")
+        return RouteReadiness(waits_for=what)
     hosts = {route.host for one in services for route in plain_routes(one.spec.labels)}
     stored = [state.route_hosts[name] for name in sorted(hosts)]
     warnings = [f"routes on node {name}: {text}" for name, text in sorted(faults.items())]
@@ -54,7 +54,7 @@ def judge_routes(
         if host.acme_thumbprint and host.certificate and host.certificate.source is Source.LOCAL
     )
     version = max(one.version for one in (*services, *stored))
-    return RouteVerdict(warnings=tuple(warnings[:WARNINGS_MAX]), version=version)
+    return RouteReadiness(warnings=tuple(warnings[:WARNINGS_MAX]), version=version)
 
 
 def _conflicts(state: State, services: Sequence[Service], sees: Sees) -> Iterable[str]:

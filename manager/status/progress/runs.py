@@ -44,31 +44,31 @@ def status(state: State, query: Query, now: float) -> Status:
         reason = f"the outcome of {title} is no longer stored"
         return Status("run", service.id, OperationState.SUPERSEDED, reason)
     tasks = [task for task in state.tasks_of_service(service.id) if is_of_run(task, run)]
-    verdict, reason, finding = services.STATES[run.outcome], _why_ended(name, run), PENDING
+    result, reason, convergence = services.STATES[run.outcome], _why_ended(name, run), PENDING
     notes: tuple[str, ...] = ()
     if run.outcome is Outcome.PENDING:
         notes = _troubles(state, service, tasks, now)
         # The orchestrator limits the other kinds of run by itself.
         is_unlimited = kind_of(service) is Kind.JOB and JOB_TIMEOUT.name not in service.spec.labels
         if is_unlimited and query.number("deadline") != 0:
-            finding = judge_run_progress(state, service, tasks, query.since, now)
-        if finding.outcome is Outcome.FAILED:
-            verdict = OperationState.FAILED
-            reason = f"{finding.reason}; run {run.number} of {name} continues in the background"
-    has_succeeded = verdict is OperationState.SUCCEEDED
+            convergence = judge_run_progress(state, service, tasks, query.since, now)
+        if convergence.outcome is Outcome.FAILED:
+            result = OperationState.FAILED
+            reason = f"{convergence.reason}; run {run.number} of {name} continues in the background"
+    has_succeeded = result is OperationState.SUCCEEDED
     done, total, _ = services.run_progress(service, tasks, has_succeeded=has_succeeded)
     logs = () if has_succeeded else log_tasks(run, tasks)
-    rows = [Row(OVERALL, f"{done} out of {total} complete", verdict, done, total, log_tasks=logs)]
-    if run is last_run(service) and verdict is OperationState.RUNNING:
+    rows = [Row(OVERALL, f"{done} out of {total} complete", result, done, total, log_tasks=logs)]
+    if run is last_run(service) and result is OperationState.RUNNING:
         rows.append(Row("active tasks", str(sum(map(is_running, tasks))), parent=OVERALL))
     return Status(
         "run",
         service.id,
-        verdict,
+        result,
         reason,
         rows=tuple(rows),
         notes=notes,
-        look_again_at=finding.look_again_at,
+        look_again_at=convergence.look_again_at,
     )
 
 

@@ -1,4 +1,4 @@
-"""Describes the verdict on a service as progress rows and a reason, for rollouts, runs and releases."""
+"""Describes the convergence of a service as progress rows and a reason, for rollouts, runs and releases."""
 
 from collections.abc import Iterable, Sequence
 from heapq import nlargest
@@ -17,7 +17,7 @@ from common.services.revisions import (
     revision_numbered,
 )
 from common.services.standby_labels import standby_seconds
-from manager.orchestrator.convergence import Finding, Goal, Replicas
+from manager.orchestrator.convergence import Convergence, Goal, Replicas
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.orchestrator.slots import age, has_failed, is_wanted
@@ -50,7 +50,7 @@ class Progress(NamedTuple):
 
 
 def affects_service(state: State, query: Query, changed: Changed) -> bool:
-    """Whether a change can alter the verdict on the queried service: all can, except those of unrelated services."""
+    """Whether a change can alter the result for the queried service: all can, except those of unrelated services."""
     item = changed.new or changed.old
     if not isinstance(item, Task | Service):
         return True
@@ -63,23 +63,23 @@ def _name_of(item: Task | Service) -> str:
     return item.service_name if isinstance(item, Task) else item.spec.name
 
 
-def verdict_of(service: Service, goal: Goal, finding: Finding) -> tuple[OperationState, str]:
+def result_of(service: Service, goal: Goal, convergence: Convergence) -> tuple[OperationState, str]:
     """The state and the reason. A failed revision is running, with its reason, until its rollback has ended."""
     current, update = current_revision(service), service.update_status
     if goal.revision is None or service.job_status is not None:
-        return STATES[finding.outcome], finding.reason
+        return STATES[convergence.outcome], convergence.reason
     if current.number != goal.revision:
         if is_rollback(service) and is_under_way(service) and current.number == goal.revision + 1:
             return OperationState.RUNNING, _why_replaced(service, goal.revision)
-        return STATES[finding.outcome], _why_replaced(service, goal.revision)
+        return STATES[convergence.outcome], _why_replaced(service, goal.revision)
     if update is not None and is_paused(service):
         what = "rollback" if is_rollback(service) else "update"
-        is_failed = finding.outcome is Outcome.FAILED
+        is_failed = convergence.outcome is Outcome.FAILED
         state = OperationState.FAILED if is_failed else OperationState.PAUSED
         return state, f"service {what} paused: {update.message}"
     if current.outcome is Outcome.FAILED:
-        return OperationState.FAILED, f"revision {current.number} failed: {finding.reason}"
-    return STATES[finding.outcome], finding.reason
+        return OperationState.FAILED, f"revision {current.number} failed: {convergence.reason}"
+    return STATES[convergence.outcome], convergence.reason
 
 
 def _why_replaced(service: Service, number: int) -> str:
@@ -112,7 +112,7 @@ def volume_warnings(state: State, service: Service) -> list[str]:
 
 
 def error_rate_warnings(service: Service, since: float) -> tuple[str, ...]:
-    """For an update that has completed without a verdict. A later deploy that updates nothing does not repeat it."""
+    """For an update whose error-rate check had no result. A later deploy that updates nothing does not repeat it."""
     why, update = service.rollout.why_not_judged, service.update_status
     if not why or update is None or update.completed_at < since:
         return ()

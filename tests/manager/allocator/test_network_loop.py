@@ -71,10 +71,10 @@ def test_subnets_of_the_pools_leave_the_nodes_own_addresses_alone() -> None:
 def test_two_decided_before_either_is_stored_get_different_ones() -> None:
     state = state_of([CLUSTER, waiting("a"), waiting("b")])
     loop = begun(state)
-    verdicts = [loop.reconcile(state, key, NOW, numbered_ids()) for key in ("a", "b")]
-    assert loop.reconcile(state, "a", NOW, numbered_ids()) == verdicts[0]
-    for verdict in verdicts:
-        applied(state, verdict.changes)
+    decisions = [loop.reconcile(state, key, NOW, numbered_ids()) for key in ("a", "b")]
+    assert loop.reconcile(state, "a", NOW, numbered_ids()) == decisions[0]
+    for decision in decisions:
+        applied(state, decision.changes)
     assert [subnet_of(state, "a"), subnet_of(state, "b")] == ["10.0.0.0/24", "10.0.1.0/24"]
 
 

@@ -29,12 +29,12 @@ def test_each_node_gets_the_next_number_once() -> None:
 
 def test_two_decided_before_either_is_stored_get_different_ones() -> None:
     state, loop = state_of([node("a"), node("b")]), NodeNumberLoop()
-    verdicts = [loop.reconcile(state, key, NOW, numbered_ids()) for key in "ab"]
-    assert loop.reconcile(state, "a", NOW, numbered_ids()) == verdicts[0]
+    decisions = [loop.reconcile(state, key, NOW, numbered_ids()) for key in "ab"]
+    assert loop.reconcile(state, "a", NOW, numbered_ids()) == decisions[0]
     loop.keys(state)
-    assert loop.reconcile(state, "b", NOW, numbered_ids()) == verdicts[1]
-    for verdict in verdicts:
-        applied(state, verdict.changes)
+    assert loop.reconcile(state, "b", NOW, numbered_ids()) == decisions[1]
+    for decision in decisions:
+        applied(state, decision.changes)
     assert [one.number for one in state.nodes.values()] == [1, 2]
 
 

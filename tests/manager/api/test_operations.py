@@ -125,7 +125,7 @@ async def test_a_deadline_ends_the_wait_without_a_change(rollout):
     assert (await request)["Reason"].startswith("no progress for 10 seconds")
 
 
-async def test_a_manager_that_was_cut_off_meanwhile_gives_no_verdict(rollout, monkeypatch):
+async def test_a_manager_that_was_cut_off_meanwhile_gives_no_result(rollout, monkeypatch):
     async def no_leader():
         raise NoLeaderError
 

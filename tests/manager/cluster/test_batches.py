@@ -12,21 +12,21 @@ def sizes(batches: Batches[str]) -> list[tuple[list[str], int]]:
     return [(batch.keys, len(batch.changes)) for batch in batches.full]
 
 
-def test_small_verdicts_share_an_entry() -> None:
+def test_small_decisions_share_an_entry() -> None:
     batches: Batches[str] = Batches()
     batches.add("a", changes(3))
     batches.add("b", changes(4))
     assert sizes(batches) == [(["a", "b"], 7)]
 
 
-def test_a_verdict_that_fits_is_not_torn() -> None:
+def test_a_decision_that_fits_is_not_torn() -> None:
     batches: Batches[str] = Batches()
     batches.add("a", changes(MAX_CHANGES_PER_ENTRY - 1))
     batches.add("b", changes(2))
     assert sizes(batches) == [(["a"], MAX_CHANGES_PER_ENTRY - 1), (["b"], 2)]
 
 
-def test_a_large_verdict_is_split() -> None:
+def test_a_large_decision_is_split() -> None:
     batches: Batches[str] = Batches()
     batches.add("a", changes(2 * MAX_CHANGES_PER_ENTRY + 1))
     assert [count for _, count in sizes(batches)] == [200, 200, 1]

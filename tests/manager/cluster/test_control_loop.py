@@ -11,9 +11,9 @@ from common.model.node import NodeSpec
 from common.model.service import Service
 from manager.cluster.control_loop import BACKOFF_SECONDS_MAX, run_together
 from manager.store.changes import Change, Create, Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store, memory_store
-from manager.store.verdict import NewId, Verdict
 from manager.store.watch import WATCH_BACKLOG_MAX, Changed
 from tests.support.builders import node, numbered_ids, service
 from tests.support.fake_clock import FakeClock
@@ -23,7 +23,7 @@ from tests.support.fake_clock import FakeClock
 class Probe:
     """A loop over services that does what a test puts into it."""
 
-    verdicts: dict[str, list[Verdict | Exception]] = field(default_factory=dict)
+    decisions: dict[str, list[Decision | Exception]] = field(default_factory=dict)
     looks: list[tuple[str, float]] = field(default_factory=list)
     name: str = "probe"
     kinds: tuple[type[Service]] = (Service,)
@@ -35,13 +35,13 @@ class Probe:
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         return (changed.new.id,) if isinstance(changed.new, Service) else ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         self.looks.append((key, now))
-        planned = self.verdicts.get(key)
-        verdict = planned.pop(0) if planned else Verdict()
-        if isinstance(verdict, Exception):
-            raise verdict
-        return verdict
+        planned = self.decisions.get(key)
+        decision = planned.pop(0) if planned else Decision()
+        if isinstance(decision, Exception):
+            raise decision
+        return decision
 
 
 @asynccontextmanager
@@ -80,7 +80,7 @@ async def test_at_the_start_every_key_is_looked_at() -> None:
 
 
 async def test_it_looks_again_when_the_decision_says_so() -> None:
-    probe = Probe({"web": [Verdict(look_again_at=1_025.0)]})
+    probe = Probe({"web": [Decision(look_again_at=1_025.0)]})
     async with running(probe) as (store, clock):
         await store.propose([create()])
         await clock.advance(60)
@@ -88,7 +88,7 @@ async def test_it_looks_again_when_the_decision_says_so() -> None:
 
 
 async def test_a_later_decision_takes_an_earlier_reminder_back() -> None:
-    probe = Probe({"web": [Verdict(look_again_at=1_025.0), Verdict()]})
+    probe = Probe({"web": [Decision(look_again_at=1_025.0), Decision()]})
     async with running(probe) as (store, clock):
         await store.propose([create()])
         await clock.advance(1)
@@ -98,26 +98,26 @@ async def test_a_later_decision_takes_an_earlier_reminder_back() -> None:
 
 
 async def test_changes_are_proposed() -> None:
-    probe = Probe({"web": [Verdict(changes=(Create(object=node("made")),))]})
+    probe = Probe({"web": [Decision(changes=(Create(object=node("made")),))]})
     async with running(probe) as (store, clock):
         await store.propose([create()])
         await clock.advance(0)
         assert "made" in store.state.nodes
 
 
-async def test_a_verdict_larger_than_an_entry_is_split() -> None:
+async def test_a_decision_larger_than_an_entry_is_split() -> None:
     many = tuple(Create(object=node(f"n{n}")) for n in range(3 * MAX_CHANGES_PER_ENTRY + 1))
-    probe = Probe({"web": [Verdict(changes=many)]})
+    probe = Probe({"web": [Decision(changes=many)]})
     async with running(probe) as (store, clock):
         await store.propose([create()])
         await clock.advance(0)
         assert len(store.state.nodes) == len(many)
 
 
-async def test_a_verdict_with_more_bytes_than_an_entry_is_split() -> None:
+async def test_a_decision_with_more_bytes_than_an_entry_is_split() -> None:
     spec = NodeSpec(labels={"large": "x" * 900_000})
     many = tuple(Create(object=replace(node(f"n{n}"), spec=spec)) for n in range(10))
-    probe = Probe({"web": [Verdict(changes=many)]})
+    probe = Probe({"web": [Decision(changes=many)]})
     async with running(probe) as (store, clock):
         await store.propose([create()])
         await clock.advance(0)
@@ -127,7 +127,7 @@ async def test_a_verdict_with_more_bytes_than_an_entry_is_split() -> None:
 async def test_a_stale_proposal_is_decided_again_and_holds_up_no_other() -> None:
     stale: Change = Update(object=replace(service(name="a"), version=999))
     good: Change = Create(object=node("made"))
-    probe = Probe({"a": [Verdict(changes=(stale,))], "b": [Verdict(changes=(good,))] * 2})
+    probe = Probe({"a": [Decision(changes=(stale,))], "b": [Decision(changes=(good,))] * 2})
     async with running(probe) as (store, clock):
         await store.propose([create("a"), create("b")])
         await clock.advance(0)
@@ -137,7 +137,7 @@ async def test_a_stale_proposal_is_decided_again_and_holds_up_no_other() -> None
 
 async def test_a_refused_proposal_is_tried_again_after_a_growing_pause() -> None:
     taken: Change = Create(object=node("taken"))
-    probe = Probe({"web": [Verdict(changes=(taken,))] * 100})
+    probe = Probe({"web": [Decision(changes=(taken,))] * 100})
     async with running(probe) as (store, clock):
         await store.propose([Create(object=node("taken")), create()])
         await clock.advance(60)
@@ -150,7 +150,7 @@ async def test_a_refused_proposal_is_tried_again_after_a_growing_pause() -> None
 async def test_a_decision_that_fails_holds_up_no_other_and_is_tried_again(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    probe = Probe({"a": [ValueError("no"), Verdict()]})
+    probe = Probe({"a": [ValueError("no"), Decision()]})
     async with running(probe) as (store, clock):
         await store.propose([create("a"), create("b")])
         await clock.advance(1)
@@ -159,7 +159,7 @@ async def test_a_decision_that_fails_holds_up_no_other_and_is_tried_again(
 
 
 async def test_a_decision_that_never_rests_does_not_eat_the_processor() -> None:
-    probe = Probe({"web": [Verdict(look_again_at=0.0)] * 10_000})
+    probe = Probe({"web": [Decision(look_again_at=0.0)] * 10_000})
     async with running(probe) as (store, clock):
         await store.propose([create()])
         await clock.advance(1)
@@ -195,11 +195,11 @@ async def test_changes_gather_for_a_loop_that_may_wait() -> None:
 
 async def test_what_was_decided_in_a_reign_that_is_over_comes_to_nothing() -> None:
     """The changes of this loop name no version: only the reign tells that another leader may have made the same."""
-    decided = [Verdict(changes=(create(name),)) for name in ("made", "late")]
+    decided = [Decision(changes=(create(name),)) for name in ("made", "late")]
     clock, rng = FakeClock(), random.Random(1)
     store = memory_store(clock, rng)
     await store.propose([create("web")])
-    probe = Probe({"web": [*decided, Verdict(), Verdict()]})
+    probe = Probe({"web": [*decided, Decision(), Decision()]})
     async with asyncio.TaskGroup() as group:
         loop = group.create_task(
             run_together([probe], await store.begin_epoch(), clock, numbered_ids())

@@ -24,8 +24,8 @@ from manager.orchestrator.service_loop import ServiceLoop
 from manager.orchestrator.slots import ServiceView
 from manager.scheduler.scheduler import EXAMINED_MAX, Scheduler
 from manager.store.changes import AllocateTask, Create
+from manager.store.decision import INLINE_TASKS_MAX, Decision, Deferred
 from manager.store.indexes import TRACKED_TASKS_MAX
-from manager.store.verdict import INLINE_TASKS_MAX, Deferred, Verdict
 from manager.store.watch import Changed
 from manager.volumes import adoption
 from manager.volumes.loops import AdoptionLoop
@@ -54,7 +54,7 @@ def tasks(count: int, state: TaskState = TaskState.NEW, **fields: object) -> lis
 @pytest.mark.parametrize("fields", LARGE.values(), ids=LARGE)
 async def test_entries_and_messages_hold_few_large_tasks(fields):
     large = tasks(9, **fields)
-    probe = Probe({"web": [Verdict(changes=tuple(Create(object=task) for task in large))]})
+    probe = Probe({"web": [Decision(changes=tuple(Create(object=task) for task in large))]})
     async with running(probe) as (store, clock), store.watch(Task) as watch:
         await store.propose([create()])
         await clock.advance(0)
@@ -63,7 +63,7 @@ async def test_entries_and_messages_hold_few_large_tasks(fields):
 
 
 async def test_large_tasks_of_several_services_do_not_add_up_in_one_entry():
-    large = {task.id: [Verdict(changes=(Create(object=task),))] for task in tasks(9, ports=PORTS)}
+    large = {task.id: [Decision(changes=(Create(object=task),))] for task in tasks(9, ports=PORTS)}
     async with running(Probe(large)) as (store, clock), store.watch(Task) as watch:
         await store.propose([create(name) for name in large])
         await clock.advance(0)
@@ -74,7 +74,7 @@ async def test_an_entry_allocates_many_ports_to_few_tasks():
     async with running(probe := Probe()) as (store, clock):
         basis = await store.propose([Create(object=task) for task in tasks(5)])
         changes = (AllocateTask(task_id=one.id, basis=basis, ports=PORTS) for one in tasks(5))
-        probe.verdicts["web"] = [Verdict(changes=tuple(changes))]
+        probe.decisions["web"] = [Decision(changes=tuple(changes))]
         async with store.watch(Task) as watch:
             await store.propose([create()])
             await clock.advance(0)
@@ -156,7 +156,7 @@ def test_decisions_about_many_volumes_are_deferred_and_read_a_copy():
         loop.reconcile(state, "db", NOW, numbered_ids()) for loop in (ServiceLoop(), AdoptionLoop())
     ]
     state.put(20, tuple(Changed(one, None) for one in (elsewhere, *many)))
-    assert all(verdict.changes for verdict in expected)
+    assert all(decision.changes for decision in expected)
     assert [one.decide() for one in deferred] == expected
 
 
@@ -185,7 +185,7 @@ def test_long_lists_of_strings_are_decoded_in_few_steps_and_still_checked():
 
 async def test_the_loop_runs_during_a_deferred_decision_and_commits_it_before_the_next():
     may_end = threading.Event()
-    verdict = Verdict(changes=(Create(object=tasks(1)[0]),))
+    decision = Decision(changes=(Create(object=tasks(1)[0]),))
     known: list[int] = []
 
     class Counting(Probe):
@@ -193,7 +193,7 @@ async def test_the_loop_runs_during_a_deferred_decision_and_commits_it_before_th
             known.append(len(state.tasks))
             return super().reconcile(state, key, now, new_id)
 
-    probe = Counting({"web": [Deferred(lambda: may_end.wait(10) and verdict)]})
+    probe = Counting({"web": [Deferred(lambda: may_end.wait(10) and decision)]})
     async with running(probe) as (store, clock), store.watch(Service) as watch:
         await store.propose([create()])
         await clock.advance(0)

@@ -358,7 +358,7 @@ async def test_an_agent_that_does_not_wait_for_the_acknowledgement_is_cut_off(
             await agent.hear()
 
 
-async def test_a_verdict_of_a_manager_is_told(world: World) -> None:
+async def test_a_decision_of_a_manager_is_told(world: World) -> None:
     async with world.leading():
         agent = await world.open()
         await agent.report(1, ("a", TaskState.RUNNING))

@@ -242,10 +242,10 @@ def test_a_new_leader_waits_for_the_node_that_has_the_image() -> None:
     async def test(swarm: Swarm) -> None:
         await swarm.leader.lead()
         swarm.connect("m1")
-        finding = asyncio.ensure_future(swarm.find_for_task("m1"))
+        lookup = asyncio.ensure_future(swarm.find_for_task("m1"))
         await asyncio.sleep(UNHEARD_SECONDS_MAX - 1)
         swarm.connect("w1", V1)
-        assert (await finding).digest == V1.manifest
+        assert (await lookup).digest == V1.manifest
 
     for image in ("app:1", f"app:1@{V1.manifest}"):
         Swarm(*with_tasks(service(image=image))).run(test)

@@ -33,7 +33,7 @@ CASES = {
 
 
 @pytest.mark.parametrize(("intervals", "expected"), CASES.values(), ids=CASES)
-def test_verdict(intervals, expected):
+def test_result(intervals, expected):
     found = compare(intervals)
     assert (found.fails(LIMIT), found.passes(LIMIT)) == (expected == "fails", expected == "passes")
 

@@ -39,9 +39,9 @@ CASES: dict[str, tuple[list[Task], float, list[str], float | None]] = {
 def test_gives_up(
     tasks: list[Task], silent: float, given_up: list[str], again: float | None
 ) -> None:
-    verdict = decide(SilentNode(node=DOWN, tasks=tasks, silent_seconds=silent), NOW)
-    assert verdict.look_again_at == (None if again is None else pytest.approx(again))
-    found = [change for change in verdict.changes if isinstance(change, ObserveTask)]
+    decision = decide(SilentNode(node=DOWN, tasks=tasks, silent_seconds=silent), NOW)
+    assert decision.look_again_at == (None if again is None else pytest.approx(again))
+    found = [change for change in decision.changes if isinstance(change, ObserveTask)]
     assert [change.task_id for change in found] == given_up
     assert all(change.status.state is TaskState.ORPHANED for change in found)
 

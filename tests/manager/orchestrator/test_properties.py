@@ -16,14 +16,14 @@ from manager.orchestrator.restart import is_settled
 from manager.orchestrator.slots import ServiceView, by_number, has_ended
 from manager.orchestrator.task_reaper import HistoryView
 from manager.store.changes import Create, Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
 from tests.support import builders
 from tests.support.builders import NOW, applied, numbered_ids, state_of
 from tests.support.clusters import clusters
 
 Cluster = tuple[Service, list[Task], list[Node]]
-Decide = Callable[[State], Verdict]
+Decide = Callable[[State], Decision]
 ROUNDS_MAX = 8
 EXAMPLES = settings(max_examples=50, deadline=None)
 
@@ -33,21 +33,21 @@ def settled(cluster: Cluster, decide: Decide) -> State:
     service, tasks, nodes = cluster
     state = state_of([service, *tasks, *nodes])
     for _ in range(ROUNDS_MAX):
-        verdict = decide(state)
-        applied(state, verdict.changes)
+        decision = decide(state)
+        applied(state, decision.changes)
         again = decide(state)
         if not again.changes:
             assert again.look_again_at is None or again.look_again_at > NOW, "it never rests"
             return state
-        expects_more = any(isinstance(change, Update) for change in verdict.changes) or (
-            verdict.look_again_at is not None and verdict.look_again_at <= NOW
+        expects_more = any(isinstance(change, Update) for change in decision.changes) or (
+            decision.look_again_at is not None and decision.look_again_at <= NOW
         )
-        assert expects_more, f"decided {verdict}, then {again}"
+        assert expects_more, f"decided {decision}, then {again}"
     raise AssertionError("it never settles")
 
 
 def deciding(new_id: NewId) -> Decide:
-    def decide(state: State) -> Verdict:
+    def decide(state: State) -> Decision:
         view = ServiceView(
             service=state.services["web"], tasks=state.tasks_of_service("web"), nodes=state.nodes
         )
@@ -57,7 +57,7 @@ def deciding(new_id: NewId) -> Decide:
 
 
 def deciding_globally(new_id: NewId) -> Decide:
-    def decide(state: State) -> Verdict:
+    def decide(state: State) -> Decision:
         view = ServiceView(
             service=state.services["web"],
             tasks=state.tasks_of_service("web"),
@@ -95,10 +95,10 @@ def test_as_many_slots_count_as_there_are_replicas(cluster: Cluster) -> None:
 @given(clusters())
 def test_no_slot_gets_two_new_tasks_in_one_look(cluster: Cluster) -> None:
     service, tasks, nodes = cluster
-    verdict = deciding(numbered_ids())(state_of([service, *tasks, *nodes]))
+    decision = deciding(numbered_ids())(state_of([service, *tasks, *nodes]))
     made = Counter(
         change.object.slot
-        for change in verdict.changes
+        for change in decision.changes
         if isinstance(change, Create) and isinstance(change.object, Task)
     )
     assert all(count == 1 for count in made.values())
@@ -115,7 +115,7 @@ def test_at_most_one_new_and_one_old_task_are_wanted_in_a_slot(cluster: Cluster)
 @EXAMPLES
 @given(clusters())
 def test_history_decided_again_changes_nothing(cluster: Cluster) -> None:
-    def decide(state: State) -> Verdict:
+    def decide(state: State) -> Decision:
         tasks = state.tasks_of_service("web")
         service = state.services["web"]
         view = HistoryView(service=service, tasks=list(tasks), nodes=state.nodes, limit=2)
@@ -188,7 +188,7 @@ def test_forgetting_does_not_change_what_the_orchestrator_decides(cluster: Clust
 @EXAMPLES
 @given(clusters())
 def test_enforced_constraints_decided_again_change_nothing(cluster: Cluster) -> None:
-    def decide(state: State) -> Verdict:
+    def decide(state: State) -> Decision:
         changes = [
             change
             for node in state.nodes.values()
@@ -198,6 +198,6 @@ def test_enforced_constraints_decided_again_change_nothing(cluster: Cluster) -> 
                 )
             ).changes
         ]
-        return Verdict(changes=tuple(changes))
+        return Decision(changes=tuple(changes))
 
     settled(cluster, decide)

@@ -156,9 +156,9 @@ class Clients:
 
     def check_history(self) -> None:
         """What all clients saw, by a search that knows nothing of the log: in doubt it passes."""
-        verdict = check(self.history, steps_max=STEPS_MAX)
-        if verdict.outcome is Outcome.NOT_LINEARIZABLE:
-            self.world.invariants.wrong(str(verdict))
+        result = check(self.history, steps_max=STEPS_MAX)
+        if result.outcome is Outcome.NOT_LINEARIZABLE:
+            self.world.invariants.wrong(str(result))
 
     def _note(self, key: str, action: Action, called: float, returned: float | None) -> None:
         self.history.append(

@@ -30,7 +30,7 @@ CASES: dict[str, tuple[Mapping[str, Task], Mapping[str, Task | None], Plan]] = {
         {"t": task()},
         Plan(change=(STOPPING,)),
     ),
-    "hears of a manager's verdict": ({"t": GIVEN_UP}, {"t": task()}, Plan(change=(GIVEN_UP,))),
+    "hears of a manager's decision": ({"t": GIVEN_UP}, {"t": task()}, Plan(change=(GIVEN_UP,))),
     "does not listen to its own echo": (
         {"t": task(state=TaskState.RUNNING)},
         {"t": task()},

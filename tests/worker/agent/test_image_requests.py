@@ -140,7 +140,7 @@ async def test_a_question_gets_its_own_answer(agent: Agent) -> None:
 
 async def test_an_image_may_be_pulled_by_name_until_the_pull_is_over(agent: Agent) -> None:
     async with agent.session() as manager:
-        finding = asyncio.ensure_future(
+        lookup = asyncio.ensure_future(
             agent.requests.find_named("web:1", "secret", pull_id="p1", manifest="sha256:b")
         )
         asked = await manager.receive()
@@ -153,7 +153,7 @@ async def test_an_image_may_be_pulled_by_name_until_the_pull_is_over(agent: Agen
         )
         assert asked == expected
         agent.requests.handle(ImageFound(request_id=asked.request_id, digest="sha256:b"))
-        assert (await finding).digest == "sha256:b"
+        assert (await lookup).digest == "sha256:b"
         agent.requests.end_pull("p1")
         assert await manager.receive() == PullEnded(pull_id="p1")
 
@@ -174,28 +174,28 @@ async def test_without_a_manager_a_name_is_not_waited_for(agent: Agent) -> None:
 
 async def test_a_manager_that_does_not_answer_is_given_up(agent: Agent) -> None:
     async with agent.session():
-        finding = asyncio.ensure_future(agent.requests.find_image("t1"))
+        lookup = asyncio.ensure_future(agent.requests.find_image("t1"))
         serving = asyncio.ensure_future(agent.requests.may_serve("n3", "sha256:b"))
         await agent.clock.advance(ANSWER_SECONDS_MAX)
         assert await serving is False
-        assert not finding.done()
+        assert not lookup.done()
 
         await agent.clock.advance(FIND_SECONDS_MAX)
 
         with pytest.raises(UnavailableError, match="timed out waiting"):
-            await finding
+            await lookup
 
 
 async def test_a_question_goes_on_to_the_next_leader(agent: Agent) -> None:
     async with agent.session() as former:
-        finding = asyncio.ensure_future(agent.requests.find_image("t1"))
+        lookup = asyncio.ensure_future(agent.requests.find_image("t1"))
         asked = await former.receive()
     await agent.clock.advance(SESSION_SECONDS_MAX - 1)
 
     async with agent.session() as manager:
         assert await manager.receive() == asked
         agent.requests.handle(ImageFound(request_id=asked.request_id, digest="sha256:c"))
-        assert (await finding).digest == "sha256:c"
+        assert (await lookup).digest == "sha256:c"
 
 
 async def test_without_a_manager_nothing_waits_for_long(agent: Agent) -> None:
@@ -234,7 +234,7 @@ async def test_questions_without_an_answer_are_few(agent: Agent) -> None:
 
 async def test_answers_that_nobody_waits_for_are_dropped(agent: Agent) -> None:
     async with agent.session() as manager:
-        finding = asyncio.ensure_future(agent.requests.find_image("t1"))
+        lookup = asyncio.ensure_future(agent.requests.find_image("t1"))
         asked = await manager.receive()
 
         for number in range(1000):
@@ -242,18 +242,18 @@ async def test_answers_that_nobody_waits_for_are_dropped(agent: Agent) -> None:
         for digest in ("sha256:first", "sha256:second"):
             agent.requests.handle(ImageFound(request_id=asked.request_id, digest=digest))
 
-        assert (await finding).digest == "sha256:first"
+        assert (await lookup).digest == "sha256:first"
 
 
 async def test_an_answer_of_another_kind_is_refused(agent: Agent) -> None:
     async with agent.session() as manager:
-        finding = asyncio.ensure_future(agent.requests.find_image("t1"))
+        lookup = asyncio.ensure_future(agent.requests.find_image("t1"))
         asked = await manager.receive()
 
         agent.requests.handle(ServeDecision(request_id=asked.request_id, may=True))
 
         with pytest.raises(UnavailableError, match="unexpected response"):
-            await finding
+            await lookup
 
 
 # ------------------------------------------------------------------------------- what is told

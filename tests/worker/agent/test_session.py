@@ -164,10 +164,10 @@ async def test_images_are_told_and_asked_for_where_the_manager_knows_of_that(wor
     requests = world.image_requests
     async with world.running():
         await world.say(replace(OPENED, protocol=PROTOCOL_OF_IMAGES))
-        finding = asyncio.ensure_future(requests.find_image("t1"))
+        lookup = asyncio.ensure_future(requests.find_image("t1"))
         (asked,) = await world.heard()
         await world.say(ImageFound(request_id=asked.request_id, digest="sha256:a"))
-        assert (await finding).digest == "sha256:a"
+        assert (await lookup).digest == "sha256:a"
 
 
 async def test_a_manager_of_a_former_release_is_not_asked_for_images(world: World) -> None:

@@ -339,9 +339,9 @@ def test_the_grace_is_the_one_the_container_was_made_with() -> None:
     assert decision == Stop(container_id="c1", grace_seconds=0.5)
 
 
-@pytest.mark.parametrize("verdict", [TaskState.REJECTED, TaskState.ORPHANED])
-def test_a_task_that_a_manager_gave_up_is_stopped(verdict: TaskState) -> None:
-    given_up = replace(task(), status=status(verdict))
+@pytest.mark.parametrize("final_state", [TaskState.REJECTED, TaskState.ORPHANED])
+def test_a_task_that_a_manager_gave_up_is_stopped(final_state: TaskState) -> None:
+    given_up = replace(task(), status=status(final_state))
     before = TaskView(task=given_up, status=status(TaskState.RUNNING), container=RUNNING, now=NOW)
     assert decide(before) == STOP
     after = replace(before, container=container(ContainerState.EXITED))

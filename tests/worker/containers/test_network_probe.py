@@ -5,10 +5,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.services.health_probes import ProbeTarget
-from worker.containers.health import OUTPUT_BYTES_MAX, request_of, verdict_of
+from worker.containers.health import OUTPUT_BYTES_MAX, request_of, result_of
 from worker.runtime.bundle import ExecResult
 
-VERDICTS = {
+RESULTS = {
     "200": (b"HTTP/1.1 200 OK\r\n\r\n", ExecResult(code=0, output=b"HTTP/1.1 200 OK")),
     "its words are kept": (
         b"HTTP/1.0 503 Busy\r\nA: b\r\n\r\nno database",
@@ -30,19 +30,19 @@ VERDICTS = {
 }
 
 
-@pytest.mark.parametrize("name", VERDICTS)
-def test_verdict(name: str) -> None:
-    answer, expected = VERDICTS[name]
+@pytest.mark.parametrize("name", RESULTS)
+def test_result(name: str) -> None:
+    answer, expected = RESULTS[name]
 
-    assert verdict_of(answer) == expected
+    assert result_of(answer) == expected
 
 
 @given(answer=st.binary(max_size=3 * OUTPUT_BYTES_MAX))
-def test_any_answer_has_a_verdict_of_bounded_size(answer: bytes) -> None:
-    verdict = verdict_of(answer)
+def test_any_answer_has_a_result_of_bounded_size(answer: bytes) -> None:
+    result = result_of(answer)
 
-    assert verdict.code in (0, 1)
-    assert len(verdict.output) <= OUTPUT_BYTES_MAX + len("no answer of HTTP: ")
+    assert result.code in (0, 1)
+    assert len(result.output) <= OUTPUT_BYTES_MAX + len("no answer of HTTP: ")
 
 
 def test_a_request() -> None:

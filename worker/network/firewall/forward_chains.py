@@ -135,11 +135,11 @@ def drops_by_default(chain: ForwardChain, rules_of: RulesOf, *, ours: bool = Fal
         rules_of: asked for this chain, and for those that it jumps to without a condition.
         ours: whether our own chain counts, which accepts containers' packets.
     """
-    verdict = _verdict(chain.name, rules_of, ours=ours, jumps=0)
-    return chain.drops if verdict is None else verdict == "drop"
+    action = _action(chain.name, rules_of, ours=ours, jumps=0)
+    return chain.drops if action is None else action == "drop"
 
 
-def _verdict(name: str, rules_of: RulesOf, *, ours: bool, jumps: int) -> str | None:
+def _action(name: str, rules_of: RulesOf, *, ours: bool, jumps: int) -> str | None:
     for rule in rules_of(name):
         kind, target = _unconditional(rule)
         if kind in ("accept", "drop"):
@@ -149,14 +149,14 @@ def _verdict(name: str, rules_of: RulesOf, *, ours: bool, jumps: int) -> str | N
         if target == CHAIN and ours:
             return "accept"
         if target and target != CHAIN and jumps < JUMPS_MAX:
-            verdict = _verdict(target, rules_of, ours=ours, jumps=jumps + 1)
-            if verdict is not None or kind == "goto":
-                return verdict
+            action = _action(target, rules_of, ours=ours, jumps=jumps + 1)
+            if action is not None or kind == "goto":
+                return action
     return None
 
 
 def _unconditional(rule: Rule) -> tuple[str, str]:
-    """The verdict of a rule without conditions, and the chain that it jumps to; "" if it has conditions."""
+    """The action of a rule without conditions, and the chain that it jumps to; "" if it has conditions."""
     kind, target = "", ""
     for part in rule.get("expr", ()):
         key = next(iter(part), "")

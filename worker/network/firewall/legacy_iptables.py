@@ -21,7 +21,7 @@ PROGRAM_SECONDS_MAX = 10
 ERROR_CHARACTERS_MAX = 500
 _PROC = Path("/proc/thread-self/net")
 _PROGRAMS = {"ip": "iptables-legacy", "ip6": "ip6tables-legacy"}
-_VERDICTS = {"ACCEPT": "accept", "DROP": "drop", "REJECT": "reject", "RETURN": "return"}
+_ACTIONS = {"ACCEPT": "accept", "DROP": "drop", "REJECT": "reject", "RETURN": "return"}
 _CONDITION: Mapping[str, object] = {"match": {"left": {}, "right": None}}
 
 
@@ -119,16 +119,16 @@ def _rule(line: str, listing: Sequence[str]) -> Rule:
                 key = {"-i": "iifname", "-o": "oifname"}[word]
                 parts.append({"match": {"left": {"meta": {"key": key}}, "right": next(words)}})
             case "-j" | "-g":
-                parts += _verdict(next(words), {"-j": "jump", "-g": "goto"}[word], listing)
+                parts += _action(next(words), {"-j": "jump", "-g": "goto"}[word], listing)
                 break  # What follows are the target's own options.
             case _:
                 parts.append(_CONDITION)
     return {"expr": parts}
 
 
-def _verdict(target: str, kind: str, listing: Sequence[str]) -> Sequence[Mapping[str, object]]:
-    if target in _VERDICTS:
-        return [{_VERDICTS[target]: None}]
+def _action(target: str, kind: str, listing: Sequence[str]) -> Sequence[Mapping[str, object]]:
+    if target in _ACTIONS:
+        return [{_ACTIONS[target]: None}]
     return [{kind: {"target": target}}] if f"-N {target}" in listing else []
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from cli.swarmctl.compose.deploy import in_order
-from cli.swarmctl.compose.faults import FINDINGS_MAX, FaultyFileError
+from cli.swarmctl.compose.faults import DIAGNOSTICS_MAX, FaultyFileError
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
 
@@ -65,7 +65,7 @@ EXPLOSIVE = {
         + "".join(f"  c{n}: {{file: long}}\n" for n in range(100)),
         "total size exceeds",
     ),
-    "many unknown keys": (services(2000, "imagee{n}: a"), f"and {FINDINGS_MAX - 50} more"),
+    "many unknown keys": (services(2000, "imagee{n}: a"), f"and {DIAGNOSTICS_MAX - 50} more"),
     "builds that need each other": (
         f"services: {{a: {BUILD % 'b'}, b: {BUILD % 'a'}}}",
         "dependency cycle detected: a -> b -> a",

@@ -40,7 +40,7 @@ CASES = {
     "another node's task is not": (task(node="n2"), None, ""),
     "what the agent itself reported is not told back": (task(state=TaskState.RUNNING), RUNS, ""),
     "a new desired state is told": (task(desired=TaskState.SHUTDOWN), RUNS, "told"),
-    "a verdict of a manager is told": (task(state=TaskState.REJECTED), RUNS, "told"),
+    "a decision of a manager is told": (task(state=TaskState.REJECTED), RUNS, "told"),
     "a task to be removed stays assigned until it is deleted": (
         task(state=TaskState.SHUTDOWN, desired=TaskState.REMOVE),
         SentTask(TaskState.REMOVE, is_finished=True),

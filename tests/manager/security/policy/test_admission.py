@@ -15,7 +15,7 @@ from common.model.service import Outcome
 from common.model.stack import STACK_LABEL, Stack
 from common.model.volume import VolumeGuard
 from common.services.revisions import current_revision
-from manager.orchestrator.convergence import Finding
+from manager.orchestrator.convergence import Convergence
 from manager.orchestrator.spec_changes import auth_of
 from manager.orchestrator.tasks import new_task
 from manager.scheduler.requirements import Requirements
@@ -61,7 +61,7 @@ async def release(swarm, write, body):
     """A good release with one write by an administrator."""
     release_id, store = await swarm.as_root("/swarmd/stacks/shop/deploy"), swarm.root.store
     await as_admin(swarm, write, body, headers={"X-Swarmd-Release": release_id})
-    pending, good = store.state.releases[release_id], Finding(Outcome.SUCCEEDED, "")
+    pending, good = store.state.releases[release_id], Convergence(Outcome.SUCCEEDED, "")
     await store.propose(releases.ended(store.state, pending, good, lambda: "unused"))
     return pending.number
 
@@ -131,8 +131,8 @@ async def test_a_stack_rollback_is_checked_when_it_is_requested_and_has_an_autho
     assert refused(await swarm.call("POST", path), NEEDS_BIND)
     swarm.caller = deployer(NEEDS_BIND)
     assert (await swarm.call("POST", path))[1]["Author"] == "ci"
-    verdict = restore.advance(state, history.history_of(state, "shop"), NOW, lambda: "new")
-    await swarm.root.store.propose(verdict.changes)
+    decision = restore.advance(state, history.history_of(state, "shop"), NOW, lambda: "new")
+    await swarm.root.store.propose(decision.changes)
     assert current_revision(swarm.root.service("shop_api")).author == "ci"
 
 
@@ -299,8 +299,8 @@ async def test_a_stack_rollback_recreates_a_service_with_its_rights_to_volumes(s
     first, state = await release(swarm, swarm.update, spec("shop_web")), swarm.root.store.state
     await swarm.call("DELETE", "/services/shop_api")
     assert (await swarm.call("POST", f"/swarmd/stacks/shop/rollback?to={first}"))[0] == 201
-    verdict = restore.advance(state, history.history_of(state, "shop"), NOW, lambda: "new")
-    await swarm.root.store.propose(verdict.changes)
+    decision = restore.advance(state, history.history_of(state, "shop"), NOW, lambda: "new")
+    await swarm.root.store.propose(decision.changes)
     assert swarm.root.service("shop_api").volume_guard == VolumeGuard(stacks=("shop",))
 
 

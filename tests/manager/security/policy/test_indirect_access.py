@@ -9,7 +9,7 @@ from common.services.revisions import last_good_revision
 from common.services.task_image import task_image
 from common.services.template import Facts, expand_spec
 from manager.orchestrator import transitions
-from manager.orchestrator.convergence import Finding
+from manager.orchestrator.convergence import Convergence
 from manager.orchestrator.tasks import new_task, with_revision_of
 from manager.services.stacks import releases
 from manager.store.changes import Update
@@ -44,7 +44,7 @@ async def succeed(swarm):
 async def good_release(swarm):
     """Of the stack as it is."""
     release_id, store = await swarm.as_root("/swarmd/stacks/shop/deploy"), swarm.root.store
-    pending, good = store.state.releases[release_id], Finding(Outcome.SUCCEEDED, "")
+    pending, good = store.state.releases[release_id], Convergence(Outcome.SUCCEEDED, "")
     await store.propose(releases.ended(store.state, pending, good, lambda: "unused"))
     return pending.number
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from common.model.service import JobStatus, OneOff
 from manager.services.one_off.loop import LEASE_SECONDS, OneOffLoop
 from manager.store.changes import Delete
-from manager.store.verdict import Verdict
+from manager.store.decision import Decision
 from manager.store.watch import Changed
 from tests.support.builders import NOW, numbered_ids, service, state_of
 
@@ -22,14 +22,14 @@ def test_only_one_off_jobs_are_reconciled() -> None:
 
 def test_a_job_is_removed_when_its_lease_expires() -> None:
     loop, ids = OneOffLoop(), numbered_ids()
-    assert loop.reconcile(STATE, "job", NOW, ids) == Verdict(look_again_at=END)
+    assert loop.reconcile(STATE, "job", NOW, ids) == Decision(look_again_at=END)
     removal = Delete(table="service", id="job", basis=JOB.version)
-    assert loop.reconcile(STATE, "job", END, ids) == Verdict(changes=(removal,))
-    assert loop.reconcile(state_of([]), "job", END, ids) == Verdict()
+    assert loop.reconcile(STATE, "job", END, ids) == Decision(changes=(removal,))
+    assert loop.reconcile(state_of([]), "job", END, ids) == Decision()
 
 
 def test_a_renewal_and_a_new_leader_grant_a_full_lease() -> None:
-    loop, ids, full = OneOffLoop(), numbered_ids(), Verdict(look_again_at=END + LEASE_SECONDS)
+    loop, ids, full = OneOffLoop(), numbered_ids(), Decision(look_again_at=END + LEASE_SECONDS)
     loop.reconcile(STATE, "job", NOW, ids)
     renewed = state_of([replace(JOB, version=JOB.version + 1)])
     assert loop.reconcile(renewed, "job", END, ids) == full

@@ -394,7 +394,7 @@ async def test_a_failure_waits_for_the_other_services_but_not_for_its_dependents
     assert found.reason.startswith("service a: No such image")
 
 
-async def test_only_the_release_whose_update_got_no_verdict_warns_of_it(shop):
+async def test_only_the_release_whose_update_got_no_result_warns_of_it(shop):
     await shop.deploy(spec("a", "v1"))
     await shop.deploy(spec("a", "v2"))
     release_id, service = shop.history[-1].id, shop.world.state.service_named("a")

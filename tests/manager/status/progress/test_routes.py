@@ -8,7 +8,7 @@ from common.model.endpoint import PortConfig
 from common.model.node import NodeState, RouterReport
 from manager.status.progress import rollouts
 from manager.status.progress.kind import Query
-from manager.status.progress.routes import WAIT_SECONDS, RouteVerdict, judge_routes
+from manager.status.progress.routes import WAIT_SECONDS, RouteReadiness, judge_routes
 from tests.support.builders import NOW, service
 from tests.support.routes import host, routed, router, swarm_of
 
@@ -16,32 +16,35 @@ SHOP = routed("shop", "shop.test:80", at=5)
 MISSING = RouterReport(fault="HAProxy is not installed\x1b")
 TRAEFIK = service(name="traefik", ports=[PortConfig(target_port=80, published_port=80)])
 CASES = {
-    "served": ([host(), router()], RouteVerdict(version=10)),
-    "routers must have its certificate": ([replace(host(), version=50), router()], RouteVerdict(version=50)),
-    "no claim yet": ([router()], RouteVerdict(waits_for="the certificate of shop.test")),
-    "no certificate yet": ([host(certificate=None), router()], RouteVerdict(waits_for="the certificate of shop.test")),
-    "no report yet": ([host(), router(report=RouterReport())], RouteVerdict(waits_for="a node to serve routes")),
+    "served": ([host(), router()], RouteReadiness(version=10)),
+    "routers must have its certificate": ([replace(host(), version=50), router()], RouteReadiness(version=50)),
+    "no claim yet": ([router()], RouteReadiness(waits_for="the certificate of shop.test")),
+    "no certificate yet": (
+        [host(certificate=None), router()],
+        RouteReadiness(waits_for="the certificate of shop.test"),
+    ),
+    "no report yet": ([host(), router(report=RouterReport())], RouteReadiness(waits_for="a node to serve routes")),
     "one node of two lacks HAProxy": (
         [host(), router(), router("n2", MISSING)],
-        RouteVerdict(warnings=("routes on node n2: HAProxy is not installed ",), version=10),
+        RouteReadiness(warnings=("routes on node n2: HAProxy is not installed ",), version=10),
     ),
     "the only one that had it is down": (
         [host(), router(state=NodeState.DOWN), router("n2", MISSING)],
-        RouteVerdict(failure="no node serves routes (n2: HAProxy is not installed )"),
+        RouteReadiness(failure="no node serves routes (n2: HAProxy is not installed )"),
     ),
     "a service has the port": (
         [host(), router(), TRAEFIK],
-        RouteVerdict(failure="no node serves routes (n1: port 80 is published by service traefik)"),
+        RouteReadiness(failure="no node serves routes (n1: port 80 is published by service traefik)"),
     ),
     "another stack has won the name": (
         [host(stack="blog"), router(), routed("blog_web", "shop.test/x:80", "blog", at=9)],
-        RouteVerdict(failure="host name shop.test belongs to stack blog (service blog_web)"),
+        RouteReadiness(failure="host name shop.test belongs to stack blog (service blog_web)"),
     ),
 }  # fmt: skip
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_verdict(case):
+def test_result(case):
     objects, expected = CASES[case]
     state = swarm_of(SHOP, *objects)
     assert judge_routes(state, [SHOP], lambda _: True, NOW, NOW) == expected
@@ -51,8 +54,8 @@ def test_verdict(case):
 
 
 def test_the_wait_is_bounded():
-    verdict = judge_routes(swarm_of(SHOP, router()), [SHOP], bool, NOW, NOW + WAIT_SECONDS)
-    assert verdict.failure.startswith("timed out waiting for the certificate of shop.test")
+    result = judge_routes(swarm_of(SHOP, router()), [SHOP], bool, NOW, NOW + WAIT_SECONDS)
+    assert result.failure.startswith("timed out waiting for the certificate of shop.test")
 
 
 @pytest.mark.parametrize("parameters", [{"revision": "1"}, {}, {"replicas": "2"}])

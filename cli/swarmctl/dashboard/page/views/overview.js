@@ -38,7 +38,7 @@ const seenColumns = () =>
   });
 
 /** @param {SwarmStatus} status @returns {[string, string]} the tone and the headline */
-function verdict({ ProblemCount, Problems }) {
+function overall({ ProblemCount, Problems }) {
   if (swarm.error) return ["idle", "The state of the swarm is unknown"];
   if (!ProblemCount) return ["good", "The swarm is healthy"];
   const critical = Problems.filter(isCritical).length;
@@ -55,7 +55,7 @@ function unplaced() {
 /** @returns {View} */
 export function overview() {
   const status = /** @type {SwarmStatus} */ (swarm.status);
-  const [tone, headline] = verdict(status);
+  const [tone, headline] = overall(status);
   const [nodes, more] = paged(allNodes(), COLUMNS_PER_PAGE);
   const usage = nodeUsage();
   const { seen, watch } = seenColumns();
@@ -73,7 +73,7 @@ export function overview() {
       "div.card.health",
       { key: "health", class: tone },
       h(
-        "div.verdict",
+        "div.overall",
         {},
         icon(tone),
         h("div", {}, h("h1", { "aria-live": "polite" }, headline), h("p.facts", {}, totals)),

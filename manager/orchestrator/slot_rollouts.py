@@ -34,7 +34,7 @@ BEHIND_SECONDS_MAX = 3600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trial:
+class SlotRollout:
     """One slot during a rollout or another replacement."""
 
     slot: Slot
@@ -80,29 +80,33 @@ def reason_of(task: Task) -> ReplaceReason | None:
     return None if task.replacement is None else task.replacement.reason
 
 
-def trials_of(slots: Iterable[Slot], view: ServiceView) -> list[Trial]:
-    """The trials of the slots that count as replicas."""
+def slot_rollouts_of(slots: Iterable[Slot], view: ServiceView) -> list[SlotRollout]:
+    """The rollout in each of the slots that count as replicas."""
     version = current_revision(view.service).version
     monitor = monitor_seconds(update_config(view.service))
     return [
-        _trial(slot, view, version, monitor) for slot in slots if slot.wanted or is_settled(slot)
+        _slot_rollout(slot, view, version, monitor)
+        for slot in slots
+        if slot.wanted or is_settled(slot)
     ]
 
 
-def _trial(slot: Slot, view: ServiceView, version: int, monitor: float) -> Trial:
+def _slot_rollout(slot: Slot, view: ServiceView, version: int, monitor: float) -> SlotRollout:
     standing = slot.wanted or tuple(filter(None, (slot.last_tried,)))
     incumbent, successor = incumbent_and_successor(standing)
     is_given_up = not slot.wanted and has_failed(incumbent) and incumbent.spec_version != version
     is_outdated = view.is_dirty(incumbent) or (is_given_up and is_under_way(view.service))
     own = tries(slot, version)
     if not own:
-        return Trial(slot=slot, incumbent=incumbent, successor=successor, is_outdated=is_outdated)
+        return SlotRollout(
+            slot=slot, incumbent=incumbent, successor=successor, is_outdated=is_outdated
+        )
     judged = [task for task in own if not _was_cancelled(task)]
     first = next((task for task in judged if not was_refused(task)), judged[-1] if judged else None)
     failure = None if first is None else _failure(first, judged, view, monitor)
     updates = [task for task in own if reason_of(task) is ReplaceReason.UPDATE]
     arrived = next((task for task in updates if task.running_at or task is failure), None)
-    return Trial(
+    return SlotRollout(
         slot=slot,
         incumbent=incumbent,
         successor=successor,

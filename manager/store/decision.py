@@ -1,4 +1,4 @@
-"""The result of a decision."""
+"""What a control loop decides: changes, and when to look again."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ INLINE_TASKS_MAX = 2500
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class Decision:
     """The changes to propose, and when to reconcile the same key again."""
 
     changes: tuple[Change, ...] = ()
@@ -27,8 +27,8 @@ class Verdict:
 class Deferred:
     """A decision that takes too long for the event loop: it is made in a thread, from a copy of the state."""
 
-    decide: Callable[[], Verdict]
-    then: Callable[[Verdict], Verdict] = lambda verdict: verdict
+    decide: Callable[[], Decision]
+    then: Callable[[Decision], Decision] = lambda decision: decision
     """Called in the event loop with the result."""
 
 
@@ -38,10 +38,10 @@ def soonest(*moments: float | None) -> float | None:
     return min(known) if known else None
 
 
-def merged(verdicts: Iterable[Verdict]) -> Verdict:
-    """The changes of all verdicts in their order, and the earliest time to look again."""
-    parts = list(verdicts)
-    return Verdict(
+def merged(decisions: Iterable[Decision]) -> Decision:
+    """The changes of all decisions in their order, and the earliest time to look again."""
+    parts = list(decisions)
+    return Decision(
         changes=tuple(change for part in parts for change in part.changes),
         look_again_at=soonest(*(part.look_again_at for part in parts)),
     )

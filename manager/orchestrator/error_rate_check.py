@@ -1,7 +1,7 @@
 """What the responses of a service mean for its rollout: it fails, waits for more of them, or continues.
 
 A rollout waits twice: for a baseline before its first task, and for the responses of its first new tasks before the
-others. So it cannot end before its verdict, and old and new tasks are compared at the same time.
+others. So it cannot end before its result, and old and new tasks are compared at the same time.
 """
 
 from typing import Final, NamedTuple
@@ -12,11 +12,11 @@ from common.protocol.load_messages import REPORT_SECONDS
 from common.services.revisions import awaits_promotion, current_revision
 from manager.autoscaling.view import Load, Responses
 from manager.orchestrator.error_rate import BASELINE_RESPONSES, RESPONSES_MIN, Comparison, compare
+from manager.orchestrator.slot_rollouts import deadline_after
 from manager.orchestrator.slots import ServiceView
-from manager.orchestrator.trials import deadline_after
 
 BASELINE_SECONDS: Final = 10.0
-EVIDENCE_SECONDS: Final = 30.0
+RESPONSES_SECONDS: Final = 30.0
 """How long the two waits last for a service with few requests."""
 FOR_BASELINE: Final = "measuring the error rate of the old tasks"
 FOR_RESPONSES: Final = f"the new tasks need {RESPONSES_MIN} or more responses within the error rate"
@@ -27,7 +27,7 @@ _FAILED_BEFORE: Final = (
 )
 
 
-class Evidence(NamedTuple):
+class ErrorRateCheck(NamedTuple):
     """The default lets the rollout continue."""
 
     failure: str = ""
@@ -38,43 +38,43 @@ class Evidence(NamedTuple):
     holds_updates: bool = False
     """No further slot is updated meanwhile."""
     why_not_judged: str = ""
-    """Why it continues without a verdict."""
+    """Why it continues without a result."""
     look_again_at: float | None = None
 
 
-def evidence_of(view: ServiceView, now: float) -> Evidence:
+def check_error_rate(view: ServiceView, now: float) -> ErrorRateCheck:
     """No change in the store announces responses, so a rollout that they judge is polled."""
     if view.load is None:
-        return Evidence()
+        return ErrorRateCheck()
     return _weigh(view, view.load, now)._replace(look_again_at=now + REPORT_SECONDS)
 
 
-def _weigh(view: ServiceView, load: Load, now: float) -> Evidence:
+def _weigh(view: ServiceView, load: Load, now: float) -> ErrorRateCheck:
     service = view.service
     limit, revision = MAX_ERROR_RATE.value_in(service.spec.labels), current_revision(service)
     new = [task for task in view.tasks if task.revision == revision.number]
     starts = [task.running_at for task in new if task.running_at]
     if not starts:
         waits = not new and _lacks_baseline(view, load, now)
-        return Evidence(waits_for=FOR_BASELINE if waits else "", holds_updates=waits)
+        return ErrorRateCheck(waits_for=FOR_BASELINE if waits else "", holds_updates=waits)
     since = max(min(starts), service.rollout.started_at)
-    has_waited = min(now - since, load.covered_seconds or 0.0) >= EVIDENCE_SECONDS
+    has_waited = min(now - since, load.covered_seconds or 0.0) >= RESPONSES_SECONDS
     may_continue = has_waited and not revision.must_pass
-    found = compare(load.intervals, is_final=now - since >= EVIDENCE_SECONDS)
+    found = compare(load.intervals, is_final=now - since >= RESPONSES_SECONDS)
     if found.fails(limit):
-        return Evidence(failure=_cause(found, limit), exceeds_limit=True)
+        return ErrorRateCheck(failure=_cause(found, limit), exceeds_limit=True)
     if found.passes(limit):
-        return Evidence()
+        return ErrorRateCheck()
     if awaits_promotion(service):
         may_be_idle = PROMOTE_IDLE.value_in(service.spec.labels) and found.excess <= limit
         needs_none = service.rollout.promote_after_seconds is None or (may_continue and may_be_idle)
-        return Evidence(waits_for="" if needs_none else FOR_RESPONSES)
-    deadline = deadline_after(max(starts) + EVIDENCE_SECONDS, view)
+        return ErrorRateCheck(waits_for="" if needs_none else FOR_RESPONSES)
+    deadline = deadline_after(max(starts) + RESPONSES_SECONDS, view)
     lacks_reports = load.covered_seconds is None and now >= deadline
     if lacks_reports or (has_waited and revision.must_pass):
-        return Evidence(failure=_NO_REPORTS if lacks_reports else _FAILED_BEFORE)
-    waiting = Evidence(waits_for=FOR_RESPONSES, holds_updates=True)
-    return Evidence(why_not_judged=_why_not_judged(found, limit)) if may_continue else waiting
+        return ErrorRateCheck(failure=_NO_REPORTS if lacks_reports else _FAILED_BEFORE)
+    waiting = ErrorRateCheck(waits_for=FOR_RESPONSES, holds_updates=True)
+    return ErrorRateCheck(why_not_judged=_why_not_judged(found, limit)) if may_continue else waiting
 
 
 def _lacks_baseline(view: ServiceView, load: Load, now: float) -> bool:
