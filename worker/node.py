@@ -58,7 +58,7 @@ class WorkerNode:
         """Reports the volumes to the managers, and moves, backs up and restores them."""
         engine = self._engine
         sync = VolumeSync(
-            engine.volumes, self.images.supply, self._clock, engine.new_saver, engine.holds
+            engine.volumes, self.images.supply, self._clock, engine.new_saver, engine.freezer
         )
         self.images.of_standbys = sync.standbys.images
         engine.volumes.has_standby = sync.standbys.has_volume

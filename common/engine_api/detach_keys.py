@@ -55,9 +55,9 @@ class DetachKeys:
 
     def rest(self) -> bytes:
         """The input still held back, at the end."""
-        held = bytearray()
-        self._give_back(held)
-        return bytes(held)
+        buffered = bytearray()
+        self._give_back(buffered)
+        return bytes(buffered)
 
     def _give_back(self, passed: bytearray) -> None:
         passed += self.sequence[: self._matched]

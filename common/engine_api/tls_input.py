@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 READ_BYTES: Final = 64 * 1024
-HELD_BYTES_MAX: Final = 256 * 1024
+BUFFERED_BYTES_MAX: Final = 256 * 1024
 """Of encrypted input that the transport holds before it lets the rest wait at the client."""
 
 
@@ -82,7 +82,7 @@ class TlsInput:
                 return
             self._take(data)
         if not self._is_over:  # has the transport go on if it held too much
-            self._transport.set_read_buffer_limits(high=HELD_BYTES_MAX)
+            self._transport.set_read_buffer_limits(high=BUFFERED_BYTES_MAX)
 
     def _end(self) -> None:
         self.stop()

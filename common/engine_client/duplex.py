@@ -61,7 +61,7 @@ class Duplex:
         except BlockingIOError:
             return None
 
-    def holds_more(self) -> bool:
+    def has_more(self) -> bool:
         """Whether bytes are here that no waiting would tell of: the first ones, and those that TLS holds."""
         pending = getattr(self._socket, "pending", None)
         return bool(self._received or (pending and pending()))
@@ -72,16 +72,16 @@ class Duplex:
         Raises:
             OSError: it broke.
         """
-        if not data and not self.holds_unsent():
+        if not data and not self.has_unsent():
             return 0
         try:
             return self._socket.send(data)
         except BlockingIOError:
             return 0
 
-    def holds_unsent(self) -> bool:
+    def has_unsent(self) -> bool:
         """Whether bytes that it took still have to go (of TLS): sending nothing sends them on."""
-        return bool(getattr(self._socket, "holds_unsent", False))
+        return bool(getattr(self._socket, "has_unsent", False))
 
     def end_input(self) -> None:
         """Says that no more bytes will be sent; what comes is still received."""

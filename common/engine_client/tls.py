@@ -115,7 +115,7 @@ class TlsSocket:
         return len(self._plain)
 
     @property
-    def holds_unsent(self) -> bool:
+    def has_unsent(self) -> bool:
         """Whether bytes that were taken still have to go."""
         return bool(self._unsent)
 

@@ -154,7 +154,7 @@ class PartPhase(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupPart(Stored):
-    """Volumes on one node that are used together, and are saved in one hold. It is deleted when its backup ends.
+    """Volumes on one node that are used together, and are saved at once. It is deleted when its backup ends.
 
     A retry is a new part with a new id.
     """
@@ -169,7 +169,7 @@ class BackupPart(Stored):
     phase: PartPhase = PartPhase.WAITING
     phase_at: Timestamp = 0.0
     """When the phase began."""
-    hold_until: Timestamp = 0.0
+    stopped_until: Timestamp = 0.0
     """When the leader ends the stop, whatever the agent reports; 0.0 if nothing was stopped."""
     stopped_seconds: Seconds = 0.0
     """How long the services were stopped."""
@@ -214,7 +214,7 @@ class VolumeBackup:
     size_bytes: int = 0
     added_bytes: int = 0
     held_seconds: Seconds = 0.0
-    """How long its services were frozen or stopped."""
+    """How long its services were frozen or stopped. Manifests and the API derive ``HeldSeconds`` from the name."""
     error: str = ""
     """Why it is not in the backup. It then has no snapshots."""
     history: History | None = None

@@ -127,7 +127,7 @@ class Revision:
     author: str = ""
     """The credential that deployed it, or "local"; "" if the swarm created it by itself."""
     commit: str = ""
-    is_held: bool = False
+    awaits_dependencies: bool = False
     """Of a scheduled job: its dependencies have not been met yet, so the schedule runs an earlier revision."""
     must_pass: bool = False
     """The same tasks have exceeded the error rate before, so it completes only if it passes the check."""

@@ -60,7 +60,10 @@ class LoadReport:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestsHeld:
-    """The services for whose tasks requests wait at this router. Sent at once, and repeated while they do."""
+    """The services for whose tasks requests wait at this router. Sent at once, and repeated while they do.
+
+    The class is encoded by its name, which says held for queued.
+    """
 
     service_ids: tuple[str, ...]
 

@@ -106,7 +106,7 @@ class Canaries:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sleep:
-    """Of a service that may sleep. Its requests are held whenever it has no task."""
+    """Of a service that may sleep. Its requests are queued whenever it has no task."""
 
     is_asleep: bool = False
     uptime_path: str = ""

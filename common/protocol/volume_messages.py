@@ -142,7 +142,7 @@ class AssignedStandby:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AssignedPart:
-    """Volumes that the agent saves in one hold. It has credentials, and is never written to the node's disk."""
+    """Volumes that the agent saves at once. It has credentials, and is never written to the node's disk."""
 
     id: str
     backup_id: str

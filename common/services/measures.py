@@ -13,7 +13,7 @@ class Measure(Enum):
     TRAFFIC = auto()
     RESPONSES = auto()
     CPU = auto()
-    HELD_REQUESTS = auto()
+    QUEUED_REQUESTS = auto()
     """The only one that is not polled."""
 
 
@@ -23,7 +23,7 @@ def measures_of(service: Service) -> tuple[Measure, ...]:
     if not spec.labels or service.job_status is not None:
         return ()
     if is_asleep(service):
-        return (Measure.HELD_REQUESTS,)
+        return (Measure.QUEUED_REQUESTS,)
     autoscale, is_judged = autoscale_of(spec), MAX_ERROR_RATE.value_in(spec.labels) is not None
     needs = (
         (

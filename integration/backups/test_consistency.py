@@ -1,4 +1,4 @@
-"""Freeze, stop and dump with real containers: what the snapshots contain, and that every hold ends."""
+"""Freeze, stop and dump with real containers: what the snapshots contain, and that every freeze or stop ends."""
 
 import json
 import os

@@ -65,7 +65,7 @@ class Sample:
     """What one run took."""
 
     seconds: float
-    longest_hold_seconds: float
+    longest_stall_seconds: float
 
 
 def measure() -> Iterator[Row]:
@@ -75,8 +75,8 @@ def measure() -> Iterator[Row]:
         rates = [load.tasks / sample.seconds for sample in samples]
         yield row("scheduler", load.name, "tasks/s", rates)
         if load.tasks == max(tasks for _, tasks in SIZES) and not load.kind:
-            holds = [sample.longest_hold_seconds * 1000 for sample in samples]
-            yield row("scheduler", f"{load.name} longest hold of the event loop", "ms", holds)
+            stalls = [sample.longest_stall_seconds * 1000 for sample in samples]
+            yield row("scheduler", f"{load.name} longest hold of the event loop", "ms", stalls)
     for is_grouped, word in ((True, ""), (False, " ungrouped")):
         memory = [
             in_fresh_process(memory_per_task, 100_000, is_grouped=is_grouped)
@@ -115,10 +115,10 @@ async def _place_all(load: Load) -> Sample:
     del tasks
     gc.collect()
     async with asyncio.TaskGroup() as group, store.watch() as watch:
-        holds: list[float] = []
-        ticking = group.create_task(_tick(holds))
+        stalls: list[float] = []
+        ticking = group.create_task(_tick(stalls))
         await asyncio.sleep(TICK_SECONDS)
-        holds.clear()
+        stalls.clear()
         begun = time.perf_counter()
         running = group.create_task(run_scheduler(store, SystemClock()))
         placed = 0
@@ -128,7 +128,7 @@ async def _place_all(load: Load) -> Sample:
         seconds = time.perf_counter() - begun
         running.cancel()
         ticking.cancel()
-    return Sample(seconds=seconds, longest_hold_seconds=max(holds, default=0.0))
+    return Sample(seconds=seconds, longest_stall_seconds=max(stalls, default=0.0))
 
 
 async def _memory_per_task(count: int, *, is_grouped: bool) -> float:
@@ -162,12 +162,12 @@ async def _propose(store: Store, changes: Sequence[Change]) -> None:
         await store.propose(changes[start : start + MAX_CHANGES_PER_ENTRY])
 
 
-async def _tick(holds: list[float]) -> None:
+async def _tick(stalls: list[float]) -> None:
     """Notes how long others computed before it had its turn again; the machine's other processes do not count."""
     while True:
         begun = time.thread_time()
         await asyncio.sleep(TICK_SECONDS)
-        holds.append(time.thread_time() - begun)
+        stalls.append(time.thread_time() - begun)
 
 
 def _is_placed(item: object) -> bool:

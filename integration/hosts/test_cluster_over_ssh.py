@@ -12,7 +12,7 @@ from integration.support.host import wait_for
 from integration.support.ssh_hosts import (
     BUILDS,
     FAIL_START,
-    HOLD_BUILD,
+    STALL_BUILD,
     SshHosts,
     ssh_hosts,
 )
@@ -82,7 +82,7 @@ def a_dry_run_prints_the_plan(lab: SshHosts) -> None:
 
 
 def create_resumes_after_an_interrupt(lab: SshHosts) -> None:
-    lab["m2"].path(HOLD_BUILD).touch()
+    lab["m2"].path(STALL_BUILD).touch()
     with ThreadPoolExecutor() as pool:
         running = pool.submit(lab.swarmctl, *CREATE)
         wait_for(
@@ -92,7 +92,7 @@ def create_resumes_after_an_interrupt(lab: SshHosts) -> None:
         pid = lab.workstation.run("pgrep", "-f", "cluster create").stdout.strip()
         lab.workstation.run("kill", "-INT", pid)
         assert "Run the same command again to resume" in output(running.result(), 130)
-    lab["m2"].path(HOLD_BUILD).unlink()
+    lab["m2"].path(STALL_BUILD).unlink()
 
     report = output(lab.swarmctl(*CREATE))
 

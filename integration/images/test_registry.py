@@ -16,11 +16,11 @@ import docker
 import pytest
 
 from integration.conftest import lone_host
-from integration.support.holding_proxy import holding_proxy
 from integration.support.host import CLIENT_ADDRESS, Host, wait_for
 from integration.support.image_layouts import OWN, Layout
 from integration.support.links import inside
 from integration.support.registries import PORT, Registry, User, running
+from integration.support.stalling_proxy import stalling_proxy
 from integration.support.walk import bytes_below
 from tests.support.archives import directory, entry, file, symlink, tar
 
@@ -331,7 +331,7 @@ def test_a_pull_that_was_cut_off_goes_on_and_leaves_nothing_over(
     image = f"127.0.0.1:{port}/team/noise:1"
     before = bytes_of_images(host)
 
-    with holding_proxy(inside(host.name), port, PORT, allowance=allowance) as proxy:
+    with stalling_proxy(inside(host.name), port, PORT, allowance=allowance) as proxy:
         command = ["docker", "-H", host.socket, "pull", image]
         with subprocess.Popen(
             command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
@@ -344,7 +344,7 @@ def test_a_pull_that_was_cut_off_goes_on_and_leaves_nothing_over(
     host.start()
 
     asked = len(hub.requests())
-    with holding_proxy(inside(host.name), port, PORT, allowance=1 << 40):
+    with stalling_proxy(inside(host.name), port, PORT, allowance=1 << 40):
         host.docker("pull", image)
     fetched = sum(request.size for request in hub.requests()[asked:] if request.is_blob)
     assert 0 < fetched < size * 2 / 3, "what was there was fetched again"

@@ -16,7 +16,7 @@ from grpclib.server import Server
 from common.protocol.load_messages import MeasureLoad
 from common.protocol.network_records import Canaries, RouterRecord, Sleep
 from integration.support.lone_router import PORT, USER, lone_router, send, session, until
-from worker.router import hold
+from worker.router import request_queue
 
 SHOP = "shop.test"
 ASLEEP, AWAKE = Sleep(is_asleep=True, uptime_path="/up"), Sleep(uptime_path="/up")
@@ -35,11 +35,11 @@ async def serve(lone, tasks, routes=SHOP, **more):
     assert not lone.router.report.fault
 
 
-async def until_held(lone, count=1):
-    async def is_held():
-        return sum(one.length for one in lone.router._hold._queues.values()) == count
+async def until_queued(lone, count=1):
+    async def is_queued():
+        return sum(one.length for one in lone.router._queue._queues.values()) == count
 
-    await until("held requests", is_held)
+    await until("queued requests", is_queued)
 
 
 async def tasks_of(requests, **more):
@@ -49,23 +49,23 @@ async def tasks_of(requests, **more):
         )
 
 
-async def test_an_upload_and_a_websocket_are_held_through_a_reload(lone):
+async def test_an_upload_and_a_websocket_are_queued_through_a_reload(lone):
     await serve(lone, [], sleep=ASLEEP)
     async with session(SHOP) as first, session(SHOP) as second:
         upload = asyncio.ensure_future(first.post("/", data=b"x" * 1_000_000))
         connecting = asyncio.ensure_future(second.ws_connect("/socket"))
-        await until_held(lone, 2)
-        assert [*lone.router.held_services()] == ["shop"]
+        await until_queued(lone, 2)
+        assert [*lone.router.queued_services()] == ["shop"]
         lone.put(RouterRecord(trusted_proxies=("192.0.2.1/32",)))
         await serve(lone, [1], sleep=AWAKE)
         assert (await (await upload).json())["size"] == 1_000_000
         async with await connecting as socket:
             await socket.send_str("hello")
             assert await socket.receive_str() == "hello"
-    assert not lone.router.held_services()
+    assert not lone.router.queued_services()
 
 
-async def test_a_held_grpc_call_keeps_its_trailers(lone):
+async def test_a_queued_grpc_call_keeps_its_trailers(lone):
     async def echo(stream):
         await stream.send_message(await stream.recv_message())
 
@@ -82,13 +82,13 @@ async def test_a_held_grpc_call_keeps_its_trailers(lone):
         channel._authority = SHOP
         method = UnaryUnaryMethod(channel, "/a.B/C", StringValue, StringValue)
         call = asyncio.ensure_future(method(StringValue(value="hello"), timeout=60))
-        await until_held(lone)
+        await until_queued(lone)
         await serve(lone, [200], sleep=AWAKE)
         assert (await call).value == "hello"
         await lone.router.clear()  # the server waits for its connections
 
 
-async def test_only_a_request_that_passes_the_options_is_held_and_they_apply_once(lone):
+async def test_only_a_request_that_passes_the_options_is_queued_and_they_apply_once(lone):
     options = {
         "routes": f"{SHOP} {SHOP}/a",
         "basic_auth": "users",
@@ -104,17 +104,17 @@ async def test_only_a_request_that_passes_the_options_is_held_and_they_apply_onc
         await send(SHOP, "/up"),
     ]
     assert [one[0] for one in answers] == [401, 403, 308, 200]
-    assert not lone.router.held_services()
+    assert not lone.router.queued_services()
 
     headers = [f"Authorization: Basic {base64.b64encode(USER).decode()}", "X-Swarmd-Held: other/x"]
     request = asyncio.ensure_future(send(SHOP, "/a/a", headers=headers))
-    await until_held(lone)
+    await until_queued(lone)
     await serve(lone, [1], sleep=AWAKE, **options)
-    held, direct = await request, await send(SHOP, "/a/a", headers=headers[:1])
-    seen = [json.loads(one[2]) for one in (held, direct)]
+    queued, direct = await request, await send(SHOP, "/a/a", headers=headers[:1])
+    seen = [json.loads(one[2]) for one in (queued, direct)]
     assert [one["path"] for one in seen] == ["/a", "/a"]
     assert dict(seen[0]["headers"], connection="") == dict(seen[1]["headers"], connection="")
-    assert held[1]["set-cookie"] == direct[1]["set-cookie"]
+    assert queued[1]["set-cookie"] == direct[1]["set-cookie"]
 
 
 async def test_no_request_fails_while_the_last_task_comes_and_goes(lone):
@@ -133,38 +133,38 @@ async def test_no_request_fails_while_the_last_task_comes_and_goes(lone):
             group.create_task(post())
         for task in range(2, 12):
             await serve(lone, [], sleep=ASLEEP)
-            await until_held(lone, 3)
+            await until_queued(lone, 3)
             await serve(lone, [task], sleep=AWAKE)
             await send(SHOP)
         is_done = True
     assert statuses == {200}
 
 
-async def test_requests_are_held_through_a_restart_of_swarmd(lone):
+async def test_requests_are_queued_through_a_restart_of_swarmd(lone):
     await serve(lone, [], sleep=ASLEEP)
     before = asyncio.ensure_future(send(SHOP))
-    await until_held(lone)
+    await until_queued(lone)
     await lone.stop()
     during = asyncio.ensure_future(send(SHOP, method="POST"))
     assert (await send(SHOP, "/up"))[0] == 200
     lone.start()
     await lone.sync()
-    await until_held(lone, 2)
+    await until_queued(lone, 2)
     await serve(lone, [1], sleep=AWAKE)
     assert [(await before)[0], (await during)[0]] == [200, 200]
 
 
-@pytest.mark.parametrize("limit", ["HOLD_SECONDS", "HELD_PER_SERVICE_MAX"])
+@pytest.mark.parametrize("limit", ["QUEUE_SECONDS", "QUEUED_PER_SERVICE_MAX"])
 async def test_beyond_a_limit_a_service_without_a_task_is_unavailable(lone, monkeypatch, limit):
-    monkeypatch.setattr(hold, limit, 0)
+    monkeypatch.setattr(request_queue, limit, 0)
     await serve(lone, [], sleep=AWAKE)
     assert (await send(SHOP, "/up"))[::2] == (503, "503 Service Unavailable\n")
 
 
-async def test_a_held_request_does_not_follow_its_route_to_another_service(lone):
+async def test_a_queued_request_does_not_follow_its_route_to_another_service(lone):
     await serve(lone, [], sleep=ASLEEP)
     request = asyncio.ensure_future(send(SHOP))
-    await until_held(lone)
+    await until_queued(lone)
     lone.serve("shop", "")
     lone.serve("other", SHOP, [2], sleep=AWAKE)
     await lone.sync()

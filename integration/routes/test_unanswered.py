@@ -120,9 +120,9 @@ async def test_the_client_does_not_repeat_it_and_it_is_one_error(lone, protocol)
         assert await outcome(flags, path) == (status, runs, (2, 1)), title
 
 
-async def test_a_held_post_that_a_restart_of_swarmd_cuts_off_is_not_repeated(lone):
-    async def is_held():
-        return bool(lone.router.held_services())
+async def test_a_queued_post_that_a_restart_of_swarmd_cuts_off_is_not_repeated(lone):
+    async def is_queued():
+        return bool(lone.router.queued_services())
 
     async def has_arrived():
         return bool(lone.task.failed)
@@ -130,7 +130,7 @@ async def test_a_held_post_that_a_restart_of_swarmd_cuts_off_is_not_repeated(lon
     lone.serve("shop", "shop.test", sleep=Sleep(is_asleep=True, uptime_path="/"))
     await lone.sync()
     request = asyncio.ensure_future(curl("--http2", POST, "/hang"))
-    await until("the held request", is_held)
+    await until("the queued request", is_queued)
     lone.serve("shop", "shop.test", [200], sleep=Sleep())
     await lone.sync()
     await until("the request at the task", has_arrived)

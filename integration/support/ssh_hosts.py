@@ -23,7 +23,7 @@ from integration.support.pretend_host import PretendHost, started
 
 NETWORK = "10.125.0.0/24"
 BIN = REPOSITORY / ".venv/bin"
-HOLD_BUILD, FAIL_START = "/run/hold-build", "/run/fail-start"
+STALL_BUILD, FAIL_START = "/run/hold-build", "/run/fail-start"
 """Files that cause faults on a host. ``FAIL_START`` applies once."""
 BUILDS = "/run/builds"
 """Has a line for each build that has started on a host."""
@@ -156,7 +156,7 @@ def _write_files(shared: Path) -> None:
         "known_hosts": f"known {(shared / 'host_key.pub').read_text()}",
         "sshd_config": _SSHD_CONFIG.format(shared=shared),
         "python3": _PYTHON.format(python=Path(sys.executable).resolve(), shared=shared),
-        "pip": _PIP.format(shared=shared, libraries=libraries, builds=BUILDS, hold=HOLD_BUILD),
+        "pip": _PIP.format(shared=shared, libraries=libraries, builds=BUILDS, hold=STALL_BUILD),
         "systemctl": _SYSTEMCTL.format(shared=shared, fail=FAIL_START),
         "starts": "",
         "commands": "",

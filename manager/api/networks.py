@@ -331,7 +331,7 @@ def _users(state: State, network: Network) -> list[str]:
     users = [f"service {service.spec.name}" for service in services_on(state, network)]
     attachment_tasks = state.attachment_tasks_on(network.id)
     users += [_container_of(state, task) for task in attachment_tasks if holds_network(task)]
-    return [*users, *_held_in_update(state, network)]
+    return [*users, *_not_yet_updated(state, network)]
 
 
 def _container_of(state: State, task: Task) -> str:
@@ -343,7 +343,7 @@ def _container_of(state: State, task: Task) -> str:
     return f"task {task.id} (container {container_id} on node {node.description.hostname})"
 
 
-def _held_in_update(state: State, network: Network) -> Iterator[str]:
+def _not_yet_updated(state: State, network: Network) -> Iterator[str]:
     """Tasks on the network that an update has not replaced yet, one of each service.
 
     The present spec may no longer contain the network, but its tasks and a rollback need it.

@@ -207,10 +207,10 @@ def check_may_go(node: Node, tasks: Iterable[Task]) -> None:
     """
     if node.status.state is NodeState.READY:
         raise InvalidInputError(f"node {node.id} is not down and can't be removed")
-    held = sorted({task.service_name for task in tasks if is_leased(task) and may_run(task)})
-    if held:
+    leased = sorted({task.service_name for task in tasks if is_leased(task) and may_run(task)})
+    if leased:
         raise InvalidInputError(
-            f"node {node.id} may still run tasks of {', '.join(held)}, which have {STOP_AFTER_LABEL}",
+            f"node {node.id} may still run tasks of {', '.join(leased)}, which have {STOP_AFTER_LABEL}",
             hint="wait until they are orphaned, or make sure that the node is off and use --force",
         )
 

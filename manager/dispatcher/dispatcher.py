@@ -417,9 +417,9 @@ class Dispatcher:
                 session.granted_seconds,
             )
 
-    def is_held(self, task_id: str) -> bool:
+    def is_draining(self, task_id: str) -> bool:
         """Whether the shutdown of the task is held back because its endpoints may still be in use."""
-        return self._endpoint_drain.holds(task_id) or self.records.is_endpoint_used(task_id)
+        return self._endpoint_drain.is_draining(task_id) or self.records.is_endpoint_used(task_id)
 
     def follow(self, session: Session, networks: frozenset[str]) -> None:
         """Subscribes the session to the records of exactly these networks."""

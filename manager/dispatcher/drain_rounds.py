@@ -1,4 +1,4 @@
-"""Connection draining before a task stops: which tasks are held, and which nodes must acknowledge. Pure.
+"""Connection draining before a task stops: which tasks are draining, and which nodes must acknowledge. Pure.
 
 Tasks whose endpoints are removed at the same moment form a round. Nodes acknowledge the number of a round, so one
 message per node covers any number of tasks.
@@ -27,7 +27,7 @@ class _Round:
 
 
 class DrainRounds:
-    """The held tasks in rounds, each with the nodes that have not acknowledged the removal of its endpoints."""
+    """The draining tasks in rounds, each with the nodes that have not acknowledged the removal of its endpoints."""
 
     def __init__(self) -> None:
         self.last_round = 0
@@ -60,7 +60,7 @@ class DrainRounds:
     def begin(self, task_ids: Iterable[str], node_ids: Iterable[str], now: float) -> None:
         """Starts a round: holds the tasks until these nodes acknowledge.
 
-        A task that is held already starts over: it was in use again in between.
+        A task that is draining already starts over: it was in use again in between.
         """
         if now >= self._unknown_until:
             self._unknown_nodes.clear()
@@ -78,7 +78,7 @@ class DrainRounds:
                 awaited.popleft()
             awaited.append(self.last_round)
 
-    def holds(self, task_id: str) -> bool:
+    def is_draining(self, task_id: str) -> bool:
         """Whether the shutdown of the task is held back."""
         return task_id in self._round_of
 

@@ -63,9 +63,9 @@ class EndpointDrain:
             self._table.begin(task_ids, nodes, self._clock.monotonic())
             self._begun.set()
 
-    def holds(self, task_id: str) -> bool:
+    def is_draining(self, task_id: str) -> bool:
         """Whether the shutdown of the task is held back."""
-        return self._table.holds(task_id)
+        return self._table.is_draining(task_id)
 
     def forget(self, task_id: str) -> None:
         """Drops a task that has ended or was deleted."""

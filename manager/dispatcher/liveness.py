@@ -84,9 +84,9 @@ class Liveness:
         """Of the nodes that lagged at their last heartbeat, or whose managers did."""
         self._overdue: dict[str, float] = {}
         """Since when each node is overdue."""
-        self._held: set[str] = set()
+        self._paced: set[str] = set()
         """The overdue nodes that only pacing keeps from being down."""
-        self._shown_as_held: set[str] = set()
+        self._shown_as_paced: set[str] = set()
         """The nodes that may have ``MESSAGE_PACED`` in the store."""
         self._slow: set[str] = set()
         """The nodes that are behind or overdue, or have yet to register with this leader."""
@@ -134,7 +134,7 @@ class Liveness:
 
         It waits for the answer by its own allowance or the granted one, however soon the managers catch up.
         """
-        if node_id in self._held:
+        if node_id in self._paced:
             self._returned_at = self._clock.monotonic()
         self._clear(node_id)
         if longest := max(allowance_seconds, granted_seconds):
@@ -147,7 +147,7 @@ class Liveness:
 
     async def disconnect(self, node_id: str) -> None:
         """Records the end of the channel: the node may reconnect within its grace period."""
-        if node_id in self._held:
+        if node_id in self._paced:
             return
         if node_id not in self._overdue:
             self._heartbeats.expect(node_id, self._clock.monotonic() + self._grace_seconds)
@@ -167,7 +167,7 @@ class Liveness:
     def _clear(self, node_id: str) -> None:
         self._allowances.pop(node_id, None)
         self._overdue.pop(node_id, None)
-        self._held.discard(node_id)
+        self._paced.discard(node_id)
         self._slow.discard(node_id)
 
     # ---------------------------------------------------------------------------------- all nodes
@@ -199,7 +199,7 @@ class Liveness:
             if now - due >= LATE_SECONDS:
                 self._extend_grace(now, now - due)
             await self._mark_down(self._judge(now))
-            await self._show_held()
+            await self._show_paced()
             self._log_progress()
             await self._orphan_tasks(self._down.overdue(now))
             next_at = self._heartbeats.next_at()
@@ -234,14 +234,14 @@ class Liveness:
             return []
         silence = self._silence(now)
         down = nodes_to_mark_down(silence, now)
-        held = silence.overdue.keys() - down
-        if held and not self._held:
+        paced = silence.overdue.keys() - down
+        if paced and not self._paced:
             _log.warning(
                 "%d of %d nodes are silent: pacing the replacement of their tasks",
                 silence.silent,
                 silence.nodes,
             )
-        self._held |= held
+        self._paced |= paced
         if down:
             self._marked_at = now
             if is_paced(silence, now):
@@ -268,19 +268,19 @@ class Liveness:
             returned_at=self._returned_at,
         )
 
-    async def _show_held(self) -> None:
+    async def _show_paced(self) -> None:
         """A node that is held back is disconnected, so that it gets no new tasks; its message says why."""
-        self._shown_as_held |= self._held
-        changes = {one: partial(self._held_state, one) for one in sorted(self._shown_as_held)}
+        self._shown_as_paced |= self._paced
+        changes = {one: partial(self._paced_state, one) for one in sorted(self._shown_as_paced)}
         updates = effective_updates(self._store.state, changes)
         if await self._write(updates, "cannot update the state of silent nodes yet"):
-            self._shown_as_held = self._held | {update.key for update in updates}
+            self._shown_as_paced = self._paced | {update.key for update in updates}
 
-    def _held_state(self, node_id: str, state: State) -> Change | None:
+    def _paced_state(self, node_id: str, state: State) -> Change | None:
         node = state.nodes.get(node_id)
         if node is None or is_down(node):
             return None
-        if node_id in self._held:
+        if node_id in self._paced:
             return node_state(node_id, NodeState.DISCONNECTED, MESSAGE_PACED).change(state)
         if node.status.message == MESSAGE_PACED and node_id in self._present:  # it kept its session
             return node_state(node_id, NodeState.READY).change(state)

@@ -19,7 +19,7 @@ SLOW_STEP_PERIODS: Final = 20
 """Heartbeat periods before each step, while most nodes are silent."""
 RETURN_PERIODS: Final = 3
 """How long the others are waited for after an overdue node has returned."""
-HOLD_PERIODS_MAX: Final = 60
+DELAY_PERIODS_MAX: Final = 60
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,13 +57,13 @@ def is_paced(silence: Silence, now: float) -> bool:
 def nodes_to_mark_down(silence: Silence, now: float) -> list[str]:
     """The overdue nodes that are down now, the longest silent first."""
     overdue = silence.overdue
-    held_since = now - HOLD_PERIODS_MAX * silence.period_seconds
+    delayed_since = now - DELAY_PERIODS_MAX * silence.period_seconds
     ranked = sorted(overdue, key=lambda node_id: (overdue[node_id], node_id))
     allowed = _allowed(silence, now) if overdue else 0
     return [
         node_id
         for rank, node_id in enumerate(ranked)
-        if rank < allowed or node_id in silence.drained or overdue[node_id] <= held_since
+        if rank < allowed or node_id in silence.drained or overdue[node_id] <= delayed_since
     ]
 
 

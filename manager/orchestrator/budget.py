@@ -163,7 +163,7 @@ def canaries_of(slot_rollouts: Iterable[SlotRollout], view: ServiceView) -> list
 def waits_for_move(slot_rollout: SlotRollout, view: ServiceView) -> bool:
     """Whether the slot is left to the move of its volume."""
     wanted = slot_rollout.slot.wanted if view.volumes is not None else ()
-    return any(view.holds(task) and view.misplacement(task) for task in wanted)
+    return any(view.must_stay(task) and view.misplacement(task) for task in wanted)
 
 
 def displaced(slot_rollouts: Iterable[SlotRollout], view: ServiceView) -> int:
@@ -195,7 +195,7 @@ class _Budget:
         self._is_canary_phase = awaits_promotion(view.service)
         # After its rollout nothing judges a revision: a failure keeps it from the remaining slots.
         is_failing = not is_under_way(view.service) and any(map(_is_failing, slot_rollouts))
-        self._may_update = may_update(view) and not (is_failing or view.holds_updates)
+        self._may_update = may_update(view) and not (is_failing or view.blocks_updates)
         self._in_flight = 0
         self._stuck: Counter[ReplaceReason] = Counter()
         """Successors without a node. They hold up only replacements for the same reason."""
@@ -472,7 +472,7 @@ def _is_beyond_saving(slot_rollout: SlotRollout, view: ServiceView) -> bool:
     old = slot_rollout.incumbent
     if not slot_rollout.slot.wanted or has_ended(old):
         return True
-    if view.waits_for and not view.holds_restarts:
+    if view.waits_for and not view.blocks_restarts:
         return False  # the current revision cannot start yet
     if is_unschedulable(old):
         return True

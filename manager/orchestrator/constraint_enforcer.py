@@ -29,7 +29,7 @@ class NodeView:
     node: Node
     tasks: Collection[Task]
     services: Mapping[str, Service]
-    holds: Callable[[Service, Task], bool] = lambda _service, _task: False
+    must_stay: Callable[[Service, Task], bool] = lambda _service, _task: False
     """Whether a task stays until its volumes have moved."""
 
 
@@ -58,7 +58,7 @@ def decide(view: NodeView) -> Decision:
 
 def _complies(task: Task, service: Service, view: NodeView) -> bool:
     """Until the current revision has succeeded, a task of an earlier one answers to its own constraints."""
-    if satisfies_placement(service, view.node) or view.holds(service, task):
+    if satisfies_placement(service, view.node) or view.must_stay(service, task):
         return True
     if service.job_status is not None and task.desired_state < TaskState.RUNNING:
         return True  # the job replaces it, knowing that it never started

@@ -14,7 +14,7 @@ from common.services.depends_on import Condition, Dependency, known_dependencies
 from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run
 from common.services.revisions import current_revision, is_paused, is_under_way, revisions_of
 from common.services.scaling import wants_no_tasks
-from manager.orchestrator.deploys import Stacks, hold_of, migrations_before
+from manager.orchestrator.deploys import Stacks, gate_of, migrations_before
 from manager.orchestrator.runs import have_all_completed
 from manager.orchestrator.slot_rollouts import has_completed
 from manager.orchestrator.slots import ended_by_itself, is_wanted
@@ -55,7 +55,7 @@ def waits_for(
     if not found or is_restart:
         return unmet(found, swarm, is_restart=True)
     is_scheduled = service.job_status is not None and kind_of(service) is Kind.SCHEDULED
-    if is_scheduled and not current_revision(service).is_held:
+    if is_scheduled and not current_revision(service).awaits_dependencies:
         own = (one for one in found if _is_own_migration(one, service, swarm))
         return unmet(own, swarm) or unmet(found, swarm, is_restart=True)
     # An update that has paused for its migration must not release the services that wait for it.
@@ -63,14 +63,14 @@ def waits_for(
     is_migrating = any(outcome is not Outcome.SUCCEEDED for outcome in outcomes)
     if reason := unmet(found, swarm, is_deploy=is_migrating):
         return reason
-    hold = hold_of(service, swarm, now)
-    return hold.reason if hold else ""
+    gate = gate_of(service, swarm, now)
+    return gate.reason if gate else ""
 
 
 def _is_own_migration(dependency: Dependency, job: Service, swarm: Swarm) -> bool:
-    """Whether a scheduled job's revision that is not held may still have to wait for this migration.
+    """Whether a scheduled job's revision without ``awaits_dependencies`` may still have to wait for this migration.
 
-    Release 0.2.0 holds none. A revision's own migration is the one that was current when the job got the revision.
+    Release 0.2.0 never sets it. A revision's own migration is the one that was current when the job got the revision.
     """
     other = swarm.service_named(dependency.service)
     is_migration = dependency.condition is Condition.COMPLETED

@@ -38,7 +38,7 @@ class Stacks(Protocol):
         ...
 
 
-class Hold(NamedTuple):
+class DeployGate(NamedTuple):
     """A deploy that a service waits for."""
 
     stack: str
@@ -51,26 +51,28 @@ class Hold(NamedTuple):
         return f"waiting for the rest of the deploy of stack {self.stack}"
 
 
-def hold_of(service: Service, state: Stacks, now: float | None) -> Hold | None:
+def gate_of(service: Service, state: Stacks, now: float | None) -> DeployGate | None:
     """The deploy that the current revision waits for. Without ``now``, only a release counts."""
     migrations = list(migrations_before(service, state))
     if not migrations:
         return None
     stack, revision = service.spec.labels[STACK_LABEL], current_revision(service)
     if _is_still_to_be_written(service, stack, state):
-        return Hold(stack, None)
+        return DeployGate(stack, None)
     own = revision.created_at if service.sent_at >= revision.created_at else 0.0
     since = max(own, *(one.sent_at for one in migrations))
     if now is None or not since or since > now + QUIET_SECONDS:  # another manager's clock is ahead
         return None
     until = _quiet_at(since, state.services_labelled(f"{STACK_LABEL}={stack}"), now)
-    return Hold(stack, until) if until > now else None
+    return DeployGate(stack, until) if until > now else None
 
 
 def migrations_before(service: Service, state: Stacks) -> Iterator[Service]:
     """The migrations of its stack that a service's new revision waits for, directly or through other services."""
     stack, revision = service.spec.labels.get(STACK_LABEL), current_revision(service)
-    is_new = revision.is_held or (revision.outcome is Outcome.PENDING and not revision.restores)
+    is_new = revision.awaits_dependencies or (
+        revision.outcome is Outcome.PENDING and not revision.restores
+    )
     todo, seen = [service] if stack is not None and is_new else [], {service.id}
     while todo:
         for dependency in known_dependencies(todo.pop().spec.labels):

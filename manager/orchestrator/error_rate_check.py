@@ -35,7 +35,7 @@ class ErrorRateCheck(NamedTuple):
     exceeds_limit: bool = False
     waits_for: str = ""
     """Why it is neither promoted nor completed yet."""
-    holds_updates: bool = False
+    blocks_updates: bool = False
     """No further slot is updated meanwhile."""
     why_not_judged: str = ""
     """Why it continues without a result."""
@@ -56,7 +56,7 @@ def _weigh(view: ServiceView, load: Load, now: float) -> ErrorRateCheck:
     starts = [task.running_at for task in new if task.running_at]
     if not starts:
         waits = not new and _lacks_baseline(view, load, now)
-        return ErrorRateCheck(waits_for=FOR_BASELINE if waits else "", holds_updates=waits)
+        return ErrorRateCheck(waits_for=FOR_BASELINE if waits else "", blocks_updates=waits)
     since = max(min(starts), service.rollout.started_at)
     has_waited = min(now - since, load.covered_seconds or 0.0) >= RESPONSES_SECONDS
     may_continue = has_waited and not revision.must_pass
@@ -73,7 +73,7 @@ def _weigh(view: ServiceView, load: Load, now: float) -> ErrorRateCheck:
     lacks_reports = load.covered_seconds is None and now >= deadline
     if lacks_reports or (has_waited and revision.must_pass):
         return ErrorRateCheck(failure=_NO_REPORTS if lacks_reports else _FAILED_BEFORE)
-    waiting = ErrorRateCheck(waits_for=FOR_RESPONSES, holds_updates=True)
+    waiting = ErrorRateCheck(waits_for=FOR_RESPONSES, blocks_updates=True)
     return ErrorRateCheck(why_not_judged=_why_not_judged(found, limit)) if may_continue else waiting
 
 

@@ -24,7 +24,7 @@ REASON_LENGTH_MAX: Final = 500
 def closed(service: Service, tasks: Collection[Task], now: float) -> Revision:
     """The current revision as an earlier one; a pending one gets the outcome that its tasks show."""
     revision = replace(current_revision(service), spec=service.spec)
-    if revision.is_held:
+    if revision.awaits_dependencies:
         return replace(revision, outcome=Outcome.SUPERSEDED)
     if revision.outcome is not Outcome.PENDING:
         return revision

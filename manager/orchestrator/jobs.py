@@ -158,7 +158,7 @@ class _Look:
             self._kind is Kind.SCHEDULED
             and self._run.revision != due_revision(self._service, self._run).number
             and self._progress.last_completed is None
-            and all(_is_held(task) for task in self._tasks if is_wanted(task))
+            and all(_awaits_start(task) for task in self._tasks if is_wanted(task))
             and not any(task.running_at or ended_by_itself(task) for task in self._tasks)
         )
 
@@ -237,20 +237,20 @@ class _Look:
         if doubles:
             return Decision(changes=stop(doubles, view))
         if has_ended(task):
-            turn = start_at(task, slot.past, view.nodes, now) if _is_held(task) else now
+            turn = start_at(task, slot.past, view.nodes, now) if _awaits_start(task) else now
             return Decision(look_again_at=turn) if turn > now else self._retry(slot, task)
-        is_started = was_assigned(task) and not _is_held(task)
+        is_started = was_assigned(task) and not _awaits_start(task)
         return self._tend_started(slot, task) if is_started else self._tend_waiting(slot, task)
 
     def _tend_waiting(self, slot: Slot, task: Task) -> Decision | _Failure:
         node = self._view.node_of(task)
-        is_suited = node is None or suits(task.spec, node) or self._view.holds(task)
+        is_suited = node is None or suits(task.spec, node) or self._view.must_stay(task)
         is_misplaced = is_lost(task, self._view) or not is_suited
         if is_misplaced and self._one_off is not None:
             return _Failure(f"task {self._name(task)} did not start: its node is unavailable", task)
         if (is_misplaced and task.slot) or is_lost(task, self._view) or self._is_outdated(task):
             return self._replace(slot, task)
-        if not _is_held(task):
+        if not _awaits_start(task):
             return Decision()
         start = self._start_at(task, slot)
         raised = SetDesiredState(task_id=task.id, state=TaskState.RUNNING)
@@ -276,7 +276,9 @@ class _Look:
             return self._retry(slot, task)
         if is_down(node):
             return self._tend_unreachable(slot, task, node)
-        is_late = view.holds(task) and task.created_at >= drain_deadline(node)  # they cannot move
+        is_late = view.must_stay(task) and task.created_at >= drain_deadline(
+            node
+        )  # they cannot move
         is_drained = takes_no_tasks(node) and not is_late
         if view.eviction(task) or (is_drained and drain_deadline(node) <= self._now):
             return Decision(changes=stop((task,), view))
@@ -366,10 +368,10 @@ class _Look:
             one.revision == task.revision and one.outcome is Outcome.SUCCEEDED
             for one in status.runs
         )
-        is_held = current_revision(self._service).is_held
-        serving = serving_revision(self._service) if is_held else None
+        awaits_dependencies = current_revision(self._service).awaits_dependencies
+        serving = serving_revision(self._service) if awaits_dependencies else None
         serves = serving is not None and task.revision == serving.number
-        if view.holds_restarts if has_run or serves else view.waits_for:
+        if view.blocks_restarts if has_run or serves else view.waits_for:
             return NEVER
         return start_at(task, slot.past, view.nodes, self._now)
 
@@ -409,6 +411,6 @@ class _Look:
         return "no node can run it"
 
 
-def _is_held(task: Task) -> bool:
+def _awaits_start(task: Task) -> bool:
     """Whether the task has not been allowed to start yet."""
     return task.desired_state < TaskState.RUNNING

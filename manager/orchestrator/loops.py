@@ -192,7 +192,9 @@ class ConstraintLoop:
             case Task() as before, Task() as task if was_just_assigned(before, task):
                 node = state.nodes.get(task.node_id)
                 return (node.id,) if node is not None and node.version > before.version else ()
-            case VolumeCopy() as held, VolumeCopy() as copy if len(copy.users) < len(held.users):
+            case VolumeCopy() as earlier, VolumeCopy() as copy if len(copy.users) < len(
+                earlier.users
+            ):
                 return (copy.node_id,)
             case _:
                 return ()
@@ -206,7 +208,7 @@ class ConstraintLoop:
             node=node,
             tasks=state.tasks_of_node(key),
             services=state.services,
-            holds=lambda service, task: PlacedTasks(state, service).holds(task),
+            must_stay=lambda service, task: PlacedTasks(state, service).must_stay(task),
         )
         return constraint_enforcer.decide(view)
 

@@ -39,7 +39,7 @@ def is_lost(task: Task, view: ServiceView) -> bool:
     if view.eviction(task):
         return True
     node = view.node_of(task)
-    if not takes_no_tasks(node) or view.holds(task):
+    if not takes_no_tasks(node) or view.must_stay(task):
         return False
     return not (_is_only_down(node) and stays_while_down(task))
 

@@ -79,8 +79,8 @@ def advance(
     if _starts(view, slot_rollouts):
         return _stored(transitions.started(view.service, now))
     check = check_error_rate(view, now)
-    if check.holds_updates:
-        view = replace(view, holds_updates=True)
+    if check.blocks_updates:
+        view = replace(view, blocks_updates=True)
     steps, changed = spend(view, slot_rollouts, busy, now, new_id)
     if not is_under_way(view.service):
         return steps

@@ -9,15 +9,15 @@ from common.services.jobs import is_suspended, pending_run
 from common.services.revisions import current_revision, revisions_of
 
 
-def starts_held(spec: ServiceSpec) -> bool:
-    """Whether a new revision with this spec is held."""
+def must_await_dependencies(spec: ServiceSpec) -> bool:
+    """Whether a new revision with this spec waits for its dependencies before the schedule runs it."""
     labels = spec.labels
     return SCHEDULE.name in labels and any(one.required for one in known_dependencies(labels))
 
 
 def serving_revision(service: Service) -> Revision | None:
     """The latest revision of a scheduled job that is not held; None if there is none."""
-    released = (one for one in reversed(revisions_of(service)) if not one.is_held)
+    released = (one for one in reversed(revisions_of(service)) if not one.awaits_dependencies)
     return next((one for one in released if one.outcome is Outcome.SUCCEEDED), None)
 
 

@@ -43,7 +43,7 @@ from manager.store.decision import Decision, Deferred, NewId, soonest
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.holds import HOLD_KINDS, held_services, why_held
+from manager.volumes.locks import LOCK_KINDS, locked_services, why_locked_out
 from manager.volumes.placed_tasks import affected_users
 
 _EMPTY = Replicated(replicas=0)
@@ -57,7 +57,7 @@ class ServiceLoop:
     """
 
     name = "service orchestrator"
-    kinds = (Cluster, Node, Release, Service, Task, VolumeCopy, VolumeMove, *HOLD_KINDS)
+    kinds = (Cluster, Node, Release, Service, Task, VolumeCopy, VolumeMove, *LOCK_KINDS)
     settle_seconds = 0.0
 
     def __init__(
@@ -99,10 +99,10 @@ class ServiceLoop:
             case VolumeCopy() | VolumeMove():
                 return self._note_users(state, affected_users(state, changed))
             case _:
-                held = list(held_services(state, changed))
-                for service_id in held:
+                locked = list(locked_services(state, changed))
+                for service_id in locked:
                     self._changed.note_service(service_id)
-                return held
+                return locked
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision | Deferred:
         """Reconciles a service or some of its slots."""
@@ -156,7 +156,7 @@ class ServiceLoop:
 
         def decide(view: ServiceView) -> Decision:
             progress.summarize(view.tasks)
-            if current_revision(service).is_held and not view.waits_for:
+            if current_revision(service).awaits_dependencies and not view.waits_for:
                 return Decision(changes=(Update(object=transitions.released_to_schedule(service)),))
             return _with_wait(jobs.decide(view, progress, now, new_id), view)
 
@@ -316,8 +316,8 @@ def _affects_service(state: State, changed: Changed) -> bool:
 
 
 def _is_too_late(state: State, task: Task) -> bool:
-    """Whether the scheduler has assigned the task before it knew of a drain, a lost node or a hold."""
-    return takes_no_tasks(state.nodes.get(task.node_id)) or bool(why_held(state, task))
+    """Whether the scheduler has assigned the task before it knew of a drain, a lost node or a volume lock."""
+    return takes_no_tasks(state.nodes.get(task.node_id)) or bool(why_locked_out(state, task))
 
 
 def _is_step(old: Task, new: Task, service: Service) -> bool:

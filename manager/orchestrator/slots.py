@@ -194,7 +194,7 @@ class ServiceView:
     """Why new tasks do not start yet (``dependencies``); "" if they may."""
     volumes: PlacedTasks | None = None
     """None if the service has claimed no volume."""
-    holds_restarts: bool = False
+    blocks_restarts: bool = False
     """Tasks of a revision that already serves have to wait, too."""
     waits_for_update: bool = False
     """What it waits for is the update of another service or the rest of a deploy, which have their own limits."""
@@ -208,7 +208,7 @@ class ServiceView:
     """When the swarm was last behind with its work; the time of the decision if it still is."""
     load: Load | None = None
     """Set during a rollout that is judged by its responses."""
-    holds_updates: bool = False
+    blocks_updates: bool = False
     """No further slot is updated now (``error_rate_check``)."""
 
     @property
@@ -229,16 +229,16 @@ class ServiceView:
         """When one of its volumes last arrived on another node; ``now`` during a move; 0.0 if there was none."""
         return 0.0 if self.volumes is None else self.volumes.moved_at(now)
 
-    def holds(self, task: Task) -> bool:
+    def must_stay(self, task: Task) -> bool:
         """Whether the task stays on its node until its volumes have moved."""
-        return self.volumes is not None and self.volumes.holds(task)
+        return self.volumes is not None and self.volumes.must_stay(task)
 
     def eviction(self, task: Task) -> str:
         """Why the task must stop now for the sake of a volume; "" if it need not."""
         return "" if self.volumes is None or has_ended(task) else self.volumes.eviction(task)
 
     def misplacement(self, task: Task) -> str:
-        """Why a volume holds the task on a node that its constraints exclude; "" if none does."""
+        """Why a volume keeps the task on a node that its constraints exclude; "" if none does."""
         return "" if self.volumes is None or has_ended(task) else self.volumes.misplacement(task)
 
     def node_of(self, task: Task) -> Node | None:

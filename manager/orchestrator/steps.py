@@ -72,7 +72,7 @@ def clear_move(old: Task, successor: Task | None = None) -> tuple[Change, ...]:
 def may_run_at(task: Task, past: Iterable[Task], view: ServiceView, now: float) -> float:
     """When a task may run; a service that waits for others is reconciled again once they are ready."""
     past = tuple(past)
-    if view.waits_for and (view.holds_restarts or not has_served(task, past, view)):
+    if view.waits_for and (view.blocks_restarts or not has_served(task, past, view)):
         return NEVER
     return start_at(task, past, view.nodes, now)
 
@@ -160,7 +160,7 @@ def stand_in(slot: Slot, task: Task, view: ServiceView, last: Task | None = None
     That is the revision that last ran in the slot, or else the last good one. ``last``, the task that is restarted,
     takes precedence over a canary that started later.
     """
-    if not view.waits_for or view.holds_restarts:
+    if not view.waits_for or view.blocks_restarts:
         return None
 
     def recency(old: Task) -> tuple[bool, float]:
@@ -219,8 +219,8 @@ def revision_for_new_replica(slot: Slot, view: ServiceView) -> Revision | None:
     """The last good revision, if a replica that is added gets it: scaling must not hurry a rollout."""
     service, rollout = view.service, view.service.rollout
     is_unpromoted = bool(rollout.canaries) and not rollout.promoted_at
-    is_held = is_paused(service) or is_unpromoted or (rollout.is_scaled and is_under_way(service))
-    good = view.restorable_revision() if is_held and not is_rollback(service) else None
+    is_halted = is_paused(service) or is_unpromoted or (rollout.is_scaled and is_under_way(service))
+    good = view.restorable_revision() if is_halted and not is_rollback(service) else None
     node = view.nodes.get(slot.node_id)
     if (
         good is not None

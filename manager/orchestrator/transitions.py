@@ -44,7 +44,7 @@ from manager.autoscaling.transitions import scaling_after_update
 from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
 from manager.orchestrator.label_rollback import Occasion, with_kept_labels
-from manager.orchestrator.schedules import starts_held
+from manager.orchestrator.schedules import must_await_dependencies
 from manager.orchestrator.slots import has_failed, is_wanted
 from manager.orchestrator.spec_changes import (
     Difference,
@@ -79,7 +79,7 @@ def created(
     first = changed(
         _FIRST_REVISION, image=image, created_at=now, message=message, author=by[0], commit=by[1]
     )
-    first = changed(first, is_held=True) if starts_held(spec) else first
+    first = changed(first, awaits_dependencies=True) if must_await_dependencies(spec) else first
     rollout = changed(_NEW_SERVICE.rollout, started_at=now)
     service = changed(_NEW_SERVICE, id=service_id, spec=spec, revisions=(first,), rollout=rollout)
     return runs.created(_sent(service, now), now)
@@ -235,8 +235,8 @@ def _undone_settings(service: Service) -> ServiceSpec | None:
 
 
 def released_to_schedule(service: Service) -> Service:
-    """The dependencies of a scheduled job's held revision are met: the next runs get it."""
-    return _with_current(service, is_held=False)
+    """The dependencies of a scheduled job's waiting revision are met: the next runs get it."""
+    return _with_current(service, awaits_dependencies=False)
 
 
 def paused(service: Service) -> Service:
@@ -383,7 +383,11 @@ def _released(
     if not message or message == service.spec.labels.get(UPDATE_MESSAGE.name):
         message = summary(service.spec, spec)
     new = Revision(number=current.number + 1, image=image, created_at=now, message=_short(message))
-    new = replace(new, is_held=starts_held(spec), must_pass=_must_pass(service, spec, image))
+    new = replace(
+        new,
+        awaits_dependencies=must_await_dependencies(spec),
+        must_pass=_must_pass(service, spec, image),
+    )
     rollout = Rollout(
         started_at=now,
         canaries=canary_count(spec.labels),
@@ -407,7 +411,7 @@ def _restored(service: Service, target: Revision, tasks: Tasks, now: float, caus
         after,
         restores=target.number,
         message=f"rollback to {target.number}",
-        is_held=target.is_held,
+        awaits_dependencies=target.awaits_dependencies,
     )
     return replace(
         after, rollout=Rollout(started_at=now), update_status=_rollback_status(now, cause)

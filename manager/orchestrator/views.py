@@ -13,7 +13,7 @@ from common.model.task import TaskSpec
 from common.services.revisions import is_rollback, is_under_way
 from manager.autoscaling.view import Load
 from manager.orchestrator.dependencies import WaitingServices, waits_for, waits_for_update
-from manager.orchestrator.deploys import hold_of
+from manager.orchestrator.deploys import gate_of
 from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.slots import ServiceView, is_wanted
 from manager.orchestrator.task_reaper import HistoryView
@@ -47,7 +47,7 @@ class ServiceViews:
             self._leads_since = now
         why = partial(waits_for, service, state)
         reason = why(now=now)
-        hold = hold_of(service, state, now) if reason else None
+        gate = gate_of(service, state, now) if reason else None
         stack = stack_key(service.spec.labels.get(STACK_LABEL, ""))
         self.waiting.note(service.id, (*dependencies_of(service), stack) if reason else ())
         return ServiceView(
@@ -55,11 +55,11 @@ class ServiceViews:
             tasks=state.tasks_of_service(service.id),
             nodes=state.nodes,
             waits_for=reason,
-            holds_restarts=bool(reason and why(is_restart=True)),
+            blocks_restarts=bool(reason and why(is_restart=True)),
             waits_for_update=bool(
-                reason and (hold or waits_for_update(service, state.service_named))
+                reason and (gate or waits_for_update(service, state.service_named))
             ),
-            waits_until=hold.until if hold else None,
+            waits_until=gate.until if gate else None,
             volumes=placed_tasks(state, service),
             can_run=partial(can_run, state),
             leads_since=self._leads_since,

@@ -16,7 +16,7 @@ from manager.store.changes import Change, ExplainTask
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
 from manager.store.watch import Committed, Watch
-from manager.volumes.holds import HOLD_KINDS
+from manager.volumes.locks import LOCK_KINDS
 
 SLICE_SECONDS = 0.01
 """How long the scheduler runs before the event loop's other tasks.
@@ -48,7 +48,7 @@ async def run_scheduler(store: Store, clock: Clock) -> Never:
 async def _follow(store: Store, clock: Clock) -> Never:
     """Runs one scheduler from its first load of the state until the watch or the store fails."""
     scheduler, turn = Scheduler(store.state), _Turn(clock)
-    async with store.watch(Node, Task, *VOLUME_KINDS, *HOLD_KINDS) as watch:
+    async with store.watch(Node, Task, *VOLUME_KINDS, *LOCK_KINDS) as watch:
         seen = await _load_all(scheduler, store.state, turn)
         refused: set[str] = set()
         while True:

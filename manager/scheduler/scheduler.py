@@ -11,7 +11,7 @@ from manager.scheduler.cluster import Cluster
 from manager.scheduler.decide import decide, decide_preassigned, decide_preferred
 from manager.scheduler.explain import Explanation, explain, explain_preassigned
 from manager.scheduler.filters import all_filters
-from manager.scheduler.held_tasks import HeldTasks
+from manager.scheduler.locked_out_tasks import LockedOutTasks
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.pending import Group, GroupKey, PreassignedTasks, UnassignedTasks
 from manager.scheduler.requirements import Requirement, located
@@ -56,7 +56,7 @@ class Scheduler:
         self.cluster = Cluster()
         state = state or State()
         self._with_volumes = VolumeTasks(state)
-        self._held = HeldTasks(state)
+        self._locked_out = LockedOutTasks(state)
         self._successors = Successors(state, self.cluster)
         self.awaits_commit = False
         """The last decisions affect where other tasks may run: commit them before deciding again."""
@@ -78,7 +78,7 @@ class Scheduler:
 
     def ignores(self, item: StoredObject | None) -> bool:
         """Whether ``observe`` would do nothing: other objects matter only to pending tasks with volumes."""
-        return not (isinstance(item, (Task, Node)) or self._held.tasks)
+        return not (isinstance(item, (Task, Node)) or self._locked_out.tasks)
 
     def observe(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """Takes in a committed object; ``old`` is its former version."""
@@ -91,8 +91,8 @@ class Scheduler:
             )
         if self._with_volumes.tasks:
             self._with_volumes.observe(old, new)
-        if self._held.tasks:
-            self._held.observe(old, new)
+        if self._locked_out.tasks:
+            self._locked_out.observe(old, new)
 
     def refused(self, decision: Decision, stored: Task | None) -> None:
         """Reverts a decision that was not committed, and retries the task as it is stored now."""
@@ -109,7 +109,7 @@ class Scheduler:
     def _classify(self, old: Task | None, new: Task | None) -> None:
         if new is not None and new.status.state == PENDING and new.desired_state <= COMPLETE:
             has_volumes = mounts_volumes(new.spec)
-            if has_volumes and self._held.add(new):
+            if has_volumes and self._locked_out.add(new):
                 self._dequeue(new)
             elif new.node_id:
                 self._preassigned.add(new)
@@ -119,8 +119,8 @@ class Scheduler:
                 self._unassigned.add(new, self.cluster.requirement_of(new))
         elif old is not None and old.status.state == PENDING:
             self._dequeue(old)
-            if self._held.tasks:
-                self._held.discard(old.id)
+            if self._locked_out.tasks:
+                self._locked_out.discard(old.id)
 
     def _dequeue(self, task: Task) -> None:
         self._unassigned.discard(task.id)
@@ -138,7 +138,7 @@ class Scheduler:
             or self._unexplained
             or self._explaining
             or self._unconfirmed
-            or self._held.unexplained
+            or self._locked_out.unexplained
             or self._seen_gains != self.cluster.gains.end
         )
 
@@ -149,12 +149,12 @@ class Scheduler:
             self._unassigned.has_ready
             or self._preassigned.has_ready
             or self._with_volumes.has_unlocated
-            or self._held.is_outdated
+            or self._locked_out.is_outdated
         )
 
     def look_again_at(self) -> float | None:
         """When explanations are outdated, if there are any."""
-        waits_in_vain = len(self._unassigned) or len(self._preassigned) or self._held.reasons
+        waits_in_vain = len(self._unassigned) or len(self._preassigned) or self._locked_out.reasons
         is_old = self.cluster.stamp != self._refreshed_stamp
         return self._refreshed_at + REFRESH_SECONDS if waits_in_vain and is_old else None
 
@@ -164,7 +164,7 @@ class Scheduler:
         The decisions count as made: propose them, and call ``refused`` for those that were not committed.
         """
         self.awaits_commit = False
-        self._follow_holds()
+        self._follow_locks()
         self._wake_fitting()
         if self._with_volumes.tasks:
             self._locate()
@@ -193,7 +193,7 @@ class Scheduler:
     def next_explanations(self, now: float) -> list[ExplainTask]:
         """Explains tasks that cannot be scheduled, if their explanation changed."""
         self._refresh(now)
-        changes = self._explain_held()
+        changes = self._explain_locked_out()
         while self._unconfirmed and len(changes) < EXPLANATIONS_MAX:
             _, task = self._unconfirmed.popitem()
             why = explain_preassigned(task, self.cluster)
@@ -221,16 +221,16 @@ class Scheduler:
 
     # ------------------------------------------------------------------------------------- inside
 
-    def _follow_holds(self) -> None:
-        for task in self._held.recheck() if self._held.is_outdated else ():
+    def _follow_locks(self) -> None:
+        for task in self._locked_out.recheck() if self._locked_out.is_outdated else ():
             self._classify(task, task)
 
-    def _explain_held(self) -> list[ExplainTask]:
-        held, changes = self._held, list[ExplainTask]()
-        while held.unexplained and len(changes) < EXPLANATIONS_MAX:
-            task = held.tasks[held.unexplained.popitem()[0]]
+    def _explain_locked_out(self) -> list[ExplainTask]:
+        locked_out, changes = self._locked_out, list[ExplainTask]()
+        while locked_out.unexplained and len(changes) < EXPLANATIONS_MAX:
+            task = locked_out.tasks[locked_out.unexplained.popitem()[0]]
             self._unconfirmed.pop(task.id, None)
-            if task.status.err != (reason := held.reasons[task.id]):
+            if task.status.err != (reason := locked_out.reasons[task.id]):
                 changes.append(ExplainTask(task_id=task.id, basis=task.version, err=reason))
         return changes
 
@@ -243,7 +243,7 @@ class Scheduler:
             if found is None:
                 decisions.append(Decision(task, change))
                 continue
-            self._held.discard(task.id)
+            self._locked_out.discard(task.id)
             self.awaits_commit |= found.affects_others
             claims = tuple(replace(claim, node_id=change.node_id) for claim in found.claims)
             decisions.append(Decision(task, change, claims))
@@ -270,7 +270,7 @@ class Scheduler:
                 continue
             self.cluster.expect(task, change, self.cluster.requirement_of(task))
             self._preassigned.discard(task)
-            self._held.discard(task.id)
+            self._locked_out.discard(task.id)
             decisions.append(Decision(task, change))
         return decisions
 
@@ -294,7 +294,7 @@ class Scheduler:
         self._refreshed_at, self._refreshed_stamp = now, self.cluster.stamp
         self._unexplained.update(dict.fromkeys(self._unassigned.parked()))
         self._unconfirmed.update((task.id, task) for task in self._preassigned.all())
-        self._held.unexplained.update(dict.fromkeys(self._held.reasons))
+        self._locked_out.unexplained.update(dict.fromkeys(self._locked_out.reasons))
 
     def _append(
         self,

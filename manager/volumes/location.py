@@ -33,8 +33,8 @@ from manager.volumes.claims import (
     why_unusable,
 )
 from manager.volumes.groups import can_meet, group_of, services_of_groups, suits_all
-from manager.volumes.holds import hold_of_move, moving_text
 from manager.volumes.lineage import successor_of
+from manager.volumes.locks import lock_of_move, moving_text
 from manager.volumes.needed_features import features_to_store
 from manager.volumes.obstacles import copy_obstacle, source_obstacle, unsuitable_target
 from manager.volumes.standbys import complete_standby
@@ -204,8 +204,8 @@ def _combine(state: State, service: Service, task: Task, affinities: Sequence[Af
 
 
 def _being_moved(state: State, affinity: Affinity) -> str:
-    holds = (hold_of_move(state, copy) for copy in affinity.copies)
-    return next((hold.reason for hold in holds if hold is not None), "")
+    locks = (lock_of_move(state, copy) for copy in affinity.copies)
+    return next((lock.reason for lock in locks if lock is not None), "")
 
 
 def _common_nodes(state: State, affinities: Sequence[Affinity]) -> list[Node]:

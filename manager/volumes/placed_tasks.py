@@ -20,8 +20,8 @@ from manager.volumes.claims import (
     user_of,
     why_unusable,
 )
-from manager.volumes.holds import Holds, holds_of
 from manager.volumes.location import why_misplaced
+from manager.volumes.locks import VolumeLocks, locks_of
 
 MOUNT_WORK = 4
 """A decision spends as long on each mount of a task as on this many tasks without volumes."""
@@ -33,11 +33,11 @@ class PlacedTasks:
 
     state: State
     service: Service
-    held: Holds | None = None
+    locks: VolumeLocks | None = None
 
     def detached(self) -> "PlacedTasks":
         """The same answers from a copy of the state, for a thread."""
-        return PlacedTasks(self.state.excerpt(self.service), self.service, self.held)
+        return PlacedTasks(self.state.excerpt(self.service), self.service, self.locks)
 
     def first_slot(self) -> int:
         """The lowest slot number to fill. Scaling down removes the highest, so none goes below the oldest data."""
@@ -47,7 +47,7 @@ class PlacedTasks:
         slots = (claimed_slots(self.state, self.service, volume.name) for volume in volumes)
         return min((slot for found in slots for slot in found), default=1)
 
-    def holds(self, task: Task) -> bool:
+    def must_stay(self, task: Task) -> bool:
         """Whether the task stays on its node, even if that is drained or unsuitable, until its volumes move."""
         node = self.state.nodes.get(task.node_id)
         return node is not None and not why_unusable(node) and self.has_claim(task)
@@ -57,7 +57,7 @@ class PlacedTasks:
         return any(self._copies(task))
 
     def misplacement(self, task: Task) -> str:
-        """Why the task is held on a node that the service's constraints exclude; "" if it is not."""
+        """Why the task stays on a node that the service's constraints exclude; "" if it is not."""
         node = self.state.nodes.get(task.node_id)
         copy = next((one for one in self._copies(task) if self._is_mounted(one, task)), None)
         if node is None or copy is None or suits(self.service.spec.task_template, node):
@@ -67,9 +67,9 @@ class PlacedTasks:
     def eviction(self, task: Task) -> str:
         """Why the task must stop now for the sake of a volume; "" if it need not."""
         state = self.state
-        if self.held is not None and self.held.stops and task.status.state >= TaskState.ASSIGNED:
+        if self.locks is not None and self.locks.stops and task.status.state >= TaskState.ASSIGNED:
             for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
-                if reason := self.held.stops.get((volume.name, task.node_id)):
+                if reason := self.locks.stops.get((volume.name, task.node_id)):
                     return reason
         for volume in pinned_volumes(self.service, task) if task.node_id else ():
             here = state.volumes.copy(volume.name, task.node_id)
@@ -79,11 +79,11 @@ class PlacedTasks:
         return ""
 
     def moved_at(self, now: float) -> float:
-        """When the last move or hold of one of its volumes ended; ``now`` during one; 0.0 if there was none."""
-        held = self.held
-        held_at = 0.0 if held is None else now if held.stops else held.ended_at
+        """When the last move or lock of one of its volumes ended; ``now`` during one; 0.0 if there was none."""
+        locks = self.locks
+        locked_at = 0.0 if locks is None else now if locks.stops else locks.ended_at
         moves = (move for move in self._moves if not move.error)
-        return max((held_at, *(now if move.is_active else move.ended_at for move in moves)))
+        return max((locked_at, *(now if move.is_active else move.ended_at for move in moves)))
 
     def is_moving(self) -> bool:
         """Whether one of its volumes is being moved."""
@@ -110,11 +110,11 @@ class PlacedTasks:
 
 
 def placed_tasks(state: State, service: Service) -> PlacedTasks | None:
-    """The answers for a service; None if it has neither claims nor holds, which is the common case."""
-    held = holds_of(state, service)
-    if held is None and not state.volumes.of_service(service.spec.name):
+    """The answers for a service; None if it has neither claims nor locks, which is the common case."""
+    locks = locks_of(state, service)
+    if locks is None and not state.volumes.of_service(service.spec.name):
         return None
-    return PlacedTasks(state, service, held)
+    return PlacedTasks(state, service, locks)
 
 
 def work_per_task(service: Service) -> int:

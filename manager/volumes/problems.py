@@ -22,9 +22,9 @@ from manager.volumes.claims import (
     single_writers,
 )
 from manager.volumes.histories import history_id, history_of, records_histories
-from manager.volumes.holds import is_being_recovered
 from manager.volumes.inventory import Inventory
 from manager.volumes.location import missing_text
+from manager.volumes.locks import is_being_recovered
 from manager.volumes.losses import loss_of, recovery_advice
 from manager.volumes.needs import NeedKind, needs_of, needs_of_copy
 

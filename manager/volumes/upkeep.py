@@ -18,9 +18,9 @@ from manager.volumes.claims import (
     tasks_of_users,
 )
 from manager.volumes.histories import records_histories
-from manager.volumes.holds import is_being_recovered
 from manager.volumes.inventory import Inventory
 from manager.volumes.lineage import with_outdated_mark
+from manager.volumes.locks import is_being_recovered
 from manager.volumes.losses import slots_of
 from manager.volumes.migrations import undone_marks
 

@@ -10,7 +10,7 @@ import pytest
 from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS as PERIOD
 from common.model.node import NodeState
 from manager.dispatcher.liveness import ALLOWANCES, MESSAGE_PACED
-from manager.dispatcher.pacing import HOLD_PERIODS_MAX, STEP_PERIODS
+from manager.dispatcher.pacing import DELAY_PERIODS_MAX, STEP_PERIODS
 from manager.status.problems.survey import Survey
 from manager.store.changes import Create
 from tests.simulation.dispatch_fleet import AGAIN_SECONDS_MAX, Agent
@@ -101,7 +101,7 @@ async def test_most_nodes_are_down_in_the_end_also_after_a_leader_change() -> No
         silence(cluster, 18, FOR_GOOD)
         await cluster.clock.advance(60.0)
         await cluster.lead()
-        await cluster.clock.advance(GRACE_SECONDS + HOLD_PERIODS_MAX * PERIOD - 2.0)
+        await cluster.clock.advance(GRACE_SECONDS + DELAY_PERIODS_MAX * PERIOD - 2.0)
         assert len(cluster.downs) == 2
         await cluster.clock.advance(4.0)
         assert states(cluster) == {NodeState.DOWN: 18, NodeState.READY: 2}

@@ -52,8 +52,8 @@ class Database:
     def note(self, text):
         self.log.append(f"{self.world.clock.now():.1f} {text}")
 
-    def require(self, holds, fault):
-        if not holds:
+    def require(self, condition, fault):
+        if not condition:
             self.note(f"FAULT {fault}")
             self.faults.append(fault)
 
@@ -197,7 +197,7 @@ class Faults:
             ages = [self._world.clock.now() - one.data_at for one in self._state.standbys.values()]
             if self._database.containers and len(ages) == 1 and ages[0] < 2 * INTERVAL:
                 return
-        self._database.require(holds=False, fault=f"it does not settle: {self._state.standbys}")
+        self._database.require(condition=False, fault=f"it does not settle: {self._state.standbys}")
 
 
 async def run(seed):

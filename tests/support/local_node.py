@@ -83,10 +83,10 @@ class NodeNetwork:
         self.all.remove(found)
 
 
-async def until(holds: Callable[[], object]) -> None:
+async def until(condition: Callable[[], object]) -> None:
     """Lets others go on until it is so."""
     async with asyncio.timeout(10):
-        while not holds():
+        while not condition():
             await asyncio.sleep(0.001)
 
 

@@ -50,7 +50,7 @@ async def eventually(condition: Callable[[], object]) -> None:
             await asyncio.sleep(0.005)
 
 
-class FakeHolds:
+class FakeFreezer:
     """Counts the freezes, and calls the test at their start and end."""
 
     SECONDS = 0.25
@@ -65,7 +65,7 @@ class FakeHolds:
         return False
 
     @asynccontextmanager
-    async def hold(self, _names, _limits, on_thawed) -> AsyncIterator[None]:
+    async def freeze(self, _names, _limits, on_thawed) -> AsyncIterator[None]:
         self.before()
         self.count += 1
         try:
@@ -87,7 +87,7 @@ class VolumeNode:
         self.pull_gate = asyncio.Event()
         self.pull_gate.set()
         self.streams: list[ByteStream] = []
-        self.holds = FakeHolds()
+        self.freezer = FakeFreezer()
         self._standbys: tuple[AssignedStandby, ...] = ()
         self.is_up = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -101,7 +101,7 @@ class VolumeNode:
         await self.volumes.open(self.directory / "agent" / "volumes")
         self.volumes.remove_container = self.volumes.release
         self.sync = VolumeSync(
-            self.volumes, self, clock, _no_backups, lambda: self.holds
+            self.volumes, self, clock, _no_backups, lambda: self.freezer
         ).for_agent(self.id, self)
         self._tasks = {self._world.group.create_task(self.sync.run())}
         self.is_up = True

@@ -17,8 +17,8 @@ from common.protocol.load_messages import (
 )
 from common.system.clock import Clock
 
-HELD_PAUSE_SECONDS: Final = 0.05
-"""Between two reports of held requests, to stay below the dispatcher's rate limit."""
+QUEUED_PAUSE_SECONDS: Final = 0.05
+"""Between two reports of queued requests, to stay below the dispatcher's rate limit."""
 _NOTHING: Final = MeasureLoad()
 
 CpuOf = Callable[[Collection[str]], Awaitable[tuple[TaskCpu, ...]]]
@@ -28,9 +28,9 @@ CpuOf = Callable[[Collection[str]], Awaitable[tuple[TaskCpu, ...]]]
 class Requests(Protocol):
     """The node's router, if it has one (``worker.dataplane.routes``)."""
 
-    on_held: Callable[[], None]
+    on_queued: Callable[[], None]
 
-    def held_services(self) -> Collection[str]:
+    def queued_services(self) -> Collection[str]:
         """The ids of the services whose requests wait for a task."""
         ...
 
@@ -47,14 +47,14 @@ class LoadReporter:
     def __init__(self, requests: Requests, cpu_of: CpuOf, clock: Clock) -> None:
         self._requests, self._cpu_of, self._clock = requests, cpu_of, clock
         self._wanted = _NOTHING
-        self._assigned, self._held = Doorbell(clock), Doorbell(clock)
-        requests.on_held = self._held.ring
+        self._assigned, self._queued = Doorbell(clock), Doorbell(clock)
+        requests.on_queued = self._queued.ring
 
     def handle(self, message: MeasureLoad) -> None:
-        """A service may just have fallen asleep, so held requests are reported again."""
+        """A service may just have fallen asleep, so queued requests are reported again."""
         self._wanted = message
         self._assigned.ring()
-        self._held.ring()
+        self._queued.ring()
 
     async def run(self) -> Never:
         """Nothing is measured without a session."""
@@ -65,7 +65,7 @@ class LoadReporter:
         """Sends both kinds of reports, from the first assignment on."""
         await self._assigned.wait()
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._report_held(channel))
+            group.create_task(self._report_queued(channel))
             group.create_task(self._report_load(channel))
         raise AssertionError("they run until they are cancelled")
 
@@ -73,12 +73,12 @@ class LoadReporter:
         """The next leader says again what it wants."""
         self._wanted, self._assigned = _NOTHING, Doorbell(self._clock)
 
-    async def _report_held(self, channel: Channel) -> Never:
+    async def _report_queued(self, channel: Channel) -> Never:
         while True:
-            if held := tuple(self._requests.held_services()):
-                await channel.send(RequestsHeld(service_ids=held[:LOAD_ENTRIES_MAX]))
-                await self._clock.sleep(HELD_PAUSE_SECONDS)
-            await self._held.wait(REPORT_SECONDS if held else None)
+            if queued := tuple(self._requests.queued_services()):
+                await channel.send(RequestsHeld(service_ids=queued[:LOAD_ENTRIES_MAX]))
+                await self._clock.sleep(QUEUED_PAUSE_SECONDS)
+            await self._queued.wait(REPORT_SECONDS if queued else None)
 
     async def _report_load(self, channel: Channel) -> Never:
         while True:

@@ -17,7 +17,7 @@ from worker.volumes.records import on_disk
 from worker.volumes.standbys.slots import PassSlots
 
 if TYPE_CHECKING:
-    from worker.volumes.holds import Holds
+    from worker.volumes.freezer import VolumeFreezer
     from worker.volumes.peers.dialing import TargetDependencies
     from worker.volumes.standbys.source import StandbySource
     from worker.volumes.standbys.target import StandbyTarget
@@ -34,11 +34,11 @@ class StandbySync:
         self,
         volumes: LocalVolumes,
         clock: Clock,
-        holds: Callable[[], "Holds"],
+        freezer: Callable[[], "VolumeFreezer"],
         target_dependencies: Callable[[], "TargetDependencies"],
     ) -> None:
         self._volumes, self._clock = volumes, clock
-        self._holds, self._target_dependencies = holds, target_dependencies
+        self._freezer, self._target_dependencies = freezer, target_dependencies
         self.sources: Attempts[AssignedStandby, StandbySource] = Attempts(self._new_source)
         self._targets: Attempts[AssignedStandby, StandbyTarget] = Attempts(self._new_target)
         # Separate, so that two nodes with standbys of each other cannot deadlock.
@@ -110,7 +110,7 @@ class StandbySync:
     def _new_source(self, assigned: AssignedStandby) -> "StandbySource":
         from worker.volumes.standbys.source import StandbySource  # noqa: PLC0415 - rarely needed
 
-        return StandbySource(assigned, self._volumes, self._holds(), self._sending, self._clock)
+        return StandbySource(assigned, self._volumes, self._freezer(), self._sending, self._clock)
 
     def _new_target(self, assigned: AssignedStandby) -> "StandbyTarget":
         from worker.volumes.standbys.target import StandbyTarget  # noqa: PLC0415 - rarely needed

@@ -30,7 +30,7 @@ from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
     from worker.agent.backups.part import PartSaver
-    from worker.volumes.holds import Holds
+    from worker.volumes.freezer import VolumeFreezer
     from worker.volumes.moves.source import MoveSource
     from worker.volumes.moves.target import MoveTarget
     from worker.volumes.peers.dialing import SourceLinks, TargetDependencies
@@ -62,14 +62,14 @@ class VolumeSync:
         images: NodeImages,
         clock: Clock,
         new_saver: Callable[[AssignedPart], "PartSaver"],
-        holds: Callable[[], "Holds"],
+        freezer: Callable[[], "VolumeFreezer"],
     ) -> None:
         self._volumes, self._images, self._clock = volumes, images, clock
         self._sources: Attempts[AssignedMove, MoveSource] = Attempts(self._new_source)
         self._targets: Attempts[AssignedMove, MoveTarget] = Attempts(self._new_target)
         self._parts: Attempts[AssignedPart, PartSaver] = Attempts(new_saver)
         self._restores: Attempts[AssignedRestore, RestoreTarget] = Attempts(self._new_restore)
-        self.standbys = StandbySync(volumes, clock, holds, self._target_dependencies)
+        self.standbys = StandbySync(volumes, clock, freezer, self._target_dependencies)
         self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
         """Called when the leader relays a stream for a target that cannot reach this node."""
         self._node_id = ""

@@ -90,7 +90,7 @@ class Builds:
             if wanted.session:
                 session = await stack.enter_async_context(self.sessions.of(wanted.session))
             context, options = await stack.enter_async_context(self._files(request, wanted))
-            options = replace(options, holds=stack if wanted.files else None)
+            options = replace(options, layer_pins=stack if wanted.files else None)
             lines = ProgressLines(self._clock)
 
             async def work(tell: ProgressCallback) -> None:

@@ -19,9 +19,9 @@ from worker.images.progress import Message, moved
 
 SHORT: Final = 12
 """Characters of an id, as Docker shows it."""
-HELD_CHARACTERS_MAX: Final = 4 * 1024 * 1024
+BUFFERED_CHARACTERS_MAX: Final = 4 * 1024 * 1024
 """Output of steps that an earlier one keeps from being shown."""
-_HELD_BACK: Final = "\n[output clipped: earlier steps took too long]\n"
+_CLIPPED: Final = "\n[output clipped: earlier steps took too long]\n"
 
 
 class _Decoder:
@@ -44,7 +44,7 @@ class _Shown:
     has_title: bool = False
     is_running: bool = False
     is_over: bool = False
-    held: list[Message] = field(default_factory=list)
+    buffered: list[Message] = field(default_factory=list)
 
 
 class ClassicText:
@@ -55,7 +55,7 @@ class ClassicText:
         self._steps: dict[int, _Shown] = {}
         self._turn = 1
         """The step that is shown as it goes on; later ones are held back."""
-        self._held_characters = 0
+        self._buffered_characters = 0
 
     def planned(self, steps: Sequence[Step]) -> None:
         """All steps."""
@@ -116,10 +116,10 @@ class ClassicText:
         shown = self._shown(step)
         if step.number <= self._turn:
             self._lines.tell_output(text, _stream)
-        elif self._held_characters <= HELD_CHARACTERS_MAX:
-            self._held_characters += len(text)
-            is_clipped = self._held_characters > HELD_CHARACTERS_MAX
-            shown.held.append(_stream(_HELD_BACK if is_clipped else text))
+        elif self._buffered_characters <= BUFFERED_CHARACTERS_MAX:
+            self._buffered_characters += len(text)
+            is_clipped = self._buffered_characters > BUFFERED_CHARACTERS_MAX
+            shown.buffered.append(_stream(_CLIPPED if is_clipped else text))
 
     def _go_on(self) -> None:
         while self._turn in self._steps and self._steps[self._turn].is_over:
@@ -128,10 +128,10 @@ class ClassicText:
                 self._release(self._steps[self._turn])
 
     def _release(self, shown: _Shown) -> None:
-        for message in shown.held:
-            self._held_characters -= len(message["stream"])
+        for message in shown.buffered:
+            self._buffered_characters -= len(message["stream"])
             self._lines.tell(message)
-        shown.held.clear()
+        shown.buffered.clear()
 
 
 def _stream(text: str) -> Message:

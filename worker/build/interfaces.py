@@ -149,7 +149,7 @@ class BuildOptions:
     """Results of other builds, by the ids that ``contexts`` has for them."""
     stores_image: bool = True
     """False: the result is not added to the node's images."""
-    holds: AsyncExitStack | None = None
+    layer_pins: AsyncExitStack | None = None
     """Keeps the result's layers until the caller closes it."""
     confinement: Confinement | None = None
 

@@ -508,9 +508,9 @@ class Build:
             self.progress.warned(f"[Warning] One or more build-args {unused} were not consumed")
         blobs = [layer.blob for layer in layers if layer.blob]
         images, cache = self.machinery.images, self.machinery.cache
-        if self.options.holds is not None:
+        if self.options.layer_pins is not None:
             digests = [*(layer.diff_id for layer in layers), *(blob.digest for blob in blobs)]
-            await self.options.holds.enter_async_context(images.staging.arrival(digests))
+            await self.options.layer_pins.enter_async_context(images.staging.arrival(digests))
         manifest = b""
         if self.options.stores_image:
             manifest = await images.add_built(config, blobs, self.options.names)

@@ -59,7 +59,7 @@ def changes(upper: int, lower: int) -> Iterator[Change]:
             for name in list(names):
                 whole = path + b"/" + name if path else name
                 change = _change(directory, name, whole, _stat(below, name))
-                if change is None or _holds_only_ours(directory, below, name, whole):
+                if change is None or _has_only_ours(directory, below, name, whole):
                     names.remove(name)
                     continue
                 yield change
@@ -111,7 +111,7 @@ def _is_ours(directory: int, name: bytes, path: bytes, found: os.stat_result) ->
         os.close(held)
 
 
-def _holds_only_ours(directory: int, below: int, name: bytes, path: bytes) -> bool:
+def _has_only_ours(directory: int, below: int, name: bytes, path: bytes) -> bool:
     """Whether a directory is in the layer only because of files that swarmd has put there."""
     found, before = _stat(directory, name), _stat(below, name)
     if path != _THEIR_DIRECTORY or found is None or not stat.S_ISDIR(found.st_mode):
@@ -219,7 +219,7 @@ def _mount_points(upper: int, lower: int) -> Iterator[bytes]:
         directory, below = _open_below(upper, above), _open_below(lower, above)
         try:
             change = _change(directory, name, path, _stat(below, name))
-            if change is None or _holds_only_ours(directory, below, name, path):
+            if change is None or _has_only_ours(directory, below, name, path):
                 yield path
         finally:
             for held in (directory, below):

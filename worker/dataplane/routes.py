@@ -34,8 +34,8 @@ class Routes:
         self._has_looked = self._is_router = False
         self.on_report: Callable[[], None] = lambda: None
         """Called when ``report`` changes."""
-        self.on_held: Callable[[], None] = lambda: None
-        """Called when ``held_services`` grows."""
+        self.on_queued: Callable[[], None] = lambda: None
+        """Called when ``queued_services`` grows."""
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[None]:
@@ -65,9 +65,9 @@ class Routes:
             )
             await self._loaded().sync(self._node_id(), records, changed)
 
-    def held_services(self) -> Collection[str]:
-        """As ``Router.held_services``."""
-        return () if self.router is None else self.router.held_services()
+    def queued_services(self) -> Collection[str]:
+        """As ``Router.queued_services``."""
+        return () if self.router is None else self.router.queued_services()
 
     async def measure(self, wanted: MeasureLoad) -> LoadReport:
         """As ``Router.measure``."""
@@ -109,7 +109,7 @@ class Routes:
             from worker.router.router import Router  # noqa: PLC0415 - only with routes
 
             self.router = Router(self._directory, self._clock, lambda: self.on_report())  # noqa: PLW0108 - set later
-            self.router.on_held = lambda: self.on_held()  # noqa: PLW0108 - likewise
+            self.router.on_queued = lambda: self.on_queued()  # noqa: PLW0108 - likewise
             self._background.spawn(self.router.run())
             self._background.spawn(self.router.counts.run())
         return self.router

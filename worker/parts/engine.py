@@ -31,7 +31,7 @@ from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
     from worker.agent.backups.part import PartSaver
-    from worker.volumes.holds import Holds
+    from worker.volumes.freezer import VolumeFreezer
 
 DATA_ROOT_MODE = 0o710
 """No other user of the host can access the files, logs, environments and volumes of containers, nor setuid programs
@@ -114,14 +114,14 @@ class EngineParts:
         self._make_directories()
         self.engine_id = self._load_engine_id()
 
-    def holds(self) -> "Holds":
+    def freezer(self) -> "VolumeFreezer":
         """Freezes the writers of volumes, for backups and standbys."""
-        from worker.agent.volume_holds import VolumeHolds  # noqa: PLC0415 - only with those
+        from worker.agent.writer_freezer import WriterFreezer  # noqa: PLC0415 - only with those
         from worker.runtime.freeze import FreezeLauncher  # noqa: PLC0415
 
         options = self.options
         launcher = FreezeLauncher(exec_root=options.exec_root, cgroup_parent=options.cgroup_parent)
-        return VolumeHolds(self.containers, self.volumes, launcher, self._clock)
+        return WriterFreezer(self.containers, self.volumes, launcher, self._clock)
 
     def new_saver(self, assigned: AssignedPart) -> "PartSaver":
         """The work on one part of a backup."""
@@ -132,7 +132,7 @@ class EngineParts:
             engine=self.containers,
             volumes=self.volumes,
             exec_root=options.exec_root,
-            holds=self.holds(),
+            freezer=self.freezer(),
             data_root=options.data_root,
             clock=self._clock,
         )

@@ -21,12 +21,15 @@ CHALLENGE_PATH: Final = "/.well-known/acme-challenge/"
 KEEPS_IDLE_CLIENTS: Final = "option idle-close-on-response"
 TRUSTED_HOPS: Final = 3
 """How many trusted proxies in a row are skipped to find the client."""
-HOLD_SOCKET, RESUME_SOCKET = "hold.sock", "resume.sock"
-"""In ``CHROOT``: held requests go to swarmd through the first, and return through the second."""
-HELD_HEADER: Final = "x-swarmd-held"
-HOLD_SECONDS: Final = 60
-HELD_PER_NODE_MAX: Final = 4000
-_HOLD, _PAUSE = "hold", "pause"
+QUEUE_SOCKET, RESUME_SOCKET = "hold.sock", "resume.sock"
+"""In ``CHROOT``: queued requests go to swarmd through the first, and return through the second.
+
+HAProxy outlives an upgrade, so its names for the request queue keep the word "hold".
+"""
+QUEUED_HEADER: Final = "x-swarmd-held"
+QUEUE_SECONDS: Final = 60
+QUEUED_PER_NODE_MAX: Final = 4000
+_QUEUE, _PAUSE = "hold", "pause"
 _CANARY: Final = "swarmd-canary"
 """The header and the cookie with which a tester asks for the canaries."""
 _COOKIE: Final = "swarmd-task"
@@ -72,8 +75,8 @@ def config_text(
         ("frontend public", _frontend(machine, logging, has_trusted=has_trusted)),
         (f"backend {_NEXT}", _next("")),
         (f"backend {_NEXT}{GRPC}", _next(" proto h2")),
-        (f"backend {_HOLD}", _hold()),
-        (f"backend {_HOLD}{GRPC}", _hold()),
+        (f"backend {_QUEUE}", _queue()),
+        (f"backend {_QUEUE}{GRPC}", _queue()),
         (f"frontend {_PAUSE}", _pause(machine)),
         ("frontend resume", _resume()),
     ]
@@ -260,18 +263,18 @@ def _option_rules() -> Iterator[str]:
         f"req.cook({_CANARY}) -m str always",
     ):
         yield f"set-var(txn.to) var(txn.canary) if {has('canary')} {{ {is_chosen} }}"
-    yield f"set-var(txn.to) str({_HOLD}) if {has('held')}"
+    yield f"set-var(txn.to) str({_QUEUE}) if {has('held')}"
     yield f"unset-var(txn.sticky) if {has('held')}"  # the frontend "resume" handles its cookie
 
 
-def _hold() -> Iterator[str]:
-    yield f"http-request set-header {HELD_HEADER} %[var(txn.held)]"
+def _queue() -> Iterator[str]:
+    yield f"http-request set-header {QUEUED_HEADER} %[var(txn.held)]"
     yield from ("option http-server-close", "http-reuse never", "timeout queue 1s")
     # While swarmd restarts, a request alternates between the two servers.
-    yield from ("balance first", "timeout connect 1s", f"retries {2 * HOLD_SECONDS}")
-    yield from _repeat_reads(2 * HOLD_SECONDS)
-    yield f"server {_HOLD} unix@/{HOLD_SOCKET} maxconn {HELD_PER_NODE_MAX}"
-    yield f"server {_PAUSE} unix@/{_PAUSE}.sock maxconn {HELD_PER_NODE_MAX} ssl verify none"
+    yield from ("balance first", "timeout connect 1s", f"retries {2 * QUEUE_SECONDS}")
+    yield from _repeat_reads(2 * QUEUE_SECONDS)
+    yield f"server {_QUEUE} unix@/{QUEUE_SOCKET} maxconn {QUEUED_PER_NODE_MAX}"
+    yield f"server {_PAUSE} unix@/{_PAUSE}.sock maxconn {QUEUED_PER_NODE_MAX} ssl verify none"
 
 
 def _pause(machine: Machine) -> Iterator[str]:
@@ -284,8 +287,8 @@ def _pause(machine: Machine) -> Iterator[str]:
 def _resume() -> Iterator[str]:
     """These requests have passed the rules of their route, so only root may connect."""
     yield f"bind unix@{CHROOT}/{RESUME_SOCKET} mode 600"
-    yield f"http-request set-var(txn.route) req.fhdr({HELD_HEADER}),map_str({maps.RESUMED})"
-    yield f"http-request del-header {HELD_HEADER}"
+    yield f"http-request set-var(txn.route) req.fhdr({QUEUED_HEADER}),map_str({maps.RESUMED})"
+    yield f"http-request del-header {QUEUED_HEADER}"
     yield "http-request set-var(txn.to) var(txn.route),field(2,|)"
     sticky = "var(txn.route),field(3,|)"
     yield f"http-request set-var(txn.sticky) {sticky} if {{ {sticky} -m beg / }}"

@@ -22,7 +22,7 @@ SUBNETS: Final = "subnets.map"
 USERS: Final = "users.map"
 CHALLENGES: Final = "challenges.map"
 RESUMED: Final = "resumed.map"
-"""``SERVICE/HOST/PATH`` of a held request to its backend, and the path of its cookie."""
+"""``SERVICE/HOST/PATH`` of a queued request to its backend, and the path of its cookie."""
 NODE: Final = "node.map"
 ALL: Final = (SUBNETS, USERS, CHALLENGES, RESUMED, PATHS, HOSTS, NODE)
 """Entries are added in this order and deleted in reverse, so that none refers to a missing one."""
@@ -53,7 +53,7 @@ class Options(NamedTuple):
     uptime: str = ""
     """A path that is answered with 200."""
     held: str = ""
-    """The route's key in ``RESUMED``, while its requests wait for a task."""
+    """The route's key in ``RESUMED``, while its requests wait for a task. HAProxy's variable has this name."""
 
 
 class Destination(NamedTuple):
@@ -62,7 +62,7 @@ class Destination(NamedTuple):
     backend: str
     canary_backend: str = ""
     """Set while it has a task."""
-    is_held: bool = False
+    is_queued: bool = False
 
 
 def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Destination]) -> Entries:
@@ -82,7 +82,7 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
         if has_paths:
             found[PATHS, f"{record.host}{route.path}/"] = value
         if served.sleep is not None:
-            found[RESUMED, _held_key(served)] = _joined(options.backend, options.sticky)
+            found[RESUMED, _queued_key(served)] = _joined(options.backend, options.sticky)
         found.update({(USERS, user): PRESENT for user in served.users})
         prefixes = (prefix for subnet in route.allowed for prefix in address_prefixes(subnet))
         found.update({(SUBNETS, f"{_list_id(served)}/{one}"): PRESENT for one in prefixes})
@@ -107,8 +107,8 @@ def _options(served: ServedRoute, to: Destination) -> Options:
         canary=to.canary_backend,
         weight=f"{served.canaries.percent:d}" if served.canaries and to.canary_backend else "",
         # A service that is awake and has no task is not up.
-        uptime=sleep.uptime_path if sleep and (sleep.is_asleep or not to.is_held) else "",
-        held=_held_key(served) if to.is_held else "",
+        uptime=sleep.uptime_path if sleep and (sleep.is_asleep or not to.is_queued) else "",
+        held=_queued_key(served) if to.is_queued else "",
     )
 
 
@@ -118,7 +118,7 @@ def _joined(*fields: str) -> str:
     return "".join(f"|{field or _NONE}" for field in fields)
 
 
-def _held_key(served: ServedRoute) -> str:
+def _queued_key(served: ServedRoute) -> str:
     """With the service, because the route may go to another one while a request waits."""
     return f"{served.service_id}/{served.route.name}"
 

@@ -25,7 +25,7 @@ from worker.router.table import RouteTable, Touched
 from worker.router.workers import StartError, Workers, proxy_user
 
 if TYPE_CHECKING:
-    from worker.router.hold import Hold
+    from worker.router.request_queue import RequestQueue
     from worker.router.traffic import Traffic
 
 RETRY_SECONDS, RETRY_SECONDS_MAX = 0.1, 5.0
@@ -55,10 +55,10 @@ class Router:
         self._started_with: object = None
         self.report = RouterReport()
         self.counts = Counts(clock)
-        self._hold: Hold | None = None
+        self._queue: RequestQueue | None = None
         self._traffic: Traffic | None = None
-        self.on_held: Callable[[], None] = lambda: None
-        """Called when ``held_services`` grows."""
+        self.on_queued: Callable[[], None] = lambda: None
+        """Called when ``queued_services`` grows."""
 
     async def sync(
         self, node_id: str, records: Mapping[str, Record], changed: Collection[str]
@@ -105,7 +105,7 @@ class Router:
                     pause, retries = None, doubling(RETRY_SECONDS, RETRY_SECONDS_MAX)
                     looks = doubling(DRAIN_LOOK_SECONDS, DRAIN_LOOK_SECONDS_MAX)
         finally:
-            self._close_hold()
+            self._close_queue()
             self._workers.close()
 
     async def check(self) -> None:
@@ -125,9 +125,9 @@ class Router:
         """The requests of these services in the last intervals."""
         return self.counts.history(services, intervals)
 
-    def held_services(self) -> Collection[str]:
+    def queued_services(self) -> Collection[str]:
         """The ids of the services whose requests wait for a task."""
-        return () if self._hold is None else self._hold.services
+        return () if self._queue is None else self._queue.services
 
     async def measure(self, wanted: MeasureLoad) -> LoadReport:
         """The traffic, and the responses since the previous call. Empty if HAProxy cannot be read."""
@@ -165,7 +165,7 @@ class Router:
         """The pid files of workers that still have connections stay."""
         self._workers.stop(at_once=at_once)
         self.counts.stop()
-        self._close_hold()
+        self._close_queue()
         for path in self._directory.glob("*"):
             if path.is_dir():
                 shutil.rmtree(path)
@@ -185,7 +185,7 @@ class Router:
                     self._show(RouterReport(is_serving=self._workers.api is not None))
                     return
                 await self._reload(table, settings)
-            await self._release_held(table)
+            await self._release_queued(table)
         except (SwarmdError, OSError) as error:
             self._pool = None
             self._show(RouterReport(fault=str(error) or "HAProxy does not answer"))
@@ -194,25 +194,25 @@ class Router:
         fault = refused and f"HAProxy cannot use the certificate of {refused}"
         self._show(RouterReport(is_serving=True, fault=fault))
 
-    async def _release_held(self, table: RouteTable) -> None:
+    async def _release_queued(self, table: RouteTable) -> None:
         """Until this has opened the socket, HAProxy keeps trying to connect."""
-        if self._hold is not None:
-            self._hold.release()
+        if self._queue is not None:
+            self._queue.release()
         elif table.sleepers:
-            from worker.router.hold import Hold  # noqa: PLC0415 - only with a service that may sleep
+            from worker.router.request_queue import RequestQueue  # noqa: PLC0415 - only with a service that may sleep
 
             def must_wait(service_id: str) -> bool:
                 """Without a pool, HAProxy may not have the table's tasks yet."""
-                return self._pool is None or table.is_held(service_id)
+                return self._pool is None or table.is_queued(service_id)
 
-            hold = Hold(self._directory / config.CHROOT, must_wait, self.on_held)
-            await hold.open(proxy_user()[0])
-            self._hold = hold
+            queue = RequestQueue(self._directory / config.CHROOT, must_wait, self.on_queued)
+            await queue.open(proxy_user()[0])
+            self._queue = queue
 
-    def _close_hold(self) -> None:
-        if self._hold is not None:
-            self._hold.close()
-        self._hold = None
+    def _close_queue(self) -> None:
+        if self._queue is not None:
+            self._queue.close()
+        self._queue = None
 
     def _restarts_from_saved(self, table: RouteTable) -> bool:
         """A running worker knows more than the state file. After a reboot, there are no certificates to serve."""
@@ -287,7 +287,7 @@ class Router:
             return maps.Destination(
                 pool.name_of(upstream),
                 pool.name_of(canary) if served.canaries and table.targets(canary) else "",
-                table.is_held(served.service_id),
+                table.is_queued(served.service_id),
             )
 
         try:

@@ -129,7 +129,7 @@ class RouteTable:
         sides = (False, True) if service_id in self._canaries else (False,)
         return {Upstream(service_id, port, is_canary) for port in ports for is_canary in sides}
 
-    def is_held(self, service_id: str) -> bool:
+    def is_queued(self, service_id: str) -> bool:
         """Whether the requests of a service have to wait for a task."""
         return service_id in self.sleepers and service_id not in self._serving
 

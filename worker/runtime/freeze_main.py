@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 _POLL_SECONDS = 0.002
 
 
-def hold(cgroups: "Cgroups", seconds: float, ids: list[str], paused: list[str]) -> bool:
+def freeze_until_released(
+    cgroups: "Cgroups", seconds: float, ids: list[str], paused: list[str]
+) -> bool:
     """Freezes, waits and thaws; returns whether the freeze was intact."""
     deadline = _now() + seconds
     _say("freezing")
@@ -63,5 +65,7 @@ if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     parent, links, limit, *lists = sys.argv[1:]
     running, already_paused = ([one for one in text.split(",") if one] for text in lists)
-    if hold(open_cgroups(parent, links=links), float(limit), running, already_paused):
+    if freeze_until_released(
+        open_cgroups(parent, links=links), float(limit), running, already_paused
+    ):
         _say("intact")

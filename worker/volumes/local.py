@@ -75,7 +75,7 @@ class LocalVolumes:
         self._tasks: set[str] = set()  # the holders that are containers of tasks
         self._writes = Counter[str]()  # name -> copies into it that are in progress
         self._backed_up: set[str] = set()  # the volumes that a backup or a standby holds now
-        self._hold_ended = Broadcast(clock)
+        self._holder_left = Broadcast(clock)
         self.staging = Staging(self._disk, self._records, self)
         self.standbys = StandbyStore(Path(root))
         self.membership = Membership(self._records, self.standbys)
@@ -370,12 +370,12 @@ class LocalVolumes:
             yield
         finally:
             self._backed_up.difference_update(names)
-            self._hold_ended.notify()
+            self._holder_left.notify()
 
     @asynccontextmanager
     async def _locked_for_use(self, name: str) -> AsyncIterator[None]:
         """Locks a volume that a container is about to use, once no backup holds it."""
-        await self._hold_ended.until(lambda: name not in self._backed_up)
+        await self._holder_left.until(lambda: name not in self._backed_up)
         with self._counted((name,)):
             async with self._records.lock(name):
                 yield

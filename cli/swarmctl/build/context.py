@@ -227,11 +227,11 @@ def _text(name: str, data: bytes) -> Iterator[bytes]:
 
 def _joined(parts: Iterator[bytes]) -> Iterator[bytes]:
     """Fewer and larger pieces."""
-    held = bytearray()
+    buffered = bytearray()
     for part in parts:
-        held += part
-        if len(held) >= PIECE_BYTES:
-            yield bytes(held)
-            held.clear()
-    if held:
-        yield bytes(held)
+        buffered += part
+        if len(buffered) >= PIECE_BYTES:
+            yield bytes(buffered)
+            buffered.clear()
+    if buffered:
+        yield bytes(buffered)

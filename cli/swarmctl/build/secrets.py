@@ -172,7 +172,7 @@ class SecretSession:
 
     def _wait(self) -> bool:
         """Waits for swarmd; False: the build is over."""
-        if self._stream.holds_more():
+        if self._stream.has_more():
             return True
         ready, _, _ = select.select([self._stream.fileno(), self._stopped.fileno()], [], [])
         return self._stopped.fileno() not in ready
@@ -186,7 +186,7 @@ class SecretSession:
             data = None  # the step says that the secret is not there
         text = None if data is None else base64.b64encode(data).decode()
         left = json.dumps({"data": text}).encode() + b"\n"
-        while left or self._stream.holds_unsent():
+        while left or self._stream.has_unsent():
             select.select([], [self._stream], [])
             left = left[self._stream.send(left) :]
 

@@ -31,13 +31,13 @@ def relay(duplex: Duplex, source: int, sink: int) -> None:
     reads = receives = True
     while receives or to_client:
         takes = reads and not to_daemon
-        sends = bool(to_daemon) or duplex.holds_unsent()
+        sends = bool(to_daemon) or duplex.has_unsent()
         wanted = {
             source: select.POLLIN * takes,
             sink: select.POLLOUT * bool(to_client),
             duplex.fileno(): select.POLLIN * (receives and not to_client) | select.POLLOUT * sends,
         }
-        ready = _ready(wanted, waits=bool(to_client) or not duplex.holds_more())
+        ready = _ready(wanted, waits=bool(to_client) or not duplex.has_more())
         if source in ready:
             to_daemon = os.read(source, READ_BYTES)
             if not to_daemon:

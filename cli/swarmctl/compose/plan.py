@@ -152,7 +152,7 @@ def plan(
     kept = tuple(step for step in services if step.action is Action.KEEP)
     steps += [step for step in services if step.action is not Action.KEEP]
     updated = {step.name for step in steps if step.action is Action.UPDATE}
-    used = set(names.values()) | set(_held_for_rollback(present, updated))
+    used = set(names.values()) | set(_kept_for_rollback(present, updated))
     removals = list(_removals(stack, present, used, prunes=prunes))
     is_new_release = any(step.noun == "service" for step in (*steps, *removals))
     needed = present.in_use if is_new_release else present.in_use | present.kept_for_rollback
@@ -326,7 +326,7 @@ def differences(old: Any, new: Any, way: str = "") -> Iterator[Difference]:  # n
 # ------------------------------------------------------------------------------------------ removals
 
 
-def _held_for_rollback(present: Present, updated: set[str]) -> Iterator[str]:
+def _kept_for_rollback(present: Present, updated: set[str]) -> Iterator[str]:
     """Secrets and configs that a rollback of a service would return to."""
     for name, service in present.services.items():
         spec = service["Spec"] if name in updated else service.get("PreviousSpec") or {}

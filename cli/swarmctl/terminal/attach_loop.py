@@ -175,7 +175,7 @@ class _AttachLoop:
                 self._send_size()
                 for key, _ in self._selector.select(self._select_timeout()):
                     key.data()
-                if self._duplex.holds_more():
+                if self._duplex.has_more():
                     self._receive()
         return self._end
 
@@ -188,7 +188,7 @@ class _AttachLoop:
     # ------------------------------------------------------------------------------------- output
 
     def _receive(self) -> None:
-        if self._pending or self._duplex.holds_unsent():
+        if self._pending or self._duplex.has_unsent():
             self._send()
         try:
             data = self._duplex.receive()
@@ -237,7 +237,7 @@ class _AttachLoop:
         if not self._pending:
             self._resume_input()
         watched = selectors.EVENT_READ
-        if self._pending or self._duplex.holds_unsent():
+        if self._pending or self._duplex.has_unsent():
             watched |= selectors.EVENT_WRITE
         self._selector.modify(self._duplex, watched, self._receive)
 

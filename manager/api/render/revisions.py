@@ -29,7 +29,7 @@ def render_revisions(service: Service, tasks: Iterable[Task], *, with_specs: boo
 
 def _revision(service: Service, revision: Revision) -> Json:
     image = image_of(spec_of(service, revision))
-    is_held = revision.is_held and revision.spec is None
+    awaits_dependencies = revision.awaits_dependencies and revision.spec is None
     return {
         "Revision": revision.number,
         "Current": revision.spec is None,
@@ -38,8 +38,8 @@ def _revision(service: Service, revision: Revision) -> Json:
         "Digest": revision.image.digest or image.partition("@")[2],
         "Platforms": [render(platform) for platform in revision.image.platforms],
         "Message": revision.message,
-        "Outcome": (Outcome.PENDING if is_held else revision.outcome).value,
-        "Reason": "waiting for its dependencies" if is_held else revision.reason,
+        "Outcome": (Outcome.PENDING if awaits_dependencies else revision.outcome).value,
+        "Reason": "waiting for its dependencies" if awaits_dependencies else revision.reason,
         "Restores": revision.restores,
         "Author": revision.author,
         "Commit": revision.commit,

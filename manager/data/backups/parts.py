@@ -34,7 +34,7 @@ from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import is_missing, tasks_mounting
 from manager.volumes.histories import history_of, records_histories
-from manager.volumes.holds import is_held
+from manager.volumes.locks import is_locked
 
 ATTEMPTS_MAX: Final = 2
 RETRY_SECONDS: Final = 3.0
@@ -123,12 +123,12 @@ def begin(state: State, part: BackupPart, now: float, outage: str) -> BackupPart
 
 def advance(state: State, part: BackupPart, now: float, new_id: NewId) -> Decision:
     """The next transition of a part on which an agent works."""
-    if part.stops_users and now >= part.hold_until:
+    if part.stops_users and now >= part.stopped_until:
         error = f"the stop of its services timed out after {now - part.phase_at:.0f} s (label swarmd.backup.timeout)"
         return Decision(changes=(Update(object=failed(part, error, now)),))
     if (successor := _next_phase(state, part, now)) is not None:
         return Decision(changes=(Update(object=successor),))
-    deadline = part.hold_until if part.stops_users else part.updated_at + STALL_SECONDS
+    deadline = part.stopped_until if part.stops_users else part.updated_at + STALL_SECONDS
     error = _failure(state, part) or ("its node reported no progress" if now >= deadline else "")
     if not error:
         return Decision(look_again_at=deadline)
@@ -209,7 +209,9 @@ def _obstacle(state: State, part: BackupPart) -> str:
         return "its node was removed from the swarm"
     for name in _names(part):
         copy = state.volumes.copy(name, node.id)
-        if any(one.node_id == node.id and is_held(state, one) for one in state.restore.named(name)):
+        if any(
+            one.node_id == node.id and is_locked(state, one) for one in state.restore.named(name)
+        ):
             return f"volume {name} is being restored"
         if copy is not None and (copy.stale or is_missing(copy)):
             return f"node {node_name(node)} no longer has the data of volume {name}"
@@ -286,7 +288,9 @@ def _next_phase(state: State, part: BackupPart, now: float) -> BackupPart | None
     grace = max((stop_grace_seconds(task.spec.container_spec) for _, task in stopped), default=0.0)
     services = filter(None, map(state.services.get, part.stops))
     seconds = min((stop_seconds(one.spec.labels) for one in services), default=STALL_SECONDS)
-    return replace(part, phase=PartPhase.STOPPING, phase_at=now, hold_until=now + grace + seconds)
+    return replace(
+        part, phase=PartPhase.STOPPING, phase_at=now, stopped_until=now + grace + seconds
+    )
 
 
 def _failure(state: State, part: BackupPart) -> str:

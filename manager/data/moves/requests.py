@@ -26,7 +26,7 @@ from manager.volumes.claims import (
 )
 from manager.volumes.groups import group_of
 from manager.volumes.histories import made_current
-from manager.volumes.holds import refuse_during_recovery
+from manager.volumes.locks import refuse_during_recovery
 
 
 def source_of_move(state: State, name: str, source: Node | None) -> VolumeCopy:

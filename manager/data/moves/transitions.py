@@ -28,7 +28,7 @@ from manager.store.state import State
 from manager.volumes.claims import is_evacuated, name_of_node, tasks_mounting
 from manager.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.volumes.histories import branched, history_of, records_histories
-from manager.volumes.holds import running_users
+from manager.volumes.locks import running_users
 from manager.volumes.obstacles import copy_obstacle, source_obstacle
 from manager.volumes.standbys import base_for_move
 

@@ -11,8 +11,8 @@ from manager.data.recovery.retirement import release
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.volumes.claims import host_of, is_node_lost, name_of_node
-from manager.volumes.holds import refuse_during_recovery
 from manager.volumes.inventory import HistoryData, InBackup, Inventory
+from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.losses import loss_of, recovery_command
 from manager.volumes.standbys import source_copies
 from manager.volumes.warnings import WARNINGS_MAX

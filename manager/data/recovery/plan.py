@@ -35,9 +35,9 @@ from manager.volumes.claims import (
     same_directory,
 )
 from manager.volumes.histories import derived_id, stale_data_at
-from manager.volumes.holds import refuse_during_recovery
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.volumes.location import missing_text
+from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.losses import Loss, loss_of, unavailable_standby, unrecovered
 from manager.volumes.migrations import lacks_migration, migrations_of
 from manager.volumes.needs import needs_of_copy

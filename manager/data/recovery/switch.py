@@ -18,8 +18,8 @@ from manager.volumes.claims import (
     name_of_node,
 )
 from manager.volumes.histories import history_id, made_current, restored, stale_data_at
-from manager.volumes.holds import held_for_recovery, running_users, running_writers
 from manager.volumes.location import missing_text
+from manager.volumes.locks import locked_for_recovery, running_users, running_writers
 
 
 def node_of_switch(group: RecoveredGroup) -> str:
@@ -70,7 +70,7 @@ def writers(state: State, recovery: Recovery, group: RecoveredGroup) -> Iterator
     """The tasks that must stop first. On a node that is down only writers with a lease are waited for."""
     for volume in group.volumes:
         services = {user.service for user in volume.users}
-        for node_id in held_for_recovery(state, recovery, volume):
+        for node_id in locked_for_recovery(state, recovery, volume):
             if is_node_lost(state, node_id):
                 tasks = list(filter(is_leased, running_writers(state, node_id, (volume.name,))))
             else:

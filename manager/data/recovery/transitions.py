@@ -1,6 +1,6 @@
 """The steps of a recovery. All its state is in the store, so a new leader continues it.
 
-    each group:  held ─(no writer; restored or promoted)─▶ switched ─▶ its services run ─▶ undone migrations run
+    each group:  locked ─(no writer; restored or promoted)─▶ switched ─▶ its services run ─▶ undone migrations run
     then:        all services and their dependents are stable ─▶ ended
 
 A group that fails before its switch keeps its claims, so its services wait for the lost node as they did before.

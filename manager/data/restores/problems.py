@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from manager.store.state import State
-from manager.volumes.holds import is_held
+from manager.volumes.locks import is_locked
 from manager.volumes.problems import VolumeProblem
 
 
@@ -13,7 +13,7 @@ def restore_problems(state: State) -> Iterator[VolumeProblem]:
         if (
             volume.waits_for
             and (volume.is_blocked or not volume.node_id)
-            and is_held(state, volume)
+            and is_locked(state, volume)
         ):
             yield VolumeProblem(
                 volume=volume.name,

@@ -44,8 +44,8 @@ from manager.volumes.histories import (
     records_histories,
     saved_at,
 )
-from manager.volumes.holds import refuse_during_recovery
 from manager.volumes.inventory import Inventory
+from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.migrations import lacks_migration, migrations_of
 from manager.volumes.node_volumes import node_volumes
 

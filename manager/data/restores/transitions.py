@@ -37,7 +37,7 @@ from manager.store.decision import Decision, soonest
 from manager.store.state import State
 from manager.volumes.claims import is_missing
 from manager.volumes.histories import history_id, records_histories, restored
-from manager.volumes.holds import running_users
+from manager.volumes.locks import running_users
 
 FETCHES_PER_NODE_MAX: Final = 2
 CHANGES_PER_LOOK_MAX: Final = 100
@@ -76,7 +76,7 @@ def advance(state: State, restore: Restore, now: float) -> Decision:
 
 
 def fail(restore: Restore, error: str, now: float) -> Change:
-    """Ends a restore of single volumes. That releases its holds, and the loop then withdraws its volumes."""
+    """Ends a restore of single volumes. That releases its locks, and the loop then withdraws its volumes."""
     return Update(object=replace(restore, ended_at=now, error=error, environment={}))
 
 
@@ -207,7 +207,7 @@ class _Look:
         return Decision(changes=(fail(self._restore, error, self._now),))
 
     def _with_present_users(self) -> Iterator[Change]:
-        """The orchestrator finds a hold by the names of the services."""
+        """The orchestrator finds a lock by the names of the services."""
         for volume in self._open:
             names = {task.service_name for task in self._users(volume)}.union(volume.services)
             if len(names) > len(volume.services):

@@ -12,7 +12,7 @@ from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import is_missing, is_node_lost, name_of_node
 from manager.volumes.groups import VolumeGroup
-from manager.volumes.holds import hold_of_move
+from manager.volumes.locks import lock_of_move
 from manager.volumes.standbys import (
     copied_group,
     is_used_by_move,
@@ -78,7 +78,7 @@ def _copyable_group(state: State, standby: Standby) -> VolumeGroup | None:
     group = copied_group(state, standby)
     if group is None or is_used_by_move(state, standby) or is_used_by_recovery(state, standby):
         return None
-    is_blocked = any(is_missing(copy) or hold_of_move(state, copy) for copy in group.copies)
+    is_blocked = any(is_missing(copy) or lock_of_move(state, copy) for copy in group.copies)
     return None if is_blocked else group
 
 

@@ -60,7 +60,7 @@ class AssignmentSource(Protocol):
         """The desired role and certificate of the node; None: not known yet."""
         ...
 
-    def is_held(self, task_id: str) -> bool:
+    def is_draining(self, task_id: str) -> bool:
         """Whether the shutdown of the task is held back until its endpoints are drained."""
         ...
 
@@ -156,7 +156,7 @@ class AssignmentSet:
         """Complete assignments, which replace all that was sent before."""
         source = self._source
         own_tasks = source.state.tasks_of_node(self._node_id)
-        tasks = assigned_tasks(own_tasks, self._node_id, source.is_held)
+        tasks = assigned_tasks(own_tasks, self._node_id, source.is_draining)
         self._sent = {task.id: sent_state_of(task) for task in tasks}
         self._dependencies = Dependencies()
         dependency_diff = self._update_dependencies(self._sent)
@@ -183,7 +183,7 @@ class AssignmentSet:
         """Incremental assignments: the changes since the last message."""
         dirty, self._dirty = self._dirty, {}
         source = self._source
-        what = diff_tasks(self._node_id, dirty, source.state.tasks, self._sent, source.is_held)
+        what = diff_tasks(self._node_id, dirty, source.state.tasks, self._sent, source.is_draining)
         dependency_diff, records = self._update_dependencies(dirty), self._update_records(dirty)
         messages: list[Assignments] = []
         if what or dependency_diff or records:

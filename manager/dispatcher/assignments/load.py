@@ -25,7 +25,7 @@ from manager.store.watch import Changed
 
 
 def load_kind(measurements: Measurements, clock: Clock) -> AssignmentKind:
-    """Measurements stay in memory. Held requests wake their service at once, without a turn of a control loop."""
+    """Measurements stay in memory. Queued requests wake their service at once, without a turn of a control loop."""
 
     def measured(state: State, node_id: str, report: LoadReport) -> Sequence[StatusUpdate]:
         measurements.take(state, node_id, report)
@@ -36,7 +36,7 @@ def load_kind(measurements: Measurements, clock: Clock) -> AssignmentKind:
             return None
         return Update(object=woken(state.services[service_id], "woken by a request", clock.now()))
 
-    def held(state: State, node_id: str, report: RequestsHeld) -> Sequence[StatusUpdate]:
+    def queued(state: State, node_id: str, report: RequestsHeld) -> Sequence[StatusUpdate]:
         named = dict.fromkeys(report.service_ids if is_router(state, node_id) else ())
         return [
             StatusUpdate(key=one, change=partial(wake, one))
@@ -53,7 +53,7 @@ def load_kind(measurements: Measurements, clock: Clock) -> AssignmentKind:
                 message=RequestsHeld,
                 entries=lambda one: len(one.service_ids),
                 entries_max=LOAD_ENTRIES_MAX,
-                updates=held,
+                updates=queued,
             ),
             ReportKind(
                 message=LoadReport,

@@ -56,8 +56,8 @@ def sent_state_of(task: Task) -> SentTask:
     return SentTask(task.desired_state, task.status.state > TaskState.RUNNING)
 
 
-def is_nothing_held(_: str) -> bool:
-    """The default of ``is_held``: no task is held."""
+def is_nothing_draining(_: str) -> bool:
+    """The default of ``is_draining``: no task is draining."""
     return False
 
 
@@ -66,9 +66,9 @@ def diff_tasks(
     task_ids: Iterable[str],
     tasks: Mapping[str, Task],
     sent: Mapping[str, SentTask],
-    is_held: Callable[[str], bool] = is_nothing_held,
+    is_draining: Callable[[str], bool] = is_nothing_draining,
 ) -> TaskDiff:
-    """Compares some tasks with what the agent was sent; ``is_held`` as in ``as_sent``."""
+    """Compares some tasks with what the agent was sent; ``is_draining`` as in ``as_sent``."""
     changed, removed = [], []
     for task_id in task_ids:
         task = tasks.get(task_id)
@@ -76,25 +76,25 @@ def diff_tasks(
             if task_id in sent:
                 removed.append(task_id)
         else:
-            shown = as_sent(task, is_held)
+            shown = as_sent(task, is_draining)
             if sent.get(task_id) != sent_state_of(shown):
                 changed.append(shown)
     return TaskDiff(tasks=tuple(changed), removed=tuple(removed))
 
 
 def assigned_tasks(
-    tasks: Iterable[Task], node_id: str, is_held: Callable[[str], bool] = is_nothing_held
+    tasks: Iterable[Task], node_id: str, is_draining: Callable[[str], bool] = is_nothing_draining
 ) -> list[Task]:
     """All tasks that are assigned to that node."""
-    return [as_sent(task, is_held) for task in tasks if is_assigned(task, node_id)]
+    return [as_sent(task, is_draining) for task in tasks if is_assigned(task, node_id)]
 
 
-def as_sent(task: Task, is_held: Callable[[str], bool]) -> Task:
-    """The task as its agent gets it: the shutdown of a held task is not sent yet.
+def as_sent(task: Task, is_draining: Callable[[str], bool]) -> Task:
+    """The task as its agent gets it: the shutdown of a draining task is not sent yet.
 
     Registry credentials are removed from tasks that have ended or are to stop.
     """
-    if task.desired_state > TaskState.RUNNING and is_held(task.id):
+    if task.desired_state > TaskState.RUNNING and is_draining(task.id):
         return changed_copy(task, desired_state=TaskState.RUNNING)
     if task.desired_state < TaskState.SHUTDOWN and task.status.state <= TaskState.RUNNING:
         return task

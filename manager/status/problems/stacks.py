@@ -66,7 +66,7 @@ def _has_missed(service: Service, member: Member, release: Release) -> bool:
     current, own = current_revision(service), revision_numbered(service, member.revision)
     if current.number != member.revision:
         return bool(current.restores) and (own is None or own.outcome is not Outcome.SUCCEEDED)
-    if current.is_held:  # the schedule still runs the previous revision
+    if current.awaits_dependencies:  # the schedule still runs the previous revision
         return True
     if current.outcome is Outcome.PENDING:
         return is_unfinished(service) or member.name == release.failed_service

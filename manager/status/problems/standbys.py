@@ -17,7 +17,7 @@ from manager.volumes.claims import (
     name_of_node,
 )
 from manager.volumes.groups import VolumeGroup, group_of
-from manager.volumes.holds import is_being_recovered
+from manager.volumes.locks import is_being_recovered
 from manager.volumes.standbys import (
     complete_standby,
     copied_group,

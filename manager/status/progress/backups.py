@@ -41,7 +41,7 @@ _PART_PHASES: Final = {
     PartPhase.STOPPING: "stopping services",
     PartPhase.SYNCING: "copying the last changes",
 }
-_HOLDS: Final = {
+_PAUSE_TEXTS: Final = {
     Consistency.FREEZE: "frozen",
     Consistency.DUMP: "dumped, frozen",
     Consistency.STOP: "stopped",
@@ -112,7 +112,7 @@ def _transfer(state: State, part: BackupPart) -> Row:
 def _saved(volume: VolumeBackup) -> Row:
     text = f"saved {size(volume.size_bytes, 3)}, {size(volume.added_bytes, 3)} new"
     if volume.held_seconds:
-        text += f", {_HOLDS[volume.consistency]} for {volume.held_seconds:.2f}s"
+        text += f", {_PAUSE_TEXTS[volume.consistency]} for {volume.held_seconds:.2f}s"
     return Row(f"{volume.name} on {volume.node_name}", text, OperationState.SUCCEEDED)
 
 

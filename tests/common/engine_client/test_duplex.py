@@ -69,7 +69,7 @@ def exchanged(duplex: Duplex, sent: bytes) -> bytes:
             if not left and not over:
                 over = True
                 duplex.end_input()
-            if over and not duplex.holds_unsent():
+            if over and not duplex.has_unsent():
                 selector.modify(duplex, selectors.EVENT_READ)
             while (data := duplex.receive()) is not None:
                 if not data:

@@ -957,7 +957,7 @@ def addresses_of(record: Record) -> Sequence[str]:
             return ()
 
 
-async def test_a_node_that_does_not_answer_holds_no_task_for_long(world: World) -> None:
+async def test_a_node_that_does_not_answer_delays_no_task_for_long(world: World) -> None:
     await with_network(world)
     async with world.leading():
         own, other = await world.knock("n1", protocol=4), await world.knock("n2", protocol=4)
@@ -968,7 +968,7 @@ async def test_a_node_that_does_not_answer_holds_no_task_for_long(world: World) 
         assert tasks(await own.hear()) == [("t1", TaskState.SHUTDOWN)]
 
 
-async def test_a_node_that_lags_holds_a_task_for_two_allowances_longer(world: World) -> None:
+async def test_a_node_that_lags_delays_a_task_for_two_allowances_longer(world: World) -> None:
     await with_network(world)
     async with world.leading():
         own, other = await world.knock("n1", protocol=4), await world.knock("n2", protocol=4)
@@ -981,7 +981,7 @@ async def test_a_node_that_lags_holds_a_task_for_two_allowances_longer(world: Wo
         assert tasks(await own.hear()) == [("t1", TaskState.SHUTDOWN)]
 
 
-async def test_a_node_that_is_gone_holds_no_task(world: World) -> None:
+async def test_a_node_that_is_gone_delays_no_task(world: World) -> None:
     await with_network(world)
     async with world.leading():
         own, other = await world.knock("n1", protocol=4), await world.knock("n2", protocol=4)
@@ -1074,7 +1074,7 @@ async def test_a_task_that_is_held_back_stays_so_when_its_agent_comes_anew(world
         assert tasks(await again.hear()) == [("t1", TaskState.SHUTDOWN)]
 
 
-async def test_an_agent_of_an_older_release_holds_no_task(world: World) -> None:
+async def test_an_agent_of_an_older_release_delays_no_task(world: World) -> None:
     await with_network(world)
     async with world.leading():
         own, other = await world.knock("n1", protocol=4), await world.knock("n2", protocol=3)

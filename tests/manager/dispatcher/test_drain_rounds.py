@@ -5,13 +5,13 @@ from manager.dispatcher.drain_rounds import (
 )
 
 
-def test_tasks_are_held_until_the_last_node_that_used_them_knows() -> None:
+def test_tasks_are_draining_until_the_last_node_that_used_them_knows() -> None:
     withdrawals = DrainRounds()
     withdrawals.begin(["t1", "t2"], ["a", "b"], now=0.0)
     assert withdrawals.acknowledge("a", 1) == []
-    assert withdrawals.holds("t1")
+    assert withdrawals.is_draining("t1")
     assert withdrawals.acknowledge("b", 1) == ["t1", "t2"]
-    assert not withdrawals.holds("t1")
+    assert not withdrawals.is_draining("t1")
     assert withdrawals.next_at() is None
 
 
@@ -25,10 +25,10 @@ def test_who_knows_of_one_round_may_not_know_of_the_next() -> None:
     assert withdrawals.acknowledge("a", withdrawals.last_round) == ["t3"]
 
 
-def test_nobody_to_wait_for_holds_nothing() -> None:
+def test_nobody_to_wait_for_delays_nothing() -> None:
     withdrawals = DrainRounds()
     withdrawals.begin(["t1"], [], now=0.0)
-    assert not withdrawals.holds("t1")
+    assert not withdrawals.is_draining("t1")
     assert withdrawals.next_at() is None
 
 
@@ -49,7 +49,7 @@ def test_nobody_is_waited_for_longer_than_the_bound() -> None:
     assert withdrawals.overdue(DRAIN_SECONDS_MAX - 0.1) == []
     assert withdrawals.overdue(DRAIN_SECONDS_MAX) == ["t1"]
     assert withdrawals.acknowledge("a", 1) == []
-    assert withdrawals.holds("t2")
+    assert withdrawals.is_draining("t2")
 
 
 def test_a_task_that_served_again_waits_for_those_who_were_told_so() -> None:
@@ -66,7 +66,7 @@ def test_a_task_that_has_ended_is_forgotten() -> None:
     withdrawals.begin(["t1", "t2"], ["a"], now=0.0)
     withdrawals.forget("t1")
     withdrawals.forget("unknown")
-    assert not withdrawals.holds("t1")
+    assert not withdrawals.is_draining("t1")
     assert withdrawals.acknowledge("a") == ["t2"]
     withdrawals.begin(["t3"], ["a"], now=0.0)
     withdrawals.forget("t3")
@@ -84,7 +84,7 @@ def test_in_a_new_reign_tasks_wait_for_nodes_that_were_not_met_yet() -> None:
     assert withdrawals.node_in_sync("c") == []
     assert withdrawals.acknowledge("a", 2) == ["t2"]
     withdrawals.begin(["t3"], [], now=0.0)
-    assert not withdrawals.holds("t3")
+    assert not withdrawals.is_draining("t3")
 
 
 def test_nor_do_they_wait_for_those_for_longer() -> None:
@@ -99,9 +99,9 @@ def test_who_never_says_what_it_uses_holds_up_the_first_minute_alone() -> None:
     withdrawals = DrainRounds()
     withdrawals.expect(["a"], now=0.0)
     withdrawals.begin(["t1"], [], now=UNKNOWN_NODE_SECONDS_MAX - 1)
-    assert withdrawals.holds("t1")
+    assert withdrawals.is_draining("t1")
     withdrawals.begin(["t2"], [], now=UNKNOWN_NODE_SECONDS_MAX)
-    assert not withdrawals.holds("t2")
+    assert not withdrawals.is_draining("t2")
     withdrawals.begin(["t3"], ["b"], now=UNKNOWN_NODE_SECONDS_MAX)
     assert withdrawals.acknowledge("b", withdrawals.last_round) == ["t3"]
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from manager.dispatcher.pacing import HOLD_PERIODS_MAX, Silence, nodes_to_mark_down
+from manager.dispatcher.pacing import DELAY_PERIODS_MAX, Silence, nodes_to_mark_down
 
 PERIOD, NOW = 5.0, 1000.0
 
@@ -59,7 +59,7 @@ def test_every_lost_node_is_down_in_bounded_time_and_no_other(seed: int) -> None
     rng = random.Random(seed)
     nodes = rng.randint(2, 200)
     given = silence(rng.randrange(1, nodes), nodes)
-    for second in range(int(HOLD_PERIODS_MAX * PERIOD) + 1):
+    for second in range(int(DELAY_PERIODS_MAX * PERIOD) + 1):
         now = NOW + second
         if rng.random() < 0.02:
             given = replace(given, returned_at=now)

@@ -46,9 +46,11 @@ class Network:
         self.loop, self.rng, self.observe = loop, rng, observe
         self.weather = Weather()
         self.bytes_sent = 0
-        self.holds: Callable[[str, str, Message], bool] = lambda _source, _target, _message: False
+        self.withholds: Callable[[str, str, Message], bool] = lambda _source, _target, _message: (
+            False
+        )
         """``holds(source, target, message)``: members' messages that are kept back until ``release``."""
-        self._held: list[Callable[[], None]] = []
+        self._withheld: list[Callable[[], None]] = []
         self._listening: dict[str, SimulatedLinks] = {}
         self._cuts: set[tuple[str, str]] = set()
         self._streams: list[_Stream] = []
@@ -71,14 +73,14 @@ class Network:
 
     def release(self) -> None:
         """What was kept back arrives now; nothing is kept back any more."""
-        self.holds = lambda _source, _target, _message: False
-        held, self._held = self._held, []
-        for arrive in held:
+        self.withholds = lambda _source, _target, _message: False
+        withheld, self._withheld = self._withheld, []
+        for arrive in withheld:
             arrive()
 
-    def hold(self, arrive: Callable[[], None]) -> None:
+    def withhold(self, arrive: Callable[[], None]) -> None:
         """Keeps something back until ``release``."""
-        self._held.append(arrive)
+        self._withheld.append(arrive)
 
     def is_cut(self, source: str, target: str) -> bool:
         """Whether nothing goes from one host to the other."""
@@ -235,8 +237,8 @@ class SimulatedLinks:
         stream = self._outgoing.get(member_id) or self._incoming.get(member_id)
         if stream is None:
             return False
-        if self._network.holds(self.member_id, member_id, message):
-            stream.hold(self, pack(message))
+        if self._network.withholds(self.member_id, member_id, message):
+            stream.withhold(self, pack(message))
             return True
         return stream.send(self, pack(message))
 
@@ -338,10 +340,10 @@ class _Stream:
         self._move(pipe)
         return True
 
-    def hold(self, source: SimulatedLinks, data: bytes) -> None:
+    def withhold(self, source: SimulatedLinks, data: bytes) -> None:
         """Keeps a message back; whatever happens to the stream, it arrives when it is released."""
         pipe = self._pipes[id(source)]
-        self._network.hold(
+        self._network.withhold(
             partial(self._as_receiver, pipe, pipe.target.receive, source.member_id, data)
         )
 

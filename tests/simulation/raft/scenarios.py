@@ -31,10 +31,10 @@ def an_old_acknowledgement(stage: Stage) -> None:
     first = stage.leader()
     follower, *majority = [host for host in stage.hosts if host is not first]
     stage.part([first, follower], majority)
-    held_to, held_from = first.member_id, follower.member_id
-    stage.network.holds = lambda source, target, message: (
+    withheld_to, withheld_from = first.member_id, follower.member_id
+    stage.network.withholds = lambda source, target, message: (
         isinstance(message, Appended)
-        and (source, target) == (held_from, held_to)
+        and (source, target) == (withheld_from, withheld_to)
         and message.match > base
     )
     base = stage.last_index(first)
@@ -42,7 +42,7 @@ def an_old_acknowledgement(stage: Stage) -> None:
         stage.write(first)
     stage.until("the follower has them", lambda: stage.last_index(follower) >= base + 4)
     stage.run(0.3)  # and on disk, and says so
-    stage.network.holds = lambda _source, _target, _message: False
+    stage.network.withholds = lambda _source, _target, _message: False
     second = stage.leader(majority)
     stage.written(second)
     stage.heal()
@@ -70,12 +70,12 @@ def an_entry_of_an_old_term(stage: Stage) -> None:
     stage.write(first)
     stage.until("the partner has it", lambda: stage.last_index(partner) > base)
     ours = {first.member_id, partner.member_id}
-    stage.network.holds = lambda source, _target, message: (
+    stage.network.withholds = lambda source, _target, message: (
         source not in ours and isinstance(message, Append) and bool(message.entries)
     )
     rival = stage.leader_by_role(others)  # its no-op stands at the same place, in a later term
     left = [host for host in others if host is not rival]
-    stage.network.holds = lambda _source, _target, message: has_no_op(message)
+    stage.network.withholds = lambda _source, _target, message: has_no_op(message)
     stage.part([rival], [first, partner, *left])
     late = stage.leader_by_role([first, partner])
     stage.run(
@@ -84,7 +84,7 @@ def an_entry_of_an_old_term(stage: Stage) -> None:
     for host in (first, partner):
         host.crash("by script", power=False)
     del late
-    stage.network.holds = lambda _source, _target, _message: False
+    stage.network.withholds = lambda _source, _target, _message: False
     stage.part([rival, *left], [first, partner])
     stage.leader([rival, *left])
     stage.end()
@@ -151,12 +151,12 @@ def a_read_before_the_new_term_is_committed(stage: Stage) -> None:
     first = stage.leader()
     others = [host for host in stage.hosts if host is not first]
     base = stage.last_index(first)
-    stage.network.holds = lambda _source, _target, message: (
+    stage.network.withholds = lambda _source, _target, message: (
         isinstance(message, Append) and message.commit > base
     )
     stage.written(first)
     first.crash("by script", power=False)
-    stage.network.holds = lambda _source, _target, message: has_no_op(message)
+    stage.network.withholds = lambda _source, _target, message: has_no_op(message)
     second = stage.leader_by_role(others)
     stage.world.background(stage.play.clients.read(through=second))
     stage.run(0.3)
@@ -248,12 +248,12 @@ def votes_of_an_old_term(stage: Stage) -> None:
     leader.crash("by script", power=False)
     for host in stage.hosts:
         stage.forget_leader(host)
-    stage.network.holds = lambda _source, target, message: (
+    stage.network.withholds = lambda _source, target, message: (
         isinstance(message, Vote) and target == late.member_id
     )
     stage.stand(late)
     stage.run(0.1)
-    stage.network.holds = lambda source, target, message: (
+    stage.network.withholds = lambda source, target, message: (
         source == late.member_id
         or (source == winner.member_id and target == late.member_id)
         or (isinstance(message, Vote) and target == late.member_id)
@@ -274,7 +274,7 @@ def a_vote_that_is_forgotten(stage: Stage) -> None:
     leader.crash("by script", power=False)
     for host in stage.hosts:
         stage.forget_leader(host)
-    stage.network.holds = lambda _source, target, _message: target != voter.member_id
+    stage.network.withholds = lambda _source, target, _message: target != voter.member_id
 
     def sent(source: str, message: Message) -> None:
         if source == voter.member_id and isinstance(message, Vote) and voter.is_up:
@@ -333,7 +333,7 @@ def _only_candidate(stage: Stage, leader: Host, candidate: Host, voter: Host) ->
     leader.crash("by script", power=False)
     for host in stage.hosts:
         stage.forget_leader(host)
-    stage.network.holds = lambda source, target, message: (
+    stage.network.withholds = lambda source, target, message: (
         isinstance(message, Vote | AskVote)
         and candidate.member_id in {source, target}
         and (source, target) != (candidate.member_id, voter.member_id)
@@ -346,7 +346,7 @@ def a_member_in_the_log_only(stage: Stage) -> None:
     first = stage.leader()
     joiner = stage.joiner()
     base = stage.last_index(first)
-    stage.network.holds = lambda _source, _target, message: (
+    stage.network.withholds = lambda _source, _target, message: (
         isinstance(message, Appended) and message.match > base
     )
     stage.add(first, joiner)
@@ -369,7 +369,7 @@ def a_change_by_a_new_leader(stage: Stage) -> None:
     others = [host for host in stage.hosts if host is not leader]
     joiner = stage.joiner()
     leader.crash("by script", power=False)
-    stage.network.holds = lambda _source, target, message: (
+    stage.network.withholds = lambda _source, target, message: (
         target != joiner.member_id and has_no_op(message)
     )
     second = stage.leader_by_role(others)
@@ -462,7 +462,7 @@ def one_that_is_not_added_yet(stage: Stage) -> None:
     one, other = (host for host in stage.hosts if host is not leader)
     joiner = stage.joiner()
     base = stage.last_index(leader)
-    stage.network.holds = lambda _source, _target, message: (
+    stage.network.withholds = lambda _source, _target, message: (
         isinstance(message, Append) and any(index > base for _, index, _ in message.entries)
     )
     stage.add(leader, joiner)

@@ -1,4 +1,4 @@
-"""When a node reports load and held requests."""
+"""When a node reports load and queued requests."""
 
 import asyncio
 from types import SimpleNamespace
@@ -15,7 +15,7 @@ from worker.agent.load_reporter import LoadReporter
 
 
 async def test_it_is_silent_until_it_is_asked_and_has_no_timer_while_services_sleep():
-    clock, sent, held = FakeClock(), asyncio.Queue(), ["web"]
+    clock, sent, queued = FakeClock(), asyncio.Queue(), ["web"]
 
     async def measure(_wanted):
         return LoadReport()
@@ -28,14 +28,14 @@ async def test_it_is_silent_until_it_is_asked_and_has_no_timer_while_services_sl
         return [sent.get_nowait() for _ in range(sent.qsize())]
 
     reporter = LoadReporter(
-        SimpleNamespace(measure=measure, held_services=lambda: held), cpu_of, clock
+        SimpleNamespace(measure=measure, queued_services=lambda: queued), cpu_of, clock
     )
     async with asyncio.TaskGroup() as group:
         reporting = group.create_task(reporter.report(SimpleNamespace(send=sent.put)))
         assert (await sent_within(60), clock.next_at) == ([], None)
         reporter.handle(MeasureLoad())
         assert await sent_within(0) == [RequestsHeld(service_ids=("web",))]
-        held.clear()
+        queued.clear()
         reporter.handle(MeasureLoad(cpu=("web",)))
         assert await sent_within(2 * REPORT_SECONDS) == [LoadReport(cpu=await cpu_of(["web"]))] * 2
         reporter.handle(MeasureLoad())

@@ -1,8 +1,8 @@
 """Saves the volumes of one backup part, or its dump if it has only that.
 
-    first passes ─▶ dumps ─▶ restic starts ─▶ (the leader stops services) ─▶ hold: restic reads ─▶ upload
+    first passes ─▶ dumps ─▶ restic starts ─▶ (the leader stops services) ─▶ freeze: restic reads ─▶ upload
 
-The final snapshots count only if the hold has lasted until restic has read the last file.
+The final snapshots count only if the freeze has lasted until restic has read the last file.
 """
 
 import asyncio
@@ -28,13 +28,13 @@ from worker.agent.backups.dump import dump_output
 from worker.containers.engine import LocalEngine
 from worker.volumes.attempt import VolumeAttempt
 from worker.volumes.change_times import settle, touch_suspects
-from worker.volumes.holds import HoldLimits, Holds
+from worker.volumes.freezer import FreezeLimits, VolumeFreezer
 from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.records import on_disk
 
 RESTICS_AT_ONCE: Final = 4
 """Each needs 100 MiB or more."""
-HOLD_WAIT_SECONDS_MAX: Final = 300.0
+FREEZE_WAIT_SECONDS_MAX: Final = 300.0
 FIRST_PASSES_MAX: Final = 3
 SHORT_PASS_SECONDS: Final = 30.0
 """After a longer pass, another one reads what has changed meanwhile."""
@@ -52,7 +52,7 @@ class BackupDependencies:
 
     engine: LocalEngine
     volumes: LocalVolumes
-    holds: Holds
+    freezer: VolumeFreezer
     data_root: Path
     exec_root: Path
     clock: Clock
@@ -75,22 +75,22 @@ class _Source:
 
 
 class _Window:
-    """Tells the hold when one restic is ready to read, and when it has read everything."""
+    """Tells the freeze when one restic is ready to read, and when it has read everything."""
 
-    def __init__(self, is_held: asyncio.Event) -> None:
-        self._is_held = is_held
+    def __init__(self, is_frozen: asyncio.Event) -> None:
+        self._is_frozen = is_frozen
         self.is_ready, self.is_read = asyncio.Event(), asyncio.Event()
 
     async def open(self) -> None:
         self.is_ready.set()
-        await self._is_held.wait()
+        await self._is_frozen.wait()
 
     async def close(self) -> None:
         self.is_read.set()
 
 
 class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
-    """One attempt. Cancelling it ends restic and the hold."""
+    """One attempt. Cancelling it ends restic and the freeze."""
 
     COUNT_SECONDS = 2.0
 
@@ -103,7 +103,7 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
     async def run(self) -> None:
         """Returns once ``progress`` has the outcome."""
         with self._reporting_errors(f"the backup of {', '.join(self.assigned.repositories)}"):
-            # Kept throughout, or restic may download its index during the hold.
+            # Kept throughout, or restic may download its index during the freeze.
             async with cache_with_room(self._deps.data_root, self._deps.exec_root) as cache:
                 saved = await run_isolated(self._save(cache))
             size = sum(one.size_bytes for one in saved)
@@ -127,10 +127,10 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
             source.added_bytes += summary.added_bytes
         for source in sources:
             await self._prepare(source)
-        is_held = asyncio.Event()
-        windows = [_Window(is_held) for _ in sources]
+        is_frozen = asyncio.Event()
+        windows = [_Window(is_frozen) for _ in sources]
         passes = map(self._final_pass, sources, windows)
-        await gather_all([self._hold(sources, windows, is_held.set), *passes])
+        await gather_all([self._freeze(sources, windows, is_frozen.set), *passes])
         return tuple(await gather_all(map(self._result, sources)))
 
     async def _first_passes(self, name: str, cache: Path) -> _Source:
@@ -202,8 +202,8 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
             summary = await self._pass(source, window)
         source.snapshot_id, source.size_bytes = summary.snapshot_id, summary.size_bytes
 
-    async def _hold(
-        self, sources: list[_Source], windows: list[_Window], on_held: Callable[[], None]
+    async def _freeze(
+        self, sources: list[_Source], windows: list[_Window], on_frozen: Callable[[], None]
     ) -> None:
         deps, is_stopped = self._deps, bool(self.assigned.stops)
         for window in windows[:RESTICS_AT_ONCE]:
@@ -211,15 +211,17 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
         if is_stopped:
             self._report(stage=PartStage.COPIED)
             await deps.volumes.changed.until(lambda: self.assigned.phase is PartPhase.SYNCING)
-        limits = HoldLimits(
-            wait_seconds=HOLD_WAIT_SECONDS_MAX,
+        limits = FreezeLimits(
+            wait_seconds=FREEZE_WAIT_SECONDS_MAX,
             seconds=self.assigned.freeze_seconds,
             expiry_hint="raise the service's label swarmd.backup.timeout",
             is_stopped=is_stopped,
         )
         names = [one.volume.name for one in sources]
-        async with deps.holds.hold(names, limits, lambda took: self._report(frozen_seconds=took)):
-            on_held()
+        async with deps.freezer.freeze(
+            names, limits, lambda took: self._report(frozen_seconds=took)
+        ):
+            on_frozen()
             for window in windows:
                 await window.is_read.wait()
         for source in sources:

@@ -34,7 +34,7 @@ ALLOWED_OPTIONS: Final = frozenset(
         "dockerfile",
         "dockerfile_text",
         "extra_hosts",
-        "holds",
+        "layer_pins",
         "inputs",
         "is_cached",
         "is_classic",

@@ -353,7 +353,7 @@ class BuildKit:
             build,
             contexts={**build.contexts, **{name: one.id for name, one in inputs.items()}},
             inputs={one.id: one for one in inputs.values()},
-            holds=solve.result.holds,
+            layer_pins=solve.result.layer_pins,
         )
         session = await self.sessions.get(solve.request.session)
         options = replace(wanted.options, build=build)

@@ -119,7 +119,7 @@ class EngineBuilds:
                 upload = aiter(request.content.iter_any())
             is_local = wanted.remote == CLIENT_SESSION
             options = FrontendOptions(
-                build=replace(wanted.options, holds=stack),
+                build=replace(wanted.options, layer_pins=stack),
                 remote="" if is_local else wanted.remote or UPLOAD,
                 directory="context",
                 dockerfiles="dockerfile" if is_local else "",

@@ -52,9 +52,9 @@ TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
 """Of a Dockerfile, and of a ``.dockerignore``."""
 ASKED_MAX: Final = 256
 """Files that are asked for at a time."""
-HELD_BYTES_MAX: Final = 8 * 1024 * 1024
+BUFFERED_BYTES_MAX: Final = 8 * 1024 * 1024
 """Contents in memory before they are written."""
-HELD_FILES_MAX: Final = 2048
+BUFFERED_FILES_MAX: Final = 2048
 LONG_LISTING_FILES: Final = 20_000
 """A longer listing postpones full garbage collections, and is freed in parts of this size."""
 TOUCH_SECONDS: Final = 120.0
@@ -282,24 +282,24 @@ class _Transfer:
 
     async def pieces(self) -> AsyncIterator[list[tuple[str, list[bytes]]]]:
         """Contents by path, a few megabytes at a time. Each file comes at least once, an empty one with nothing."""
-        held: dict[int, tuple[str, list[bytes]]] = {}
-        held_bytes = 0
+        buffered: dict[int, tuple[str, list[bytes]]] = {}
+        buffered_bytes = 0
         while self._unasked or self._coming:
             if self._unasked and len(self._coming) <= ASKED_MAX // 2:
                 await self._ask()
             packet = await _packet(self._call)
             if packet.type != pb.Packet.DATA or packet.id not in self._coming:
                 raise InvalidInputError("the client sent files that were not requested")
-            held.setdefault(packet.id, (self._coming[packet.id], []))[1].append(packet.data)
-            held_bytes += len(packet.data)
+            buffered.setdefault(packet.id, (self._coming[packet.id], []))[1].append(packet.data)
+            buffered_bytes += len(packet.data)
             self.received += len(packet.data)
             if not packet.data:
                 del self._coming[packet.id]
-            if held_bytes > HELD_BYTES_MAX or len(held) > HELD_FILES_MAX:
-                yield list(held.values())
-                held, held_bytes = {}, 0
-        if held:
-            yield list(held.values())
+            if buffered_bytes > BUFFERED_BYTES_MAX or len(buffered) > BUFFERED_FILES_MAX:
+                yield list(buffered.values())
+                buffered, buffered_bytes = {}, 0
+        if buffered:
+            yield list(buffered.values())
 
     async def _ask(self) -> None:
         """Fills the window with one write: a frame for each request costs more than a small file does."""

@@ -25,7 +25,7 @@ class SharedResult:
     """The result of a build. Its layers stay until that build and all dependent builds have ended."""
 
     def __init__(self) -> None:
-        self.holds = AsyncExitStack()
+        self.layer_pins = AsyncExitStack()
         self._built: BuiltImage | None = None
         self._is_over = asyncio.Event()
         self._users = 0
@@ -39,7 +39,7 @@ class SharedResult:
         finally:
             self._users -= 1
             if not self._users:
-                await self.holds.aclose()
+                await self.layer_pins.aclose()
 
     def finish(self, built: BuiltImage | None) -> None:
         """None: the build failed, or was cancelled. Only the first call counts."""

@@ -12,7 +12,7 @@ from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.restores.fetch import fetch
 
 IDLE_SECONDS_MAX: Final = 60.0
-"""How long the installation waits for a task that was assigned just before the hold."""
+"""How long the installation waits for a task that was assigned just before the volume lock."""
 IDLE_CHECK_SECONDS: Final = 0.2
 Fetch = Callable[[AssignedRestore, str, Callable[[int], None]], Awaitable[None]]
 _log = logging.getLogger(__name__)

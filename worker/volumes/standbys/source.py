@@ -13,7 +13,7 @@ from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
 from worker.kernel.fs.directory_trees import remove_tree
-from worker.volumes.holds import HoldLimits, Holds
+from worker.volumes.freezer import FreezeLimits, VolumeFreezer
 from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, records_of, send
 from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, copy_obstacle
@@ -22,7 +22,7 @@ from worker.volumes.standbys.attempt import PassCancelledError, StandbyAttempt
 from worker.volumes.standbys.session import SourceSession, send_pass
 from worker.volumes.standbys.slots import PassSlots
 
-HOLD: Final = HoldLimits(
+FREEZE_LIMITS: Final = FreezeLimits(
     wait_seconds=60.0,
     seconds=10.0,
     expiry_hint="the files that change are too large or too many for a standby",
@@ -37,15 +37,15 @@ class StandbySource(StandbyAttempt):
         self,
         assigned: AssignedStandby,
         volumes: LocalVolumes,
-        holds: Holds,
+        freezer: VolumeFreezer,
         slots: PassSlots,
         clock: Clock,
     ) -> None:
         super().__init__(assigned, StandbyProgress(), volumes, clock)
-        self._holds, self._slots = holds, slots
+        self._freezer, self._slots = freezer, slots
         self._serving = asyncio.Lock()
         self._is_withdrawn = False
-        self._frozen_seconds, self._has_held = 0.0, False
+        self._frozen_seconds, self._has_frozen = 0.0, False
         """Of the pass that is being served."""
 
     async def run(self) -> None:
@@ -94,7 +94,7 @@ class StandbySource(StandbyAttempt):
     async def _serve_pass(
         self, stream: ByteStream, pass_id: str, is_requested: Callable[[], bool]
     ) -> None:
-        self._frozen_seconds, self._has_held = 0.0, False
+        self._frozen_seconds, self._has_frozen = 0.0, False
         failure: Exception | None = None
         try:
             await self._while_requested(self._send(stream, pass_id), is_requested)
@@ -103,7 +103,7 @@ class StandbySource(StandbyAttempt):
         except Exception as error:  # noqa: BLE001 - reported below
             failure = error
         finally:
-            if failure or self._has_held:
+            if failure or self._has_frozen:
                 self._report_end(pass_id, failure, frozen_seconds=self._frozen_seconds)
 
     async def _send(self, stream: ByteStream, pass_id: str) -> None:
@@ -125,10 +125,10 @@ class StandbySource(StandbyAttempt):
         if await session.catch_up(self._clock):
             return
         # The changes that pile up during a wait would lengthen the freeze.
-        if await self._holds.wait(names, HOLD) and await session.catch_up(self._clock):
+        if await self._freezer.wait(names, FREEZE_LIMITS) and await session.catch_up(self._clock):
             return
-        self._has_held = True
-        async with self._holds.hold(names, HOLD, self._note_thawed):
+        self._has_frozen = True
+        async with self._freezer.freeze(names, FREEZE_LIMITS, self._note_thawed):
             await session.run("spool")
 
     def _note_thawed(self, seconds: float) -> None:

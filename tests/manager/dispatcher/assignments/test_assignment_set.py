@@ -52,15 +52,15 @@ class World:
         )
         self.records = RecordTable(self.state)
         self.last_round = 0
-        self.held: set[str] = set()
+        self.draining: set[str] = set()
         register = Register(node_id="n1", description=NodeDescription(), protocol=protocol)
         self.assignments = AssignmentSet(register, self)
 
     def node_told(self, node_id: str) -> NodeTold:
         return NodeTold(role=Role.WORKER, trust=node_id.encode(), issuer=b"")
 
-    def is_held(self, task_id: str) -> bool:
-        return task_id in self.held
+    def is_draining(self, task_id: str) -> bool:
+        return task_id in self.draining
 
     def change(self, task_id: str, **fields: object) -> None:
         old = self.state.tasks[task_id]
@@ -79,7 +79,7 @@ class World:
     def withdraw(self, task_id: str) -> None:
         """The task is to stop, and others are to leave it alone first."""
         self.last_round += 1
-        self.held.add(task_id)
+        self.draining.add(task_id)
         self.change(task_id, desired_state=SHUTDOWN)
 
 
@@ -140,14 +140,14 @@ def test_an_agent_of_the_former_release_gets_images_by_their_tags(case: str) -> 
             assert task.spec.container_spec.image == expected
 
 
-def test_a_task_that_is_held_runs_on_for_its_agent_until_it_is_let_go() -> None:
+def test_a_task_that_is_draining_runs_on_for_its_agent_until_it_is_let_go() -> None:
     world = World()
     world.assignments.complete()
     world.withdraw("t1")
     assert "t1 shutdown" not in names(world.assignments.incremental())
     assert not world.assignments.has_sent_stop("t1")
     assert "t1 running" in names(world.assignments.complete())
-    world.held.clear()
+    world.draining.clear()
     world.assignments.touch(["t1"])
     assert names(world.assignments.incremental()) == ["t1 shutdown"]
     assert world.assignments.has_sent_stop("t1")
@@ -238,10 +238,10 @@ def test_a_new_task_names_the_writers_whose_stop_request_is_not_sent_yet(
         return replace(task, service_id=service_id, spec=spec)
 
     world = World()
-    world.held = {f"t{number}" for number in range(10, 50)}
+    world.draining = {f"t{number}" for number in range(10, 50)}
     old = [
         writer(replace(placed(one, "n1"), desired_state=desired), "old", volume)
-        for one in world.held
+        for one in world.draining
     ]
     new = writer(placed("t3", "n1", TaskState.ASSIGNED), "new", "data-1")
     added = [Changed(None, one) for one in (service(replicas, name="old"), *old, new)]
@@ -249,4 +249,4 @@ def test_a_new_task_names_the_writers_whose_stop_request_is_not_sent_yet(
     sent = {task.id: task for message in world.assignments.complete() for task in message.tasks}
     assert sent["t10"].desired_state is TaskState.RUNNING
     assert len(sent["t3"].stopping_writers) == count
-    assert world.held.issuperset(sent["t3"].stopping_writers)
+    assert world.draining.issuperset(sent["t3"].stopping_writers)

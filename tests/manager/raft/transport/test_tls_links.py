@@ -80,9 +80,9 @@ class Member:
             removed_nodes=frozenset(self.removed_nodes),
         )
 
-    async def until(self, holds: Callable[[], bool]) -> None:
+    async def until(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(10):
-            while not holds():
+            while not condition():
                 self.bell.clear()
                 await self.bell.wait()
 
@@ -144,10 +144,10 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "LOOK_AGAIN_SECONDS", 0.02)
 
 
-async def until(holds: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     """For what rings no bell."""
     async with asyncio.timeout(10):
-        while not holds():
+        while not condition():
             await asyncio.sleep(0.005)
 
 

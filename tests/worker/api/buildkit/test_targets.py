@@ -19,7 +19,7 @@ def test_other_definitions_are_refused(operations):
 
 async def test_layers_stay_until_the_last_user_has_ended():
     result, released = SharedResult(), []
-    result.holds.callback(released.append, "layers")
+    result.layer_pins.callback(released.append, "layers")
 
     async with result.used():
         async with result.used():

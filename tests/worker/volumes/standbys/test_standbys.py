@@ -21,7 +21,7 @@ from common.protocol.volume_messages import (
     MoveImage,
 )
 from common.system.clock import SystemClock
-from tests.support.volume_nodes import FakeHolds, eventually, volume_nodes
+from tests.support.volume_nodes import FakeFreezer, eventually, volume_nodes
 from tests.worker.volumes.test_moves import MOVE, reaches
 from worker.agent.standby_sync import sweep_standbys
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
@@ -125,12 +125,15 @@ async def test_a_pass_copies_the_instant_of_the_freeze_and_a_promotion_installs_
         for name in NAMES:
             await b.volumes.create(name)
             b.write(name, "stale")
-        a.holds.before, a.holds.after = lambda: leader.write("two"), lambda: leader.write("late")
+        a.freezer.before, a.freezer.after = (
+            lambda: leader.write("two"),
+            lambda: leader.write("late"),
+        )
 
         copied = await leader.run_pass(source_address="")
         assert copied == StandbyProgress(ended_id="p2", has_data=True, size_bytes=LARGE_BYTES + 6)
         assert await leader.ended("p2", a) == StandbyProgress(
-            ended_id="p2", frozen_seconds=FakeHolds.SECONDS
+            ended_id="p2", frozen_seconds=FakeFreezer.SECONDS
         )
         assert leader.directory.path.parent.stat().st_mode & 0o777 == 0o700
 
@@ -171,7 +174,7 @@ async def test_a_broken_freeze_commits_nothing_and_is_not_repeated(tmp_path):
 
     async with swarm(tmp_path) as leader:
         leader.write("two")
-        leader.a.holds.after = interrupt
+        leader.a.freezer.after = interrupt
 
         target, source = await leader.run_pass(), await leader.ended("p2", leader.a)
 
@@ -181,9 +184,9 @@ async def test_a_broken_freeze_commits_nothing_and_is_not_repeated(tmp_path):
         )
         assert (source.error, source.frozen_seconds) == (
             "the freeze ended early",
-            FakeHolds.SECONDS,
+            FakeFreezer.SECONDS,
         )
-        assert (leader.copied(), leader.a.holds.count) == ({"one"}, 2)
+        assert (leader.copied(), leader.a.freezer.count) == ({"one"}, 2)
         await eventually(lambda: not leader.directory.incoming.exists())
 
 
@@ -192,14 +195,14 @@ async def test_a_promotion_cancels_the_pass_and_checks_all_volumes_first(tmp_pat
         a, b = leader.a, leader.b
         await b.run_container("standalone", "wal", is_task=False)
         leader.write("two")
-        a.holds.gate.clear()
+        a.freezer.gate.clear()
         leader.assign(pass_id="slow")
-        await eventually(lambda: a.holds.count == 2)
+        await eventually(lambda: a.freezer.count == 2)
 
         refused = await leader.promote()
         assert (refused.error, refused.has_data) == ("volume wal is in use - [standalone]", True)
         assert b.volumes.find("db") is None
-        assert (await leader.ended("slow", a)).frozen_seconds == FakeHolds.SECONDS
+        assert (await leader.ended("slow", a)).frozen_seconds == FakeFreezer.SECONDS
 
         await b.volumes.end("standalone")
         assert (await leader.promote()).error == ""
@@ -231,7 +234,7 @@ async def test_only_the_target_gets_a_pass_and_only_the_requested_one(tmp_path):
         assert "no active move" in await ask(leader.c, pass_id="p2")
         assert "no active move" in await ask(leader.b, volume="db")
         assert "not requested" in await ask(leader.b, pass_id="p3")
-        assert leader.a.holds.count == 1
+        assert leader.a.freezer.count == 1
 
 
 async def test_a_target_waits_for_a_busy_source(tmp_path, monkeypatch):

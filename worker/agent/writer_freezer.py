@@ -9,16 +9,16 @@ from common.errors import ConflictError, SystemFailureError
 from common.system.clock import Clock
 from worker.containers.engine import LocalEngine
 from worker.runtime.freeze import FreezeLauncher
-from worker.volumes.holds import HoldLimits
+from worker.volumes.freezer import FreezeLimits
 from worker.volumes.local import LocalVolumes
 
 _RETRY_SECONDS: Final = 0.25
 _BACKSTOP_SECONDS: Final = 0.5
-"""The freeze's own process expires this much later than the hold, which reports the better error."""
+"""The helper process expires this much later than the freeze, which reports the better error."""
 
 
-class VolumeHolds:
-    """Implements ``worker.volumes.holds.Holds``. A volume or a container is in one hold at a time."""
+class WriterFreezer:
+    """Implements ``worker.volumes.freezer.VolumeFreezer``. A volume or a container is in one freeze at a time."""
 
     def __init__(
         self, engine: LocalEngine, volumes: LocalVolumes, launcher: FreezeLauncher, clock: Clock
@@ -26,8 +26,8 @@ class VolumeHolds:
         self._engine, self._volumes, self._launcher, self._clock = engine, volumes, launcher, clock
         self._freezer = engine.files.freezer
 
-    async def wait(self, names: Sequence[str], limits: HoldLimits) -> bool:
-        """Waits until a hold could begin; returns whether it had to."""
+    async def wait(self, names: Sequence[str], limits: FreezeLimits) -> bool:
+        """Waits until a freeze could begin; returns whether it had to."""
         deadline, has_waited = self._clock.monotonic() + limits.wait_seconds, False
         while obstacle := self._obstacle(names):
             if self._clock.monotonic() > deadline:
@@ -37,13 +37,13 @@ class VolumeHolds:
         return has_waited
 
     @asynccontextmanager
-    async def hold(
-        self, names: Sequence[str], limits: HoldLimits, on_thawed: Callable[[float], None]
+    async def freeze(
+        self, names: Sequence[str], limits: FreezeLimits, on_thawed: Callable[[float], None]
     ) -> AsyncIterator[None]:
         """The volumes do not change while the context is open."""
         await self.wait(names, limits)
         writers, seconds = self._writers(names), limits.seconds
-        freeze = (
+        frozen = (
             self._freezer.frozen(writers, seconds + _BACKSTOP_SECONDS, self._launcher, on_thawed)
             if writers
             else nullcontext()
@@ -52,7 +52,7 @@ class VolumeHolds:
             with self._volumes.backing_up(names):  # no await since the check
                 async with (
                     asyncio.timeout(None if limits.is_stopped and not writers else seconds),
-                    freeze,
+                    frozen,
                 ):
                     yield
         except TimeoutError:

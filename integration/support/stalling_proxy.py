@@ -1,6 +1,6 @@
 """A way to a server that holds everything back once so many bytes have come from there: a transfer stays half done.
 
-    python -m integration.support.holding_proxy PORT SERVER_PORT BYTES
+    python -m integration.support.stalling_proxy PORT SERVER_PORT BYTES
 
 It listens on loopback, says "listening", and "holding" when it does.
 """
@@ -56,13 +56,13 @@ async def _run(port: int, server_port: int, allowance: int) -> None:
 
 
 @contextlib.contextmanager
-def holding_proxy(
+def stalling_proxy(
     enter: Sequence[str], port: int, server_port: int, *, allowance: int
 ) -> Iterator[subprocess.Popen[str]]:
     """Such a proxy in the network where the command ``enter`` leads, for as long as the context lasts."""
     words = [port, server_port, allowance]
     process = subprocess.Popen(
-        [*enter, sys.executable, "-m", "integration.support.holding_proxy", *map(str, words)],
+        [*enter, sys.executable, "-m", "integration.support.stalling_proxy", *map(str, words)],
         stdout=subprocess.PIPE, text=True, cwd=REPOSITORY,
     )  # fmt: skip
     try:

@@ -5,26 +5,26 @@ from collections.abc import Iterator
 from common.model.task import Task
 from manager.store.kinds import StoredObject
 from manager.store.state import State
-from manager.volumes.holds import HOLD_KINDS, changes_holds, may_have_holds, why_held
+from manager.volumes.locks import LOCK_KINDS, changes_locks, may_have_locks, why_locked_out
 
 
-class HeldTasks:
-    """Knows all pending tasks with named volumes, since a hold may begin while they wait for a node."""
+class LockedOutTasks:
+    """Knows all pending tasks with named volumes, since a lock may begin while they wait for a node."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self.tasks: dict[str, Task] = {}
         self.reasons: dict[str, str] = {}
-        """Why each held task is held, by id."""
+        """Why each task is locked out, by id."""
         self.unexplained: dict[str, None] = {}
-        """The ids of held tasks whose status may not say so yet."""
+        """The ids of locked-out tasks whose status may not say so yet."""
         self.is_outdated = False
         """Whether ``recheck`` has work."""
 
     def add(self, task: Task) -> bool:
-        """Adds or updates a task; returns whether it is held."""
+        """Adds or updates a task; returns whether it is locked out."""
         self.tasks[task.id] = task
-        if reason := why_held(self._state, task):
+        if reason := why_locked_out(self._state, task):
             self.reasons[task.id], self.unexplained[task.id] = reason, None
         else:
             self.reasons.pop(task.id, None)
@@ -39,15 +39,15 @@ class HeldTasks:
     def observe(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """Takes in a committed change."""
         item = new or old
-        if isinstance(item, Task) or not (self.reasons or may_have_holds(self._state)):
+        if isinstance(item, Task) or not (self.reasons or may_have_locks(self._state)):
             return
-        if changes_holds(old, new) if isinstance(item, HOLD_KINDS) else self.reasons:
+        if changes_locks(old, new) if isinstance(item, LOCK_KINDS) else self.reasons:
             self.is_outdated = True
 
     def recheck(self) -> Iterator[Task]:
-        """The tasks that have become held or have been released."""
+        """The tasks that have become locked out or have been released."""
         self.is_outdated = False
         for task in list(self.tasks.values()):
-            was_held = task.id in self.reasons
-            if self.add(task) != was_held:
+            was_locked_out = task.id in self.reasons
+            if self.add(task) != was_locked_out:
                 yield task

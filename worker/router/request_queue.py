@@ -1,4 +1,4 @@
-"""Holds the requests for a service that may sleep while it has no task.
+"""Queues the requests for a service that may sleep while it has no task.
 
 HAProxy sends each on a connection of its own, after all checks of its route. When the wait ends, the connection is
 relayed back to HAProxy, which balances and counts the request like any other, or answers with 503 if there is no task.
@@ -15,20 +15,20 @@ from pathlib import Path
 from typing import Final
 
 from worker.router.config import (
-    HELD_HEADER,
-    HELD_PER_NODE_MAX,
-    HOLD_SECONDS,
-    HOLD_SOCKET,
+    QUEUE_SECONDS,
+    QUEUE_SOCKET,
+    QUEUED_HEADER,
+    QUEUED_PER_NODE_MAX,
     RESUME_SOCKET,
 )
 from worker.router.runtime_api import socket_address
 
-HELD_PER_SERVICE_MAX: Final = 2000
+QUEUED_PER_SERVICE_MAX: Final = 2000
 RELEASED_AT_ONCE: Final = 8
 RELEASE_SECONDS_MAX: Final = 0.1
 """A burst would overflow the listen queue of a small server. So the next request follows a response, or this time."""
 _PIECE_BYTES: Final = 64 * 1024
-_SERVICE_ID: Final = re.compile(rf"\r\n{HELD_HEADER}: ([\w.-]+)/".encode())
+_SERVICE_ID: Final = re.compile(rf"\r\n{QUEUED_HEADER}: ([\w.-]+)/".encode())
 
 _log = logging.getLogger(__name__)
 
@@ -42,14 +42,14 @@ class _Queue:
     turns: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(RELEASED_AT_ONCE))
 
 
-class Hold:
+class RequestQueue:
     """Listens in HAProxy's root directory."""
 
     def __init__(
-        self, directory: Path, must_wait: Callable[[str], bool], on_held: Callable[[], None]
+        self, directory: Path, must_wait: Callable[[str], bool], on_queued: Callable[[], None]
     ) -> None:
-        """``must_wait`` gets a service's id. ``on_held`` is called when ``services`` grows."""
-        self._directory, self._must_wait, self._on_held = directory, must_wait, on_held
+        """``must_wait`` gets a service's id. ``on_queued`` is called when ``services`` grows."""
+        self._directory, self._must_wait, self._on_queued = directory, must_wait, on_queued
         self._queues: dict[str, _Queue] = {}
         self._server: asyncio.Server | None = None
         self._clients: set[asyncio.StreamWriter] = set()
@@ -61,10 +61,10 @@ class Hold:
 
     async def open(self, uid: int) -> None:
         """Only HAProxy's user can connect."""
-        path = self._directory / HOLD_SOCKET
+        path = self._directory / QUEUE_SOCKET
         with socket_address(path) as address:
             self._server = await asyncio.start_unix_server(
-                self._serve, address, backlog=HELD_PER_NODE_MAX
+                self._serve, address, backlog=QUEUED_PER_NODE_MAX
             )
         path.chmod(0o600)
         os.chown(path, uid, -1)
@@ -99,7 +99,7 @@ class Hold:
             EOFError,
             asyncio.LimitOverrunError,
         ) as errors:  # HAProxy tells the client
-            _log.debug("a held request was aborted", extra={"reason": errors.exceptions[0]})
+            _log.debug("a queued request was aborted", extra={"reason": errors.exceptions[0]})
         finally:
             self._clients.remove(writer)
             writer.close()
@@ -109,11 +109,11 @@ class Hold:
             return _Queue()
         if service_id not in self._queues:
             self._queues[service_id] = _Queue()
-            self._on_held()
+            self._on_queued()
         queue = self._queues[service_id]
-        if queue.length < HELD_PER_SERVICE_MAX:
+        if queue.length < QUEUED_PER_SERVICE_MAX:
             queue.length += 1
-            await _wait_for(queue.is_open, HOLD_SECONDS)
+            await _wait_for(queue.is_open, QUEUE_SECONDS)
             queue.length -= 1
             if not queue.length and not queue.is_open.is_set():
                 del self._queues[service_id]

@@ -1,7 +1,7 @@
-"""Holds: a move, a backup, a restore or a recovery keeps tasks away from a volume.
+"""Volume locks: a move, a backup, a restore or a recovery keeps tasks away from a volume.
 
 The orchestrator stops them, the scheduler starts none, and the operation continues once ``running_users`` is empty.
-A hold is derived from the stored operation, so it ends with it and changes no service.
+A lock is derived from the stored operation, so it ends with it and changes no service.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -31,12 +31,12 @@ from manager.volumes.claims import (
     user_of,
 )
 
-HOLD_KINDS = (BackupPart, Restore, VolumeRestore, Recovery)
+LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery)
 """Besides moves, which the orchestrator and the scheduler watch for their claims."""
 
 
 @dataclass(frozen=True, slots=True)
-class Hold:
+class VolumeLock:
     """No task may run with the volume on that node."""
 
     name: str
@@ -48,17 +48,17 @@ class Hold:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Holds:
-    """The holds on the volumes of one service, copied from the state."""
+class VolumeLocks:
+    """The locks on the volumes of one service, copied from the state."""
 
     stops: dict[tuple[str, str], str]
-    """The reason for each hold, by the name and the node of the volume."""
+    """The reason for each lock, by the name and the node of the volume."""
     ended_at: float
-    """When the last hold ended, as far as that is known."""
+    """When the last lock ended, as far as that is known."""
 
 
-def may_have_holds(state: State) -> bool:
-    """A quick check, which is false while there is no object of ``HOLD_KINDS``."""
+def may_have_locks(state: State) -> bool:
+    """A quick check, which is false while there is no object of ``LOCK_KINDS``."""
     return bool(state.restores or state.backup_parts or state.recoveries)
 
 
@@ -76,56 +76,58 @@ def running_writers(state: State, node_id: str, names: Collection[str]) -> list[
     ]
 
 
-def holds_of(state: State, service: Service) -> Holds | None:
-    """The holds of a service; None if no operation concerns it."""
-    if not (may_have_holds(state) or state.moves):
+def locks_of(state: State, service: Service) -> VolumeLocks | None:
+    """The locks of a service; None if no operation concerns it."""
+    if not (may_have_locks(state) or state.moves):
         return None
     name = service.spec.name
     parts, volumes = _stopping(state, service.id), state.restore.of_service(name)
-    holds = [
-        *filter(None, (hold_of_move(state, copy) for copy in state.volumes.of_service(name))),
+    locks = [
+        *filter(None, (lock_of_move(state, copy) for copy in state.volumes.of_service(name))),
         *_of_parts(parts),
         *_of_restores(state, volumes),
         *(one for one in _of_recoveries(state) if any(user.service == name for user in one.users)),
     ]
-    if not (holds or parts or volumes):
+    if not (locks or parts or volumes):
         return None
     ended = (
         *(part.phase_at for part in parts if not part.is_active),
         *(volume.updated_at for volume in volumes if volume.is_finished),
     )
-    stops = {(one.name, one.node_id): one.reason for one in holds}
-    return Holds(stops=stops, ended_at=max(ended, default=0.0))
+    stops = {(one.name, one.node_id): one.reason for one in locks}
+    return VolumeLocks(stops=stops, ended_at=max(ended, default=0.0))
 
 
-def hold_of_move(state: State, copy: VolumeCopy) -> Hold | None:
-    """The hold on the source of a move during its final pass."""
+def lock_of_move(state: State, copy: VolumeCopy) -> VolumeLock | None:
+    """The lock on the source of a move during its final pass."""
     move = active_move(state, copy)
     if move is None or not move.stops_users:
         return None
-    return Hold(copy.name, copy.node_id, moving_text(state, copy, move.target_id))
+    return VolumeLock(copy.name, copy.node_id, moving_text(state, copy, move.target_id))
 
 
-def _of_parts(parts: Iterable[BackupPart]) -> Iterator[Hold]:
+def _of_parts(parts: Iterable[BackupPart]) -> Iterator[VolumeLock]:
     for part in parts:
         for volume in part.volumes if part.stops_users else ():
-            yield Hold(volume.name, part.node_id, _backup_text(volume.name))
+            yield VolumeLock(volume.name, part.node_id, _backup_text(volume.name))
 
 
-def _of_restores(state: State, volumes: Iterable[VolumeRestore]) -> Iterator[Hold]:
+def _of_restores(state: State, volumes: Iterable[VolumeRestore]) -> Iterator[VolumeLock]:
     for volume in volumes:
-        if is_held(state, volume):
-            yield Hold(volume.name, volume.node_id, _restore_text(state, volume), volume.users)
+        if is_locked(state, volume):
+            yield VolumeLock(
+                volume.name, volume.node_id, _restore_text(state, volume), volume.users
+            )
 
 
-def _of_recoveries(state: State) -> Iterator[Hold]:
+def _of_recoveries(state: State) -> Iterator[VolumeLock]:
     for recovery, volume in being_recovered(state):
         reason = f"volume {volume.name} of node {recovery.node_name} is being recovered"
-        for node_id in held_for_recovery(state, recovery, volume):
-            yield Hold(volume.name, node_id, reason, volume.users)
+        for node_id in locked_for_recovery(state, recovery, volume):
+            yield VolumeLock(volume.name, node_id, reason, volume.users)
 
 
-def held_for_recovery(state: State, recovery: Recovery, volume: RecoveredVolume) -> list[str]:
+def locked_for_recovery(state: State, recovery: Recovery, volume: RecoveredVolume) -> list[str]:
     """The lost node, whose host may return, and those on which the slots have continued without other replicas."""
     claimed = filter(None, (state.volumes.claimed(volume.name, one) for one in volume.users))
     own = (
@@ -159,7 +161,7 @@ def refuse_during_recovery(state: State, name: str) -> None:
             )
 
 
-def is_held(state: State, volume: VolumeRestore) -> bool:
+def is_locked(state: State, volume: VolumeRestore) -> bool:
     """Whether tasks must keep away from the volume. Volumes that are replaced together are released together."""
     restore = state.restores.get(volume.restore_id)
     if restore is None or not restore.is_active:
@@ -169,34 +171,34 @@ def is_held(state: State, volume: VolumeRestore) -> bool:
     return not volume.replaces or bool(restore.stopped_at)
 
 
-def why_held(state: State, task: Task) -> str:
+def why_locked_out(state: State, task: Task) -> str:
     """Why a pending task may not be assigned now; "" if it may."""
-    if not may_have_holds(state):
+    if not may_have_locks(state):
         return ""
     others = [*_of_recoveries(state), *_of_parts(_stopping(state, task.service_id))]
     for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
-        for hold in (*_of_restores(state, state.restore.named(volume.name)), *others):
-            if hold.name == volume.name and _awaits(state, task, volume, hold):
-                return hold.reason
-    return _why_held_by_template(state, task)
+        for lock in (*_of_restores(state, state.restore.named(volume.name)), *others):
+            if lock.name == volume.name and _awaits(state, task, volume, lock):
+                return lock.reason
+    return _why_locked_out_by_template(state, task)
 
 
-def _why_held_by_template(state: State, task: Task) -> str:
+def _why_locked_out_by_template(state: State, task: Task) -> str:
     """The name of a volume that is named after its node is known only once it and the task have a node."""
     for volume in node_volumes_of_task(task):
         restores = state.restore.of_service(task.service_name)
         same = [one for one in restores if one.name_template == volume.name]
         here = [one for one in same if task.node_id and one.node_id == task.node_id]
         possible = here or (one for one in same if not (task.node_id and one.node_id))
-        if held := next((one for one in possible if is_held(state, one)), None):
-            return _restore_text(state, held)
+        if locked := next((one for one in possible if is_locked(state, one)), None):
+            return _restore_text(state, locked)
         if not task.node_id and any(one.stops_users for one in _stopping(state, task.service_id)):
             return _backup_text(volume.name)
     return ""
 
 
-def changes_holds(old: object, new: object) -> bool:
-    """Whether a change of an object of ``HOLD_KINDS`` is more than a report of progress."""
+def changes_locks(old: object, new: object) -> bool:
+    """Whether a change of an object of ``LOCK_KINDS`` is more than a report of progress."""
     match old, new:
         case BackupPart() as before, BackupPart() as part:
             return before.stops_users != part.stops_users
@@ -206,9 +208,9 @@ def changes_holds(old: object, new: object) -> bool:
             return True
 
 
-def held_services(state: State, changed: Changed) -> Iterable[str]:
-    """The ids of the services whose tasks a change of an object of ``HOLD_KINDS`` may stop or release."""
-    if not changes_holds(changed.old, changed.new):
+def locked_services(state: State, changed: Changed) -> Iterable[str]:
+    """The ids of the services whose tasks a change of an object of ``LOCK_KINDS`` may stop or release."""
+    if not changes_locks(changed.old, changed.new):
         return ()
     match changed.new or changed.old:
         case BackupPart(stops=stops):
@@ -241,15 +243,15 @@ def _destination(state: State, task: Task, volume: NamedVolume) -> str:
     return claimed.node_id if claimed is not None and claimed.node_id in state.nodes else ""
 
 
-def _awaits(state: State, task: Task, volume: NamedVolume, hold: Hold) -> bool:
-    """Whether the held copy is the task's, or may yet arrive on the node that the task would take."""
-    if user_of(task, volume) in hold.users:
+def _awaits(state: State, task: Task, volume: NamedVolume, lock: VolumeLock) -> bool:
+    """Whether the locked copy is the task's, or may yet arrive on the node that the task would take."""
+    if user_of(task, volume) in lock.users:
         return True
     node_id = _destination(state, task, volume)
     if not node_id:
         return True
-    if hold.node_id:
-        return node_id == hold.node_id
+    if lock.node_id:
+        return node_id == lock.node_id
     others = state.restore.named(volume.name)
     is_served = any(one.node_id == node_id and one.is_finished for one in others)
     return bool(task.node_id) and not is_served
