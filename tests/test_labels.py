@@ -54,8 +54,8 @@ def test_names_are_unique():
     assert len({row.name for row in LABELS}) == len(LABELS)
 
 
-@pytest.mark.parametrize("omitted", ["type", "ruling"])
-def test_a_row_has_no_default_for_its_validation_or_its_ruling(omitted):
+@pytest.mark.parametrize("omitted", ["type", "permission"])
+def test_a_row_has_no_default_for_its_validation_or_its_permission(omitted):
     with pytest.raises(TypeError, match=omitted):
         table.Label(**{key: value for key, value in table.PULL._asdict().items() if key != omitted})
 

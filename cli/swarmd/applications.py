@@ -55,7 +55,7 @@ class Applications:
     def for_api_port(self, gate: "Gate") -> web.Application:
         """For clients with credentials."""
         anonymous = {
-            key for one in self._endpoints if one.ruling.anonymous for key in one.method_paths
+            key for one in self._endpoints if one.permission.anonymous for key in one.method_paths
         }
         endpoints = restricted(self._endpoints)
         record = self._recorder(on_api_port=True)

@@ -8,7 +8,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from common.access.caller import Caller
-from common.access.rulings import CALLER
+from common.access.permissions import CALLER
 from common.errors import UnavailableError
 from common.protocol.http_server import HttpServer
 

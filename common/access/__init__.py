@@ -1,1 +1,1 @@
-"""Access control that managers and workers share: grants, the caller of a request, and rulings of endpoints."""
+"""Access control that managers and workers share: grants, the caller of a request, and permissions of endpoints."""

@@ -8,7 +8,7 @@ from functools import lru_cache
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
-from common.access.rulings import CALLER, redacted_json
+from common.access.permissions import CALLER, redacted_json
 from common.engine_api.http import json_response
 from common.engine_api.streaming import is_connected
 from common.engine_api.versioned_paths import VersionedPaths

@@ -12,7 +12,7 @@ from aiohttp.typedefs import Handler
 from typing_extensions import override
 
 from common.access.audit import Action
-from common.access.rulings import Ruling, guarded
+from common.access.permissions import Permission, guarded
 
 T = TypeVar("T")
 
@@ -37,11 +37,11 @@ class Endpoint(web.AbstractRouteDef):
     pattern: str
     """The method and the path without an API version, such as ``GET /images/{name:.+}/json``."""
     handler: Handler
-    ruling: Ruling
+    permission: Permission
     action: Action
     consistency: ReadConsistency
     allow_head: bool = field(default=False, kw_only=True)
-    """Whether a GET endpoint also serves HEAD, with the same ruling and action."""
+    """Whether a GET endpoint also serves HEAD, with the same permission and action."""
 
     @property
     def method(self) -> str:
@@ -68,9 +68,9 @@ class Endpoint(web.AbstractRouteDef):
 
 
 def restricted(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
-    """The endpoints behind their rulings, for a listener that accepts credentials."""
+    """The endpoints behind their permissions, for a listener that accepts credentials."""
     return [
-        replace(endpoint, handler=guarded(endpoint.handler, endpoint.ruling))
+        replace(endpoint, handler=guarded(endpoint.handler, endpoint.permission))
         for endpoint in endpoints
     ]
 

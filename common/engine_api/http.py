@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from aiohttp import web
 
 from common.access.audit import AUDIT
-from common.access.rulings import redacted_json
+from common.access.permissions import redacted_json
 from common.engine_api.filters import Filters, parse_filters
 from common.errors import InvalidInputError, TooLargeError
 from common.model.engine_json import INT64_MAX, INT64_MIN, NANOSECONDS, from_rfc3339, ns_of_rfc3339

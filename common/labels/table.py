@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 
 from common.labels import needs, values
 from common.labels.needs import Condition, Requirement, When
+from common.labels.permissions import Allowed, LabelPermission, Needs
 from common.labels.rollback import Rollback, RollbackRule, WarnsOfRemoval
-from common.labels.rulings import Allowed, LabelRuling, Needs
 from common.labels.values import ValueType, one_of, or_off, structured
 from common.privileges import Privilege
 
@@ -41,7 +41,7 @@ class Label(NamedTuple):
     targets: tuple[Target, ...]
     type: ValueType
     """Parses and validates the value."""
-    ruling: LabelRuling
+    permission: LabelPermission
     description: str
     """One line, for ``--help`` and the reference page."""
     default: str = ""
@@ -649,10 +649,10 @@ HEALTH_TCP: Final = Label(
 
 
 def _run(
-    option: str, type_: ValueType, ruling: LabelRuling, description: str, *compose: str
+    option: str, type_: ValueType, permission: LabelPermission, description: str, *compose: str
 ) -> Label:
     """An option of ``docker run`` that Docker's services lack; ``RunOptions`` has a field of that name."""
-    return Label(RUN_PREFIX + option, _CONTAINER, type_, ruling, description, compose=compose)
+    return Label(RUN_PREFIX + option, _CONTAINER, type_, permission, description, compose=compose)
 
 
 RUN_PUBLISH: Final = _run(

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from common.access.audit import audit_detail, audit_done
 from common.access.grants import checked_rights
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.http import flag, json_response, read_json
 from common.error_codes import ErrorCode
 from common.errors import ConflictError, NotFoundError, UnavailableError

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, TypeVar, cast
 from aiohttp import web
 
 from common.access.caller import Caller
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.errors import InvalidInputError, SwarmdError, UnavailableError
 from common.model.copy import changed
 from common.model.service import Service, ServiceSpec

@@ -13,7 +13,7 @@ from aiohttp.typedefs import Handler
 
 from common.access.audit import Action, Kind, change, quiet, transfer
 from common.access.caller import Caller, needs_admin
-from common.access.rulings import ADMIN_ONLY, ANY_ROLE, IS_UP_TO_DATE, Ruling
+from common.access.permissions import ADMIN_ONLY, ANY_ROLE, IS_UP_TO_DATE, Permission
 from common.engine_api.endpoints import CURRENT, LOCAL, Endpoint, lazily
 from common.events import EventLog
 from common.ids import id_source
@@ -73,11 +73,11 @@ async def _own_stack(request: web.Request, caller: Caller) -> None:
         raise needs_admin(caller, f"the stack {name[:100]}")
 
 
-VIEW: Final = Ruling(view=True)
-DEPLOY: Final = Ruling(deploy=True)
-OWN_STACK: Final = Ruling(deploy=_own_stack)
-VIEW_OR_OWN_STACK: Final = Ruling(view=True, deploy=_own_stack)
-ANONYMOUS: Final = Ruling(view=True, deploy=True, anonymous=True)
+VIEW: Final = Permission(view=True)
+DEPLOY: Final = Permission(deploy=True)
+OWN_STACK: Final = Permission(deploy=_own_stack)
+VIEW_OR_OWN_STACK: Final = Permission(view=True, deploy=_own_stack)
+ANONYMOUS: Final = Permission(view=True, deploy=True, anonymous=True)
 _ACTIONS: Final = "|".join(ACTIONS)
 _ROTATIONS: Final = ("rotateWorkerToken", "rotateManagerToken", "rotateManagerUnlockKey")
 

@@ -11,7 +11,7 @@ from typing import Any, Never
 from aiohttp import web
 
 from common.access.caller import Caller
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.filters import Filters
 from common.engine_api.http import filters, moment_ns
 from common.engine_api.streaming import while_connected

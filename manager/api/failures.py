@@ -1,4 +1,4 @@
-"""The failure history in the API. It has log lines, so its endpoints have the ruling of ``…/logs``.
+"""The failure history in the API. It has log lines, so its endpoints have the permission of ``…/logs``.
 
 Docker's endpoints include it only with ``history=1``: Docker's clients expect a deleted task to be gone.
 """

@@ -7,7 +7,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from common.access.caller import Caller
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.http import filters, flag, json_response
 from common.engine_api.image_patterns import name_selector
 from common.errors import InvalidInputError, NoLeaderError

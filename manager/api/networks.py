@@ -10,7 +10,7 @@ from typing import Any
 from aiohttp import web
 
 from common.access.caller import needs_admin
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.filters import Filters, name_filter
 from common.engine_api.http import (
     filters,

@@ -20,7 +20,7 @@ from aiohttp import web
 from aiohttp.typedefs import Middleware
 
 from common.access.caller import Caller
-from common.access.rulings import CALLER, caller_of
+from common.access.permissions import CALLER, caller_of
 from common.access.tunnel import preamble
 from common.engine_api.hijack import Hijacked, hijacked_response, take_over
 from common.errors import ForbiddenError, TooManyRequestsError, UnavailableError

@@ -12,7 +12,7 @@ from typing import Final
 from aiohttp import web
 
 from common.access.caller import needs_admin
-from common.access.rulings import caller_of, redacted_json
+from common.access.permissions import caller_of, redacted_json
 from common.engine_api.http import json_response
 from common.engine_api.streaming import is_connected
 from common.error_codes import ErrorCode

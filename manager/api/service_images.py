@@ -8,7 +8,7 @@ from typing import Final
 
 from aiohttp import web
 
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.cache import BoundedCache
 from common.engine_api.application import requested_version
 from common.errors import ConflictError, InvalidInputError, UnavailableError

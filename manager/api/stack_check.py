@@ -15,7 +15,7 @@ from aiohttp import web
 from typing_extensions import override
 
 from common.access.caller import ROOT, Caller
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.http import MAX_JSON_BODY_BYTES, json_response, parse_json
 from common.engine_api.network_request import parse_network
 from common.errors import (

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.http import flag, integer, json_response
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source

@@ -7,7 +7,7 @@ from dataclasses import replace
 from aiohttp import web
 
 from common.access.audit import audit_detail
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.http import flag, integer, json_response, read_json
 from common.errors import (
     ConflictError,

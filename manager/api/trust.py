@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from aiohttp import web
 
 from common.access.audit import audit_object
-from common.access.rulings import CLAIMED_NAME, caller_of
+from common.access.permissions import CLAIMED_NAME, caller_of
 from common.engine_api.http import json_response, read_json
 from common.errors import (
     ConflictError,

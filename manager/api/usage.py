@@ -7,7 +7,7 @@ from typing import Final
 
 from aiohttp import web
 
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.aio.gather import gather_all
 from common.aio.key_locks import KeyLocks
 from common.engine_api.http import integer, json_response

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from cli.swarmd.local_api import api_runner
 from common.access.audit import quiet
-from common.access.rulings import ADMIN_ONLY, ANY_ROLE
+from common.access.permissions import ADMIN_ONLY, ANY_ROLE
 from common.engine_api.application import engine_application
 from common.engine_api.endpoints import LOCAL, Endpoint, restricted
 from common.errors import UnavailableError
@@ -133,7 +133,9 @@ async def open_port(directory: Path) -> AsyncIterator[OpenPort]:
             Endpoint("GET /broken", _broken, ADMIN_ONLY, quiet("test"), LOCAL),
             Endpoint("POST /upload", _upload, ADMIN_ONLY, quiet("test"), LOCAL),
         ]
-        anonymous = {key for one in endpoints if one.ruling.anonymous for key in one.method_paths}
+        anonymous = {
+            key for one in endpoints if one.permission.anonymous for key in one.method_paths
+        }
         application = engine_application(
             restricted(endpoints), server="test", middlewares=[gate.middleware(anonymous)]
         )

@@ -1,4 +1,4 @@
-"""A node's endpoints behind their rulings, with callers that a test names, and a registry on loopback."""
+"""A node's endpoints behind their permissions, with callers that a test names, and a registry on loopback."""
 
 import gzip
 import json
@@ -12,7 +12,7 @@ from pathlib import Path
 from aiohttp import ClientTimeout, web
 
 from common.access.caller import Caller, NodeScope
-from common.access.rulings import CALLER
+from common.access.permissions import CALLER
 from common.engine_api.endpoints import Endpoint, restricted
 from common.images.oci import OCI_CONFIG, manifest_of
 from common.model.access import AccessRole, Rights

@@ -12,7 +12,7 @@ from aiohttp.typedefs import Handler
 
 from common.access.caller import Caller
 from common.access.grants import checked_rights
-from common.access.rulings import CALLER
+from common.access.permissions import CALLER
 from common.engine_api.application import engine_application
 from common.engine_api.endpoints import restricted
 from common.features import SUPPORTED

@@ -14,7 +14,7 @@ from aiohttp.typedefs import Handler
 
 from common.access.audit import Action, Kind, change, quiet, transfer
 from common.access.caller import Caller
-from common.access.rulings import ADMIN_ONLY, Guard, Ruling
+from common.access.permissions import ADMIN_ONLY, Guard, Permission
 from common.engine_api.endpoints import LOCAL, Endpoint, lazily
 from common.engine_api.http import json_response
 from common.engine_api.network_report import REPORT_PATH, NetworkReport, to_json
@@ -144,8 +144,8 @@ def endpoint_table(
         )
         return worker.api.access.policies.RoleGuards(sources, confined)
 
-    view, deploy = Ruling(view=roles.view), Ruling(deploy=roles.deploy)
-    any_role = Ruling(view=roles.view, deploy=roles.deploy)
+    view, deploy = Permission(view=roles.view), Permission(deploy=roles.deploy)
+    any_role = Permission(view=roles.view, deploy=roles.deploy)
     build = _deploy_if(roles, roles.check_build_request)
     read_container = _deploy_if(roles, container_guards.read, view=roles.view)
     wait = _deploy_if(roles, container_guards.read)
@@ -237,12 +237,12 @@ def endpoint_table(
     ]  # fmt: skip
 
 
-def _deploy_if(roles: "RoleGuards", check: Guard, *, view: bool | Guard = False) -> Ruling:
-    """A ruling that admits ``deploy``, with its policy, if the check passes."""
+def _deploy_if(roles: "RoleGuards", check: Guard, *, view: bool | Guard = False) -> Permission:
+    """A permission that admits ``deploy``, with its policy, if the check passes."""
     attach_policy = roles.deploy
 
     async def guard(request: web.Request, caller: Caller) -> None:
         await attach_policy(request, caller)
         await check(request, caller)
 
-    return Ruling(view=view, deploy=guard)
+    return Permission(view=view, deploy=guard)

@@ -10,7 +10,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from common.access.caller import needs_admin
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.detach_keys import detach_sequence
 from common.engine_api.hijack import Hijacked, hijack, hijacked_response
 from common.engine_api.http import json_response, read_json

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from common.access.audit import audit_object, audit_outcome
 from common.access.caller import needs_admin
-from common.access.rulings import caller_of
+from common.access.permissions import caller_of
 from common.engine_api.http import (
     body_chunks,
     filters,

@@ -8,7 +8,7 @@ from typing import Final
 
 from aiohttp import web
 
-from common.access.rulings import caller_of, redacted_json
+from common.access.permissions import caller_of, redacted_json
 from common.engine_api.http import flag
 from common.engine_api.streaming import while_connected
 from common.errors import NotInSwarmError

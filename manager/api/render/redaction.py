@@ -5,8 +5,8 @@ from typing import Any, Final, TypeVar
 
 from aiohttp import web
 
+from common.access.permissions import caller_of
 from common.access.redaction import redacted_env, redacted_mount
-from common.access.rulings import caller_of
 from common.model.access import AccessRole
 
 Json = dict[str, Any]

@@ -11,7 +11,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from common.access.caller import Caller
-from common.access.rulings import CALLER, CLAIMED_NAME, IS_UP_TO_DATE
+from common.access.permissions import CALLER, CLAIMED_NAME, IS_UP_TO_DATE
 from common.errors import TooManyRequestsError, UnauthorizedError, UnavailableError
 from common.model.access import Credential
 from common.model.engine_json import rfc3339

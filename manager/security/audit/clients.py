@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from common.access.rulings import CALLER, CLAIMED_NAME
+from common.access.permissions import CALLER, CLAIMED_NAME
 from common.pki.identity import credential_id_in
 from manager.security.audit.record import Client, bounded
 

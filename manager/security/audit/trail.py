@@ -9,7 +9,7 @@ from aiohttp import web
 
 from common.access.audit import AUDIT, Action, Kind
 from common.access.caller import MissingGrantError
-from common.access.rulings import CALLER, caller_of
+from common.access.permissions import CALLER, caller_of
 from common.engine_api.application import status_of
 from common.engine_api.streaming import is_connected
 from common.errors import OutcomeUnknownError, SwarmdError, UnavailableError

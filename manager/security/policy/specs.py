@@ -1,4 +1,4 @@
-"""The allow-list of specs: a rule for every field. A ``swarmd.*`` label has its ruling in its own row. Pure.
+"""The allow-list of specs: a rule for every field. A ``swarmd.*`` label has its permission in its own row. Pure.
 
 A field without a rule is refused as soon as it is set, and fails a test. An unknown label is refused too.
 """
@@ -13,7 +13,7 @@ from typing import Any, Final, get_args, get_type_hints
 from common.access.caller import MissingGrantError
 from common.errors import ForbiddenError, InvalidInputError
 from common.labels import table
-from common.labels.rulings import Allowed, LabelRuling, Needs
+from common.labels.permissions import Allowed, LabelPermission, Needs
 from common.labels.validation import row_name
 from common.model import container_spec as container
 from common.model import endpoint, network, placement, policies, resources, service, task
@@ -40,8 +40,8 @@ def _labels(subject: Subject, labels: Mapping[str, str], field: str) -> None:
             rule(subject, value, f"the label {key}")
 
 
-def _label_rule(ruling: LabelRuling) -> Rule:
-    match ruling:
+def _label_rule(permission: LabelPermission) -> Rule:
+    match permission:
         case Allowed.ANY_VALUE:
             return allowed
         case Allowed.NO_VALUE:
@@ -53,10 +53,10 @@ def _label_rule(ruling: LabelRuling) -> Rule:
         case Allowed.GRANTED_HOSTS:
             return rules.routes
         case Needs():
-            return privilege(ruling.privilege, *ruling.harmless)
+            return privilege(permission.privilege, *permission.harmless)
 
 
-LABELS: Final[Mapping[str, Rule]] = {row.name: _label_rule(row.ruling) for row in table.LABELS}
+LABELS: Final[Mapping[str, Rule]] = {row.name: _label_rule(row.permission) for row in table.LABELS}
 
 FIELDS: Final[Mapping[type, Mapping[str, Rule]]] = {
     service.ServiceSpec: {

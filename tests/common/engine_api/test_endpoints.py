@@ -7,7 +7,7 @@ import pytest
 from aiohttp import web
 
 from common.access.audit import quiet
-from common.access.rulings import ANY_ROLE
+from common.access.permissions import ANY_ROLE
 from common.engine_api.endpoints import LOCAL, Endpoint, lazily
 from manager.api import endpoints as manager_endpoints
 from tests.support.api_client import api_client
@@ -26,7 +26,7 @@ class Greeter:
 ROW = {
     "pattern": "GET /greetings/{name:.+}",
     "handler": Greeter().greet,
-    "ruling": ANY_ROLE,
+    "permission": ANY_ROLE,
     "action": quiet("greeting inspect"),
     "consistency": LOCAL,
 }

@@ -12,7 +12,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from aiohttp.typedefs import Handler
 
 from common.access.caller import ROOT, Caller
-from common.access.rulings import CALLER
+from common.access.permissions import CALLER
 from common.engine_api.application import engine_application
 from common.engine_api.http import json_response
 from common.error_codes import CODE_HEADER

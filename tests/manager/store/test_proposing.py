@@ -148,9 +148,9 @@ async def test_what_was_decided_only_for_one_leader_is_refused_once_another_lead
 async def test_a_reign_goes_on_behind_a_snapshot() -> None:
     replica, clock, rng = Replica(), FakeClock(), random.Random(1)
     store = Store(replica, ScriptedLog(replica, [(True, None)]), clock, rng)
-    ruling = await store.begin_epoch()
+    leading = await store.begin_epoch()
     replica.restore([*store.snapshot()])()
-    await ruling.propose([NODE])
+    await leading.propose([NODE])
     assert store.state.epoch == 1
 
 

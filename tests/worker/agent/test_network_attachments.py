@@ -85,13 +85,13 @@ class World:
             ]
         )
         async with asyncio.TaskGroup() as self.group:
-            ruling = [
+            current = [
                 self.group.create_task(self.dispatcher.run()),
                 self.group.create_task(run_isolated(run_loops(self.store, self.clock, self.rng))),
             ]
             await settle()
             yield
-            for task in ruling:
+            for task in current:
                 task.cancel()
 
     @asynccontextmanager

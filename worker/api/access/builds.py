@@ -52,7 +52,7 @@ ALLOWED_OPTIONS: Final = frozenset(
 )
 CHECKED_OPTIONS: Final = frozenset({"names", "network", "security_options", "ulimits"})
 REFUSED_OPTIONS: Final = frozenset({"cgroup_parent", "confinement"})
-"""Like these, an option without a ruling must have its default."""
+"""Like these, an option without a permission must have its default."""
 _NETWORKS: Final = frozenset({"", "default", "bridge", "none"})
 _DEFAULTS: Final = BuildOptions()
 

@@ -10,7 +10,7 @@ from cli.swarmd.local_api import LocalApi, api_runner
 from cli.swarmd.node.node_tunnel import NodeTunnel
 from common.access.audit import quiet
 from common.access.caller import ROOT, Caller, NodeScope
-from common.access.rulings import ADMIN_ONLY, ANY_ROLE, caller_of
+from common.access.permissions import ADMIN_ONLY, ANY_ROLE, caller_of
 from common.access.tunnel import preamble
 from common.engine_api.application import engine_application
 from common.engine_api.endpoints import LOCAL, Endpoint, restricted

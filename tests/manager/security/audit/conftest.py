@@ -15,7 +15,7 @@ from aiohttp import web
 from cli.swarmd.applications import Applications
 from cli.swarmd.local_api import LocalApi, api_runner
 from common.access.caller import ROOT, Caller
-from common.access.rulings import CALLER, CLAIMED_NAME
+from common.access.permissions import CALLER, CLAIMED_NAME
 from common.errors import UnauthorizedError
 from manager.security.audit.log import AuditLog
 from tests.support.api_swarm import ApiSwarm, api_swarm

@@ -7,7 +7,7 @@ from itertools import product
 
 import pytest
 
-from common.access.rulings import ADMIN_ONLY
+from common.access.permissions import ADMIN_ONLY
 from common.model.routes import ROUTING_ID, Routing
 from common.protocol.image_messages import HeldImage, HeldImages
 from manager.routes.tls.local_ca import new_ca
@@ -108,11 +108,11 @@ async def test_no_response_but_a_snapshot_has_a_key_of_routes(swarm, caller):
 async def test_view_reads_everything_but_values_and_changes_nothing(swarm):
     swarm.caller, index = VIEWER, swarm.root.store.state.index
     for endpoint, path in requests(swarm, "billing"):
-        ruling = endpoint.ruling
-        if ruling.anonymous or "verify" in path:
+        permission = endpoint.permission
+        if permission.anonymous or "verify" in path:
             continue
         status, text = await send(swarm, endpoint, path)
-        assert (status == 403) == (not ruling.view), (endpoint, text)
+        assert (status == 403) == (not permission.view), (endpoint, text)
         assert status < 500, (endpoint, text)
         assert endpoint.method == "GET" or status == 403 or path == "/swarmd/dependencies"
         assert not re.search("|".join((ENV_VALUE, CONFIG_BASE64, TOKEN, PASSWORD)), text), endpoint
@@ -139,15 +139,15 @@ async def test_deploy_reaches_its_own_stack_and_no_endpoint_of_administrators(sw
         requests(swarm, "shop"), key=lambda one: (one[0].method == "DELETE", one[0].method)
     )
     for endpoint, path in in_order:
-        ruling = endpoint.ruling
-        if ruling.anonymous or path == "/networks/create":
+        permission = endpoint.permission
+        if permission.anonymous or path == "/networks/create":
             continue
         status, text = await send(swarm, endpoint, path)
-        assert (status == 403) == (not ruling.deploy), (endpoint, text)
+        assert (status == 403) == (not permission.deploy), (endpoint, text)
         assert not re.search(f"billing|{TOKEN}|internal error", text), (endpoint, text)
-        if endpoint.method == "GET" and ruling.deploy and not re.search("/runs|/self", path):
+        if endpoint.method == "GET" and permission.deploy and not re.search("/runs|/self", path):
             assert status == 200, (endpoint, text)
-    table = {endpoint.pattern: endpoint.ruling for endpoint in swarm.root.endpoints()}
+    table = {endpoint.pattern: endpoint.permission for endpoint in swarm.root.endpoints()}
     assert table["GET /swarm/snapshot"] is table["GET /swarm/unlockkey"] is ADMIN_ONLY
 
 

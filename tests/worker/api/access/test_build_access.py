@@ -46,7 +46,7 @@ def redirect_to(url):
     return redirect
 
 
-def test_every_build_option_has_one_ruling():
+def test_every_build_option_has_one_permission():
     ruled = [*ALLOWED_OPTIONS, *CHECKED_OPTIONS, *REFUSED_OPTIONS]
 
     assert sorted(ruled) == sorted(one.name for one in fields(BuildOptions))

@@ -73,7 +73,7 @@ async def test_deploy_cannot_use_the_endpoints_of_admin_on_its_own_stack(api):
     closed = {
         endpoint.pattern.replace(":.+", "")
         for endpoint in api.node.endpoints
-        if endpoint.ruling.deploy is False
+        if endpoint.permission.deploy is False
     }
     assert closed == ADMIN_ENDPOINTS | {"GET /system/df", "GET /swarmd/networks/report"}
     for endpoint, request in requests(api, "shop"):

@@ -1,4 +1,4 @@
-"""The ruling of a label: whether a ``deploy`` credential may set it. ``manager.security.policy`` enforces it. Pure."""
+"""Whether a ``deploy`` credential may set a label. ``manager.security.policy`` enforces it. Pure."""
 
 from enum import Enum, auto
 from typing import NamedTuple
@@ -28,4 +28,4 @@ class Needs(NamedTuple):
     harmless: tuple[str, ...] = ()
 
 
-LabelRuling = Allowed | Needs
+LabelPermission = Allowed | Needs

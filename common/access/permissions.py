@@ -1,4 +1,4 @@
-"""The ruling of an endpoint: which roles may call it, and the check that runs before its handler."""
+"""The permission of an endpoint: which roles may call it, and the check that runs before its handler."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ Guard = Callable[[web.Request, Caller], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ruling:
+class Permission:
     """Who may call an endpoint besides ``admin``. With a guard, the role may call it if the guard passes."""
 
     view: bool | Guard = False
@@ -31,8 +31,8 @@ class Ruling:
     """It needs no credential."""
 
 
-ADMIN_ONLY: Final = Ruling()
-ANY_ROLE: Final = Ruling(view=True, deploy=True)
+ADMIN_ONLY: Final = Permission()
+ANY_ROLE: Final = Permission(view=True, deploy=True)
 
 
 def caller_of(request: web.Request) -> Caller:
@@ -50,16 +50,16 @@ def redacted_json(request: web.Request, data: bytes) -> bytes:
     return data if caller is None or caller.is_admin else error_filter(caller)(data)
 
 
-def guarded(handler: Handler, ruling: Ruling) -> Handler:
-    """The handler behind the ruling."""
+def guarded(handler: Handler, permission: Permission) -> Handler:
+    """The handler behind the permission."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
         caller = request.get(CALLER)
         if caller is None:
-            if not ruling.anonymous:
+            if not permission.anonymous:
                 raise UnauthorizedError("this request needs a credential")
         elif not caller.is_admin:
-            rule = ruling.deploy if caller.rights.role is AccessRole.DEPLOY else ruling.view
+            rule = permission.deploy if caller.rights.role is AccessRole.DEPLOY else permission.view
             if rule is False:
                 raise needs_admin(caller, f"{request.method} {request.path}")
             if rule is not True:
