@@ -5,7 +5,7 @@ from common.model.restic import ResticFacts
 from common.restic import support
 
 
-def restic_obstacle(node: Node, location: str = "") -> str:
+def why_no_restic(node: Node, location: str = "") -> str:
     """Why the node cannot run restic, or not on this location; "" if nothing is known against it."""
     facts, where = _facts(node), f"on node {node_name(node)}"
     if not node.description.has_restic:
@@ -14,7 +14,7 @@ def restic_obstacle(node: Node, location: str = "") -> str:
 
 
 def restic_advice(node: Node, location: str = "") -> str:
-    """What to do on the node about its ``restic_obstacle``."""
+    """What to do on the node about its ``why_no_restic``."""
     return support.install_advice(_facts(node), location)
 
 

@@ -44,15 +44,15 @@ def only_managers_have_snapshots_and_a_failure_is_a_problem(cluster: Cluster) ->
     m1, w1 = cluster["m1"], cluster["w1"]
     assert "not a swarm manager" in w1.ctl("swarm", "snapshot", "ls", check=False).stderr
     m1.ctl("node", "promote", "w1")
-    obstacle = directory(w1) / ".new"  # a file in the place of the staging directory
+    stray_file = directory(w1) / ".new"  # a file in the place of the staging directory
 
     def obstruct() -> bool:
         with contextlib.suppress(OSError):
-            obstacle.touch(exist_ok=False)
-        return obstacle.is_file()
+            stray_file.touch(exist_ok=False)
+        return stray_file.is_file()
 
     wait_for("a snapshot", lambda: [*directory(w1).glob("2*")])
-    wait_for("the obstacle", obstruct)
+    wait_for("the stray file", obstruct)
 
     def problems() -> list[str]:
         return [one["Kind"] for one in m1.engine.get("/swarmd/problems")["Problems"]]
@@ -61,7 +61,7 @@ def only_managers_have_snapshots_and_a_failure_is_a_problem(cluster: Cluster) ->
     status = m1.ctl("status", check=False)
     assert status.returncode == 1
     assert "snapshot failed" in status.stdout
-    obstacle.unlink()
+    stray_file.unlink()
     wait_for("its end", lambda: "snapshot-failed" not in problems())
     newest = m1.ctl("swarm", "snapshot", "ls", "-q", "--node", "w1").stdout.split()[0]
     refused = w1.ctl("swarm", "snapshot", "rollback", "--force", newest, check=False)

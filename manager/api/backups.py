@@ -137,8 +137,8 @@ class Backups:
             config = schedule.require_config(state)
             if backup_id in state.backups:
                 return ()
-            if obstacle := schedule.obstacle(state):
-                raise obstacle
+            if conflict := schedule.start_conflict(state):
+                raise conflict
             return schedule.start(config, backup_id, self._clock.now())
 
         await update_in_sequence(store, decide)

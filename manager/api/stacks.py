@@ -186,8 +186,9 @@ def _find(state: State, release_id: str) -> Release:
 
 
 def _as_target(state: State, release: Release) -> Json:
-    obstacle = history.why_not_restorable(state, release) if history.is_good(release) else ""
-    return {"Restorable": history.is_restorable(state, release), "Obstacle": obstacle}
+    reason = history.why_not_restorable(state, release) if history.is_good(release) else ""
+    # Released clients read the field "Obstacle" for the reason
+    return {"Restorable": history.is_restorable(state, release), "Obstacle": reason}
 
 
 def _rendered(state: State, release: Release) -> Json:

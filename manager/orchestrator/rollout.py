@@ -201,7 +201,7 @@ class _Rollout:
         )
         if failed and len(failed) / concerned > ratio:
             return _cause(failed)
-        return next(filter(None, map(self._obstacle, self._coming)), "")
+        return next(filter(None, map(self._why_cannot_start, self._coming)), "")
 
     def _failed_canaries(self) -> Iterable[Task]:
         """Canaries are monitored until their promotion."""
@@ -210,7 +210,7 @@ class _Rollout:
         own = (task for task in tasks if task.revision == number and task.status.applied_at > since)
         return (task for task in own if has_failed(task) and not was_refused(task))
 
-    def _obstacle(self, slot_rollout: SlotRollout) -> str:
+    def _why_cannot_start(self, slot_rollout: SlotRollout) -> str:
         """Why a successor can never start, if it needs the place of a task that must keep running."""
         old, new = slot_rollout.incumbent, slot_rollout.successor
         if new is None or not needs_its_place(old, new):

@@ -21,7 +21,7 @@ Sees = Callable[[Service], bool]
 """Whether a text for the client may name a service."""
 
 
-class Obstacle(NamedTuple):
+class Exclusion(NamedTuple):
     """Why a selected node is no router."""
 
     reason: str
@@ -44,14 +44,16 @@ def is_selected(state: State, node: Node, routing: Routing | None = None) -> boo
     return node_satisfies(parse_constraints((routing or routing_of(state)).constraints), node)
 
 
-def obstacle_of(state: State, node: Node) -> Obstacle | None:
+def exclusion_of(state: State, node: Node) -> Exclusion | None:
     """A service that publishes one of the ports keeps it, also while its task restarts."""
     if not supports(node, ROUTES):
-        return Obstacle("its release of swarmd has no routes")
+        return Exclusion("its release of swarmd has no routes")
     for port in PORTS:
         for service in state.services_with_port(Protocol.TCP, port):
             if publish_mode(service, port) is PublishMode.INGRESS or _may_run_on(service, node):
-                return Obstacle(f"port {port} is published by service {service.spec.name}", service)
+                return Exclusion(
+                    f"port {port} is published by service {service.spec.name}", service
+                )
     return None
 
 
@@ -70,7 +72,7 @@ def _may_run_on(service: Service, node: Node) -> bool:
 def is_router(state: State, node_id: str) -> bool:
     """Whether the node is to run the proxy now."""
     node = state.nodes.get(node_id) if has_routes(state) else None
-    return node is not None and is_selected(state, node) and obstacle_of(state, node) is None
+    return node is not None and is_selected(state, node) and exclusion_of(state, node) is None
 
 
 def routed_addresses(state: State) -> tuple[str, ...]:
@@ -106,13 +108,13 @@ def selected_nodes(state: State, routing: Routing | None = None) -> list[Node]:
 
 def fault_of(state: State, node: Node, sees: Sees) -> str:
     """Why a selected node does not serve routes; "" if it does, or is about to."""
-    if (obstacle := obstacle_of(state, node)) is not None:
-        is_hidden = obstacle.service is not None and not sees(obstacle.service)
-        return "another stack publishes port 80 or 443" if is_hidden else obstacle.reason
+    if (exclusion := exclusion_of(state, node)) is not None:
+        is_hidden = exclusion.service is not None and not sees(exclusion.service)
+        return "another stack publishes port 80 or 443" if is_hidden else exclusion.reason
     fault = node.description.router.fault[:FAULT_CHARACTERS_MAX]
     return "".join(one if one.isprintable() else " " for one in fault)
 
 
 def is_serving(state: State, node: Node) -> bool:
     """Whether a selected node has reported that its proxy runs."""
-    return node.description.router.is_serving and obstacle_of(state, node) is None
+    return node.description.router.is_serving and exclusion_of(state, node) is None

@@ -35,8 +35,8 @@ from manager.volumes.claims import (
 from manager.volumes.groups import can_meet, group_of, services_of_groups, suits_all
 from manager.volumes.lineage import successor_of
 from manager.volumes.locks import lock_of_move, moving_text
+from manager.volumes.move_checks import unsuitable_target, why_cannot_leave, why_cannot_take_volumes
 from manager.volumes.needed_features import features_to_store
-from manager.volumes.obstacles import copy_obstacle, source_obstacle, unsuitable_target
 from manager.volumes.standbys import complete_standby
 
 NEIGHBOURS_MAX = 64
@@ -245,7 +245,7 @@ def _gathering(state: State, service: Service, affinities: Sequence[Affinity]) -
         away = [one.copies[0] for one in ordered if node.id not in _nodes_of(one)]
         if not away or not suits_all(services, node):
             continue
-        why = next(filter(None, (_gathering_obstacle(state, copy, node) for copy in away)), "")
+        why = next(filter(None, (_why_cannot_gather(state, copy, node) for copy in away)), "")
         if not why:
             return Located(
                 location=_waiting(_gathering_text(state, away[0], node)), gather=(away[0], node.id)
@@ -260,13 +260,13 @@ def _nodes_of(affinity: Affinity) -> frozenset[str]:
     return frozenset(copy.node_id for copy in affinity.copies)
 
 
-def _gathering_obstacle(state: State, copy: VolumeCopy, target: Node) -> str:
+def _why_cannot_gather(state: State, copy: VolumeCopy, target: Node) -> str:
     for node in (state.nodes[copy.node_id], target):
         if is_down(node):
             return f"node {node_name(node)} is down"
     group = group_of(state, copy)
-    why = unsuitable_target(target, group.services) or copy_obstacle(state, group, target)
-    return source_obstacle(state, group) or (
+    why = unsuitable_target(target, group.services) or why_cannot_take_volumes(state, group, target)
+    return why_cannot_leave(state, group) or (
         why and f"node {node_name(target)} cannot take it: {why}"
     )
 

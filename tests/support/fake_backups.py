@@ -69,7 +69,7 @@ class FakeBackups:
 
     async def start(self) -> str:
         key = self._new_id()
-        assert not schedule.obstacle(self.state)
+        assert not schedule.start_conflict(self.state)
         await self.world.store.propose(
             schedule.start(self.state.backup.config(), key, self.world.clock.now())
         )

@@ -41,7 +41,7 @@ class Freezer:
         self._registry, self._assembler = registry, assembler
         self._runtime, self._stopper = runtime, stopper
 
-    def obstacle(self, container_id: str) -> str:
+    def why_cannot_freeze(self, container_id: str) -> str:
         """Why a freeze would harm the container now, by using up its start or grace period; "" if it would not."""
         live = self._registry.get(container_id)
         if live is None or not live.has_process:

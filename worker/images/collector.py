@@ -96,9 +96,9 @@ class ImageCollector:
         for image in filter(self._deps.is_in_use, catalog.all()):
             self._use.note(image.id)
         try:
-            unneeded, obstacle = await self._unneeded(is_full=is_full), ""
+            unneeded, error_text = await self._unneeded(is_full=is_full), ""
         except UnavailableError as error:
-            unneeded, obstacle = [], str(error)
+            unneeded, error_text = [], str(error)
         now = self._clock.now()
         expired = [one for one in unneeded if policy.is_expired(now - one.used_at)]
         freed = await self._remove(expired)
@@ -110,7 +110,7 @@ class ImageCollector:
         if freed:
             _log.info("image garbage collection freed %s", size_text(freed))
         if is_full and await self._excess_bytes() > 0:
-            reason = obstacle or "the remaining images are needed, new, or not from services"
+            reason = error_text or "the remaining images are needed, new, or not from services"
             return f"image garbage collection cannot reduce disk usage to {policy.low_percent}%: {reason}"
         return ""
 

@@ -203,13 +203,13 @@ def decide_subnet(
     """The recorded subnet as long as it can be kept, else a free one."""
     if recorded is None:
         return choose_subnet(pools, taken)
-    obstacle = overlapped_by(recorded, taken)
-    if obstacle is None:
+    overlap = overlapped_by(recorded, taken)
+    if overlap is None:
         return recorded
     if in_use:
         _log.warning(
             "the container subnet overlaps a host route; a new subnet will be chosen once no containers remain",
-            extra={"subnet": recorded, "route": obstacle},
+            extra={"subnet": recorded, "route": overlap},
         )
         return recorded
     return choose_subnet(pools, taken)

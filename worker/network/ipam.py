@@ -285,11 +285,11 @@ def choose_subnet(
         for network in taken
         if isinstance(network, ipaddress.IPv4Network) and network.prefixlen >= LEAST_TELLING_PREFIX
     )
-    obstacles = sorted([*ranges, *telling])
+    occupied = sorted([*ranges, *telling])
     for pool in pools:
         base = ipaddress.ip_network(pool.base)
         if isinstance(base, ipaddress.IPv4Network):
-            found = _first_free(base, pool.size, obstacles)
+            found = _first_free(base, pool.size, occupied)
             if found is not None:
                 return found
     raise SystemFailureError(
@@ -319,12 +319,12 @@ def own_subnet6(network_id: str) -> ipaddress.IPv6Network:
 
 
 def _first_free(
-    base: ipaddress.IPv4Network, prefix_length: int, obstacles: Iterable[AddressRange]
+    base: ipaddress.IPv4Network, prefix_length: int, occupied: Iterable[AddressRange]
 ) -> ipaddress.IPv4Network | None:
-    """The first subnet of that length that overlaps no obstacle: first and last addresses, in order."""
+    """The first subnet of that length that overlaps no occupied range: first and last addresses, in order."""
     size = 1 << (base.max_prefixlen - prefix_length)
     start = int(base.network_address)
-    for first, last in obstacles:
+    for first, last in occupied:
         if first >= start + size:
             break
         if last >= start:

@@ -50,7 +50,7 @@ def begin(
     tasks = [one for one in state.tasks_of_service(service.id) if slot_name(one) == dump.slot]
     task = max(tasks, key=lambda one: (parts.is_serving(one), one.created_at), default=None)
     node = state.nodes.get(task.node_id) if task else None
-    if node is not None and (error := _node_obstacle(node) or outages.get(node.id)):
+    if node is not None and (error := _why_cannot_dump(node) or outages.get(node.id)):
         return parts.failed(part, error, now)
     if not (task and node and parts.is_serving(task) and node.status.state is NodeState.READY):
         deadline = part.phase_at + parts.TASK_WAIT_SECONDS
@@ -78,9 +78,9 @@ def dump_results(state: State, backup: Backup) -> list[DumpBackup]:
     ]
 
 
-def _node_obstacle(node: Node) -> str:
+def _why_cannot_dump(node: Node) -> str:
     too_old = "" if supports(node, RECOVERY) else _NEEDS_UPGRADE.format(f"node {node_name(node)}")
-    return parts.node_obstacle(node) or too_old
+    return parts.why_cannot_save(node) or too_old
 
 
 def _parts_by_series(state: State, backup: Backup) -> dict[str, BackupPart]:

@@ -22,7 +22,7 @@ from common.model.backup import (
 from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import Task, TaskState, may_run, slot_name
-from common.restic.node_support import restic_obstacle
+from common.restic.node_support import why_no_restic
 from common.services.backup_labels import consistency_of, dump_command, stop_seconds
 from common.services.disconnect import stop_grace_seconds
 from common.services.revisions import revision_of_task
@@ -68,14 +68,14 @@ def plan_parts(
     ]
 
 
-def node_obstacle(node: Node) -> str:
+def why_cannot_save(node: Node) -> str:
     """Why a node cannot save volumes, however long one waits; "" if it can."""
     name = node_name(node)
     if node.status.state is NodeState.DOWN:
         return f"node {name} is down"
     if not supports(node, BACKUPS):
         return f"node {name} runs a release without backups: upgrade swarmd there"
-    return restic_obstacle(node)
+    return why_no_restic(node)
 
 
 def follow_moves(
@@ -101,7 +101,7 @@ def begin(state: State, part: BackupPart, now: float, outage: str) -> BackupPart
 
     ``outage`` is the error of an earlier part whose node could not reach the storage: each attempt would take as long.
     """
-    if error := _obstacle(state, part) or outage:
+    if error := _why_part_fails(state, part) or outage:
         return failed(part, error, now)
     if part.attempt > 1 and now < part.phase_at + RETRY_SECONDS:
         return part.phase_at + RETRY_SECONDS
@@ -203,7 +203,7 @@ def _users(state: State, part: BackupPart) -> Iterator[tuple[Service, Task]]:
             yield service, task
 
 
-def _obstacle(state: State, part: BackupPart) -> str:
+def _why_part_fails(state: State, part: BackupPart) -> str:
     node = state.nodes.get(part.node_id)
     if node is None:
         return "its node was removed from the swarm"
@@ -215,7 +215,7 @@ def _obstacle(state: State, part: BackupPart) -> str:
             return f"volume {name} is being restored"
         if copy is not None and (copy.stale or is_missing(copy)):
             return f"node {node_name(node)} no longer has the data of volume {name}"
-    return node_obstacle(node)
+    return why_cannot_save(node)
 
 
 def _reason_to_wait(
@@ -297,7 +297,7 @@ def _failure(state: State, part: BackupPart) -> str:
     node = state.nodes.get(part.node_id)
     if node is not None and part.progress.error:
         return f"node {node_name(node)}: {part.progress.error}"
-    return "its node was removed from the swarm" if node is None else node_obstacle(node)
+    return "its node was removed from the swarm" if node is None else why_cannot_save(node)
 
 
 def _ended(part: BackupPart, phase: PartPhase, now: float) -> BackupPart:

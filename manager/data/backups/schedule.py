@@ -42,7 +42,7 @@ def still_running(active: Backup, hint: str | None = None) -> ConflictError:
     return ConflictError(message, hint=hint, code=ErrorCode.BACKUP_RUNNING)
 
 
-def obstacle(state: State) -> ConflictError | None:
+def start_conflict(state: State) -> ConflictError | None:
     """Why no backup can start now; None if one can."""
     if (active := state.backup.active()) is not None:
         return still_running(active)
@@ -72,7 +72,7 @@ def start_when_due(state: State, now: float, new_id: NewId) -> Decision:
         return Decision()
     if now < config.next_run_at:
         return Decision(look_again_at=config.next_run_at)
-    if obstacle(state):
+    if start_conflict(state):
         return Decision(look_again_at=now + 60)
     config = replace(config, next_run_at=next_run(config.spec, now))
     return Decision(changes=start(config, new_id(), now, is_scheduled=True))

@@ -6,12 +6,12 @@ from dataclasses import astuple, dataclass, replace
 from common.errors import ConflictError, InvalidInputError
 from common.model.backup import CONFIG_ID, BackupConfig, BackupSpec, Retention
 from common.model.node import Role, node_name
-from common.restic.node_support import restic_advice, restic_obstacle
+from common.restic.node_support import restic_advice, why_no_restic
 from common.restic.storage import GOOGLE_KEY, parse_environment, parse_location
 from common.services.schedule import time_zone
 from common.text.wording import and_more
 from manager.data.backups.coverage import covered_volumes
-from manager.data.backups.parts import node_obstacle
+from manager.data.backups.parts import why_cannot_save
 from manager.data.backups.retention import KEEP_MAX
 from manager.data.backups.schedule import next_run
 from manager.store.state import State
@@ -96,8 +96,8 @@ def warnings(state: State, spec: BackupSpec) -> Iterator[str]:
 def _node_warnings(state: State, spec: BackupSpec) -> Iterator[str]:
     with_volumes = {volume.node_id for volume in covered_volumes(state)}
     for node in sorted(state.nodes.values(), key=node_name):
-        restic = restic_obstacle(node, spec.repository)
-        if reason := node_obstacle(node) or restic:
+        restic = why_no_restic(node, spec.repository)
+        if reason := why_cannot_save(node) or restic:
             if node.id in with_volumes:
                 yield f"{reason}; its volumes will be missing from backups"
             elif node.spec.role is Role.MANAGER:
@@ -121,9 +121,9 @@ def _check_nodes(state: State, spec: BackupSpec, *, is_new_repository: bool) -> 
     has_key = secret is not None and GOOGLE_KEY in parse_environment(secret.spec.data)
     for node in sorted(state.nodes.values(), key=node_name):
         is_needed = node.spec.role is Role.MANAGER or node.id in with_volumes
-        if not is_needed or node_obstacle(node):
+        if not is_needed or why_cannot_save(node):
             continue
-        if is_new_repository and (reason := restic_obstacle(node, spec.repository)):
+        if is_new_repository and (reason := why_no_restic(node, spec.repository)):
             advice = restic_advice(node, spec.repository)
             raise ConflictError(reason, hint=f"on that node, {advice}")
         if has_key and node.description.restic is None:

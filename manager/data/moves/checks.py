@@ -13,10 +13,10 @@ from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import Requirement, requirement_from
 from manager.store.state import State
 from manager.volumes.groups import VolumeGroup, group_of, suits_all
-from manager.volumes.obstacles import unsuitable_target
+from manager.volumes.move_checks import unsuitable_target
 
 
-def target_obstacle(
+def why_cannot_take_tasks(
     state: State, group: VolumeGroup, target: Node, staying: Collection[str] = ()
 ) -> str:
     """Why the target cannot take the group's tasks; "" if it can. Those of ``staying`` services do not count."""

@@ -9,7 +9,7 @@ from common.model.service import Service
 from common.model.task import TaskState, may_run
 from common.model.volume import MoveCause, MovePhase, VolumeMove
 from manager.data.moves import transitions
-from manager.data.moves.checks import target_obstacle, why_not_ready
+from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
 from manager.store.changes import Change, Update
 from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
@@ -24,7 +24,7 @@ from manager.volumes.claims import (
 )
 from manager.volumes.groups import VolumeGroup, group_of, groups_on, suits_all
 from manager.volumes.location import Locator
-from manager.volumes.obstacles import copy_obstacle, source_obstacle
+from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
 from manager.volumes.standbys import base_for_move
 
 MOVES_PER_NODE_MAX = 2
@@ -111,15 +111,15 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
     staying = _separated(state, group, source) if cause is MoveCause.CONSTRAINT else ()
     if staying and any(0 <= now - one.updated_at < SPLIT_SECONDS for one in group.services):
         return Plan()
-    obstacle = source_obstacle(state, group)
+    source_reason = why_cannot_leave(state, group)
     failures: list[str] = []
     refusals: list[Refusal] = []
     has_room = False
     for node in _by_load(state, group):
-        why = why_not_ready(node) or target_obstacle(state, group, node, staying)
+        why = why_not_ready(node) or why_cannot_take_tasks(state, group, node, staying)
         has_room = has_room or (not why and _has_usable_copies(state, group, node))
         is_unsuitable = bool(why)
-        if why := why or copy_obstacle(state, group, node) or obstacle:
+        if why := why or why_cannot_take_volumes(state, group, node) or source_reason:
             refusals.append(Refusal.of(group, node, why, is_unsuitable=is_unsuitable))
         elif failure := _recent_failure(state, group, node, now):
             failures.append(failure)
@@ -129,7 +129,7 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
         return Plan(blocked=failures[0])
     if has_room and can_use_other_copies(group):
         return Plan(leaves_data=True)
-    return Plan(blocked=obstacle or f"no other node can take it ({refusals_text(refusals)})")
+    return Plan(blocked=source_reason or f"no other node can take it ({refusals_text(refusals)})")
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -167,7 +167,7 @@ def gather(state: State, service: Service, now: float, new_id: NewId) -> Decisio
         wanted = locator.locate(task).gather
         if wanted is not None and not wanted[0].move_id:
             group, target = group_of(state, wanted[0]), state.nodes[wanted[1]]
-            if not obstacle_to_move(state, group, target, now):
+            if not why_cannot_move(state, group, target, now):
                 return Decision(
                     changes=transitions.start(state, new_id(), group, target.id, MoveCause.SHARING),
                     look_again_at=now + BLOCKED_SECONDS,
@@ -175,7 +175,7 @@ def gather(state: State, service: Service, now: float, new_id: NewId) -> Decisio
     return Decision(look_again_at=now + BLOCKED_SECONDS if waits else None)
 
 
-def obstacle_to_move(
+def why_cannot_move(
     state: State, group: VolumeGroup, target: Node, now: float | None = None
 ) -> str:
     """Why the volumes cannot move to a given node; "" if they can. With ``now`` a recent failure counts."""
@@ -184,12 +184,12 @@ def obstacle_to_move(
         return f"node {node_name(source)} is {source.status.state.value}"
     if any(copy.move_id for copy in group.copies):
         return "it is already being moved"
-    if why := source_obstacle(state, group):
+    if why := why_cannot_leave(state, group):
         return why
     why = (
         why_not_ready(target)
-        or target_obstacle(state, group, target)
-        or copy_obstacle(state, group, target)
+        or why_cannot_take_tasks(state, group, target)
+        or why_cannot_take_volumes(state, group, target)
     )
     if why:
         return f"node {node_name(target)} cannot take it: {why}"

@@ -10,7 +10,7 @@ from common.model.volume import MoveCause, Staleness, StaleReason, VolumeCopy, V
 from common.services.service_volumes import volumes_of_service
 from common.text.wording import and_more
 from manager.data.moves import transitions
-from manager.data.moves.planner import obstacle_to_move
+from manager.data.moves.planner import why_cannot_move
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -71,7 +71,7 @@ def move(state: State, copy: VolumeCopy, target: Node, move_id: str) -> tuple[Ch
     """
     refuse_during_recovery(state, copy.name)
     group = group_of(state, copy)
-    if why := obstacle_to_move(state, group, target):
+    if why := why_cannot_move(state, group, target):
         raise ConflictError(f"cannot move volume {copy.name}: {why}")
     return transitions.start(state, move_id, group, target.id, MoveCause.USER)
 

@@ -21,7 +21,7 @@ from common.model.volume import (
     copy_id,
 )
 from common.services.disconnect import stop_grace_seconds
-from manager.data.moves.checks import target_obstacle
+from manager.data.moves.checks import why_cannot_take_tasks
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import Decision
 from manager.store.state import State
@@ -29,7 +29,7 @@ from manager.volumes.claims import is_evacuated, name_of_node, tasks_mounting
 from manager.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.volumes.histories import branched, history_of, records_histories
 from manager.volumes.locks import running_users
-from manager.volumes.obstacles import copy_obstacle, source_obstacle
+from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
 from manager.volumes.standbys import base_for_move
 
 STALL_SECONDS = 3600.0
@@ -84,7 +84,7 @@ def advance(state: State, move: VolumeMove, now: float) -> Decision:
     deadline = _deadline(state, move)
     if not error and not move_on and now >= deadline:
         error = f"it timed out while {move.phase.value}"
-    if error := error or (_obstacle(state, move, group) if move_on else ""):
+    if error := error or (_why_cannot_continue(state, move, group) if move_on else ""):
         return Decision(changes=fail(state, move, error, now))
     if not move_on:
         return Decision(look_again_at=deadline)
@@ -138,16 +138,16 @@ def _deadline(state: State, move: VolumeMove) -> float:
     )
 
 
-def _obstacle(state: State, move: VolumeMove, group: VolumeGroup) -> str:
+def _why_cannot_continue(state: State, move: VolumeMove, group: VolumeGroup) -> str:
     """What has changed since the move started, so that it must not continue."""
     if not set(group.names) <= set(move.volumes):
         return "a service has started to use it together with another volume"
     target = state.nodes[move.target_id]
     for part in _groups(state, move):
-        if why := source_obstacle(state, part):
+        if why := why_cannot_leave(state, part):
             return why
         staying = _staying(state, move, part)
-        if why := copy_obstacle(state, part, target) or target_obstacle(
+        if why := why_cannot_take_volumes(state, part, target) or why_cannot_take_tasks(
             state, part, target, staying
         ):
             return f"node {node_name(target)} cannot take it: {why}"

@@ -10,11 +10,11 @@ from common.features import BACKUPS, RECOVERY, supports
 from common.model.node import Node, node_name
 from common.model.task import may_run
 from common.model.volume import VolumeCopy, VolumeUser
-from common.restic.node_support import restic_obstacle
+from common.restic.node_support import why_no_restic
 from common.services.constraints import node_satisfies, parse_constraints
 from common.text.sizes import size
 from common.text.wording import and_more, named
-from manager.data.moves.checks import target_obstacle, why_not_ready
+from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
 from manager.data.moves.planner import Refusal, can_use_other_copies, refusals_text
 from manager.data.recovery.sources import Sources, standby_among
 from manager.store.state import State
@@ -29,8 +29,8 @@ from manager.volumes.claims import (
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.inventory import InBackup, OnNode, Source
 from manager.volumes.losses import Loss, slots_of
+from manager.volumes.move_checks import occupied_text, why_cannot_take_volumes
 from manager.volumes.needs import needs_of_copy
-from manager.volumes.obstacles import copy_obstacle, occupied_text
 
 
 class Targets:
@@ -56,8 +56,8 @@ class Targets:
         refusals, has_own_copy = [], False
         for node in nodes:
             arriving = replace(group, users=(*self._users[node.id], *group.users))
-            unsuitable = why_not_ready(node) or target_obstacle(state, arriving, node)
-            if not (why := unsuitable or self._data_obstacle(losses, sources, node)):
+            unsuitable = why_not_ready(node) or why_cannot_take_tasks(state, arriving, node)
+            if not (why := unsuitable or self._why_data_cannot_arrive(losses, sources, node)):
                 self._users[node.id] = arriving.users
                 self._bytes[node.id] += _size(sources)
                 return node.id
@@ -85,12 +85,12 @@ class Targets:
         is_taken = any(not one.stale and has_data(one) for one in copies)
         return not is_in_place, node.id not in self._free, is_taken, tasks, node.id
 
-    def _data_obstacle(self, losses: Sequence[Loss], sources: Sources, node: Node) -> str:
+    def _why_data_cannot_arrive(self, losses: Sequence[Loss], sources: Sources, node: Node) -> str:
         state, holder = self._state, self._state.nodes.get(_holder(sources))
         if holder is not None and holder is not node:
-            return _move_obstacle(state, losses, sources, holder, node)
+            return _why_cannot_move(state, losses, sources, holder, node)
         for loss in losses:
-            if why := _volume_obstacle(state, loss, sources.get(loss.copy.name), node):
+            if why := _why_cannot_restore(state, loss, sources.get(loss.copy.name), node):
                 return why
         needed = self._bytes[node.id] + _size(sources)
         if needed > (free := self._free.get(node.id, needed)):
@@ -98,7 +98,7 @@ class Targets:
         return ""
 
 
-def promotion_obstacle(state: State, group: VolumeGroup, node: Node) -> str:
+def why_cannot_activate(state: State, group: VolumeGroup, node: Node) -> str:
     """Why a standby of the group could not replace what the node has under these names; "" if it could."""
     for source in group.copies:
         if (copy := state.volumes.copy(source.name, node.id)) is None:
@@ -110,7 +110,7 @@ def promotion_obstacle(state: State, group: VolumeGroup, node: Node) -> str:
     return ""
 
 
-def _move_obstacle(
+def _why_cannot_move(
     state: State, losses: Sequence[Loss], sources: Sources, holder: Node, target: Node
 ) -> str:
     """Volumes are switched on the node that holds their data, and then moved."""
@@ -120,9 +120,9 @@ def _move_obstacle(
     if standby_among(sources) is None:
         copies = (one.copy for one in sources.values() if isinstance(one, OnNode))
         group = VolumeGroup(node_id=holder.id, copies=tuple(copies), users=())
-    elif why := promotion_obstacle(state, group, holder):
+    elif why := why_cannot_activate(state, group, holder):
         return f"the standby cannot be installed on {host}: {why}"
-    return copy_obstacle(state, group, target)
+    return why_cannot_take_volumes(state, group, target)
 
 
 def _group(losses: Sequence[Loss]) -> VolumeGroup:
@@ -144,12 +144,12 @@ def _size(sources: Sources) -> int:
     return sum(one.volume.size_bytes for one in sources.values() if isinstance(one, InBackup))
 
 
-def _volume_obstacle(state: State, loss: Loss, source: Source | None, node: Node) -> str:
+def _why_cannot_restore(state: State, loss: Loss, source: Source | None, node: Node) -> str:
     name = loss.copy.name
     if isinstance(source, InBackup):
         if not supports(node, BACKUPS):
             return "it runs a release that cannot restore volumes"
-        if why := restic_obstacle(node, source.backup.repository):
+        if why := why_no_restic(node, source.backup.repository):
             return why
     copy = state.volumes.copy(name, node.id)
     if copy is None or isinstance(source, OnNode):

@@ -20,7 +20,7 @@ from common.model.restore import (
 from common.model.stack import STACK_LABEL
 from common.model.task import may_run
 from common.model.volume import VolumeCopy
-from common.restic.node_support import restic_advice, restic_obstacle
+from common.restic.node_support import restic_advice, why_no_restic
 from common.services.service_volumes import is_volume_name
 from common.text.wording import and_more
 from manager.data.restores import transitions
@@ -337,7 +337,7 @@ def _check_target(state: State, name: str, node: Node) -> None:
         )
     if not supports(node, BACKUPS):
         raise ConflictError(f"node {host} runs a release that cannot restore volumes")
-    if reason := restic_obstacle(node):
+    if reason := why_no_restic(node):
         raise ConflictError(reason, hint=restic_advice(node))
     if any(move.is_active for move in state.volumes.moves_of(name)):
         raise ConflictError(f"volume {name} is being moved", hint="wait for the move or cancel it")

@@ -57,12 +57,12 @@ def _accepted_loss(group: VolumeGroup) -> float:
     return min(filter(None, losses), default=0.0)
 
 
-def expected_obstacle(state: State, group: VolumeGroup, interval: float) -> str:
+def why_failover_would_fail(state: State, group: VolumeGroup, interval: float) -> str:
     """What would prevent a failover if the node were lost just before a pass; "" if nothing would."""
     cluster = state.cluster()
     fences = (failover_seconds(cluster, one.spec) for one in _writing_services(group) if cluster)
     fence = max(fences, default=0.0)
-    return _writer_obstacle(state, group) or _excessive_loss(group, interval + fence)
+    return _why_writers_prevent_it(state, group) or _excessive_loss(group, interval + fence)
 
 
 def _writing_services(group: VolumeGroup) -> list[Service]:
@@ -76,7 +76,7 @@ def _excessive_loss(group: VolumeGroup, loss: float) -> str:
     return f"it could lose {exact_span(loss)} of writes, and --{flag} is {exact_span(accepted)}"
 
 
-def _writer_obstacle(state: State, group: VolumeGroup) -> str:
+def _why_writers_prevent_it(state: State, group: VolumeGroup) -> str:
     """A service that would lose writes without having accepted that, or might never stop; "" if there is none."""
     for user in group.users:
         if why := unprepared_writer(user.service, user.volume):
@@ -99,7 +99,7 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     standby = complete_standby(state, group.copies[0])
     if standby is None or not set(group.names) <= set(standby.names):
         return "it has no complete standby"
-    why = _writer_obstacle(state, group) or _obstacle(state, group, standby)
+    why = _why_writers_prevent_it(state, group) or _why_no_failover(state, group, standby)
     if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
         return why
     try:
@@ -114,7 +114,7 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     return replace(planned, groups=tuple(groups))
 
 
-def _obstacle(state: State, group: VolumeGroup, standby: Standby) -> str:
+def _why_no_failover(state: State, group: VolumeGroup, standby: Standby) -> str:
     writers = running_writers(state, group.node_id, group.names)
     if writers or not standby.fenced_at:
         return (

@@ -136,10 +136,10 @@ def _best(
         one
         for one in current
         if not targets.is_failing(one)
-        and not targets.takeover_obstacle(state, group, state.nodes[one.target_id])
+        and not targets.why_cannot_take_over(state, group, state.nodes[one.target_id])
     )
     best, avoided = min(usable, key=zones, default=None), avoided_nodes(current, now)
-    if (best is None or zones(best)) and not targets.source_obstacle(state, group):
+    if (best is None or zones(best)) and not targets.why_no_source(state, group):
         node = targets.best_target(state, group, {*avoided, *(one.target_id for one in current)})
         if node and (best is None or targets.shared_zones(state, group, node) < zones(best)):
             return _new(group, node, avoided, new_id())

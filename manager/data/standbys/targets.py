@@ -9,9 +9,9 @@ from common.model.node import Node, is_down, node_name
 from common.model.standby import Standby
 from common.model.task import may_run
 from common.services.constraints import attribute
-from manager.data.moves.checks import target_obstacle, why_not_ready
+from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
 from manager.data.moves.planner import Refusal, refusals_text
-from manager.data.recovery.targets import promotion_obstacle
+from manager.data.recovery.targets import why_cannot_activate
 from manager.scheduler.requirements import requirement_from
 from manager.store.state import State
 from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_left_by_move
@@ -23,7 +23,7 @@ FAILURES_MAX: Final = 3
 """After this many failed passes in a row, another node is tried."""
 
 
-def source_obstacle(state: State, group: VolumeGroup) -> str:
+def why_no_source(state: State, group: VolumeGroup) -> str:
     """Why the volumes can get no new standby on any node; "" if they can."""
     node = state.nodes[group.node_id]
     host = node_name(node)
@@ -45,13 +45,13 @@ def outdated_source(state: State, node_id: str) -> str:
     return f"node {node_name(node)} runs a release without standbys: upgrade it"
 
 
-def takeover_obstacle(state: State, group: VolumeGroup, node: Node) -> str:
+def why_cannot_take_over(state: State, group: VolumeGroup, node: Node) -> str:
     """Why the node could not run the services from a standby; "" if it could."""
     if is_down(node):
         return why_not_ready(node)
     if not supports(node, STANDBY):
         return "it runs a release without standbys"
-    return target_obstacle(state, group, node) or promotion_obstacle(state, group, node)
+    return why_cannot_take_tasks(state, group, node) or why_cannot_activate(state, group, node)
 
 
 def is_failing(standby: Standby) -> bool:
@@ -78,19 +78,19 @@ def best_target(state: State, group: VolumeGroup, excluded: Collection[str]) -> 
     """The node for a new standby."""
     nodes = (node for node in _others(state, group) if node.id not in excluded)
     ranked = sorted(nodes, key=lambda node: _rank(state, group, node))
-    return next((node for node in ranked if not _obstacle(state, group, node)), None)
+    return next((node for node in ranked if not _why_unsuitable(state, group, node)), None)
 
 
 def why_unplaced(state: State, group: VolumeGroup) -> str:
     """Why a group gets no standby; "" if it is about to get one."""
-    return source_obstacle(state, group) or why_no_target(state, group)
+    return why_no_source(state, group) or why_no_target(state, group)
 
 
 def why_no_target(state: State, group: VolumeGroup) -> str:
     """Why no other node can keep a standby of the group; "" if one can."""
     refusals = []
     for node in _others(state, group):
-        if not (why := _obstacle(state, group, node)):
+        if not (why := _why_unsuitable(state, group, node)):
             return ""
         refusals.append(Refusal.of(group, node, why, is_unsuitable=True))
     return f"no other node can keep one ({refusals_text(refusals)})"
@@ -100,10 +100,10 @@ def _others(state: State, group: VolumeGroup) -> Iterator[Node]:
     return (node for node in state.nodes.values() if node.id != group.node_id)
 
 
-def _obstacle(state: State, group: VolumeGroup, node: Node) -> str:
+def _why_unsuitable(state: State, group: VolumeGroup, node: Node) -> str:
     if len(state.standbys_by_target.of(node.id)) >= STANDBYS_PER_NODE_MAX:
         return f"it already keeps {STANDBYS_PER_NODE_MAX} standbys"
-    return why_not_ready(node) or takeover_obstacle(state, group, node)
+    return why_not_ready(node) or why_cannot_take_over(state, group, node)
 
 
 def _rank(state: State, group: VolumeGroup, node: Node) -> tuple[int, bool, int, int, str]:

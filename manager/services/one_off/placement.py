@@ -24,7 +24,7 @@ def node_with_volumes(state: State, service: Service, model: Task) -> str:
         return ""
     affinities = [_affinity(state, service, model, one) for one in pinned_volumes(service, model)]
     for affinity in affinities:
-        if reason := affinity.waits or _obstacle(state, affinity):
+        if reason := affinity.waits or _why_volume_unavailable(state, affinity):
             raise ConflictError(reason)
     excluded = frozenset[str]().union(*(one.excluded for one in affinities if not one.copies))
     usable = {
@@ -50,7 +50,7 @@ def _affinity(state: State, service: Service, model: Task, volume: NamedVolume) 
     return affinity or affinity_without_claim(state, service, model.spec, volume)
 
 
-def _obstacle(state: State, affinity: Affinity) -> str:
+def _why_volume_unavailable(state: State, affinity: Affinity) -> str:
     for copy in affinity.copies:
         if copy.move_id:
             return f"volume {copy.name} is being moved: try again when the move has ended"

@@ -80,7 +80,7 @@ def plan(
     begun = tuple(Move(task, task.move_to) for task in tasks if task.move_to)
     if begun:
         return Moves(moves=begun, reason="a rebalance is in progress")
-    if why := _obstacle(state, service, tasks):
+    if why := _why_not_rebalanced(state, service, tasks):
         return Moves(reason=why)
     running = sorted(filter(is_running, tasks), key=lambda task: task.slot)
     spread = _Spread(state, service, running, avoided, totals)
@@ -104,7 +104,7 @@ def task_totals(state: State) -> Counter[str]:
     return Counter(node_id for node_id, _, _ in slots)
 
 
-def _obstacle(state: State, service: Service, tasks: Collection[Task]) -> str:
+def _why_not_rebalanced(state: State, service: Service, tasks: Collection[Task]) -> str:
     if not isinstance(service.spec.mode, Replicated) or service.job_status is not None:
         return "only replicated services are rebalanced"
     if has_local_data(service):

@@ -177,7 +177,7 @@ def needed_by_services(services: Iterable[Service]) -> set[str]:
 # ---------------------------------------------------------------------------------------- rollbacks
 
 
-def obstacle(state: State, stack: str, member: Member) -> str:
+def why_member_not_restorable(state: State, stack: str, member: Member) -> str:
     """Why a service of a good release cannot be restored; "" if it can."""
     spec, holder = saved_spec(state, member), state.service_holding_name(member.name)
     if spec is None:
@@ -197,7 +197,7 @@ def why_not_restorable(state: State, release: Release) -> str:
         service = state.services.get(member.service_id)
         revision = revision_numbered(service, member.revision) if service else None
         has_failed = revision is not None and revision.outcome is Outcome.FAILED
-        reason = obstacle(state, release.stack, member)
+        reason = why_member_not_restorable(state, release.stack, member)
         if not reason and has_failed and release.outcome is Outcome.UNTESTED:
             reason = f"its revision {member.revision} has failed"
         if reason:

@@ -19,9 +19,9 @@ from manager.services.stacks.history import (
     History,
     member_of,
     numbered,
-    obstacle,
     saved_spec,
     services_of,
+    why_member_not_restorable,
 )
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import Decision, NewId
@@ -67,7 +67,9 @@ def advance(state: State, history: History, now: float, new_id: NewId) -> Decisi
     wanted = target.members if target else ()
     done = {one.name for one in release.members}
     todo = [
-        one for one in wanted if one.name not in done and not obstacle(state, release.stack, one)
+        one
+        for one in wanted
+        if one.name not in done and not why_member_not_restorable(state, release.stack, one)
     ]
     names = {one.name for one in wanted}
     later = {m.service_id for one in history if one.number > release.previous for m in one.members}
@@ -110,7 +112,7 @@ def _submitted(state: State, release: Release, wanted: Sequence[Member]) -> Rele
     left = next((one for one in wanted if one.name not in done), None)
     if left is None:
         return replace(release, is_submitted=True)
-    reason = f"service {left.name}: {obstacle(state, release.stack, left)}"
+    reason = f"service {left.name}: {why_member_not_restorable(state, release.stack, left)}"
     return replace(release, outcome=Outcome.FAILED, reason=reason)
 
 
@@ -121,7 +123,7 @@ def _restore_some(
     members, size = list(release.members), 0
     for member in todo[:SERVICES_PER_ENTRY_MAX]:
         spec, before = saved_spec(state, member), state.service_holding_name(member.name)
-        assert spec is not None  # noqa: S101 - it has no obstacle
+        assert spec is not None  # noqa: S101 - it is restorable
         if before and (type(before.spec.mode), before.spec.name) == (type(spec.mode), spec.name):
             after = runs.restored(before, _restored(state, before, member, spec, now), now)
             after = _attributed(before, after, member, release)

@@ -7,7 +7,7 @@ from common.features import BACKUPS, supports
 from common.model.backup import Backup, BackupConfig, BackupOutcome
 from common.model.engine_json import rfc3339
 from common.model.node import Node, NodeState, Role
-from common.restic.node_support import restic_advice, restic_obstacle
+from common.restic.node_support import restic_advice, why_no_restic
 from manager.data.backups.records import failures_of, newest_first
 from manager.data.backups.schedule import next_run
 from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem, swarmctl
@@ -72,10 +72,10 @@ def restic_problems(state: State, node: Node) -> Iterator[Problem]:
     is_known = node.status.state is NodeState.READY and supports(node, BACKUPS)
     config = state.backup.config()
     location = config.spec.repository if config else ""
-    if is_needed and is_known and (obstacle := restic_obstacle(node, location)):
+    if is_needed and is_known and (why := why_no_restic(node, location)):
         facts = node.description.restic
         summary = "restic is unsuitable" if facts and facts.version else "restic is missing"
-        reason = f"{obstacle}, and backups need it: {restic_advice(node, location)}"
+        reason = f"{why}, and backups need it: {restic_advice(node, location)}"
         yield node_problem(node, "no-restic", summary, reason, command=swarmctl("backup status"))
 
 

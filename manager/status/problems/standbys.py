@@ -71,7 +71,7 @@ class StandbyCheck:
             outdated = targets.outdated_source(state, group.node_id)
             others = [outdated] if outdated else map(self._progress, standbys)
             yield _problem(group, "standby-late", "standby is late", reason, *others)
-        why = targets.takeover_obstacle(state, group, state.nodes[best.target_id])
+        why = targets.why_cannot_take_over(state, group, state.nodes[best.target_id])
         if why := why or best.target.image_error:
             reason = f"node {host} has its standby, but could not start its services: {why}"
             yield _problem(group, "standby-unusable", f"standby unusable on {host}", reason)
@@ -117,7 +117,7 @@ class StandbyCheck:
         standby = complete_standby(self._state, group.copies[0])
         age = self._now - standby.data_at if standby else 0.0
         if failover.wants_failover(group) and (
-            why := failover.expected_obstacle(self._state, group, max(age, interval))
+            why := failover.why_failover_would_fail(self._state, group, max(age, interval))
         ):
             reason = f"it might not fail over if its node were lost: {why}"
             yield _problem(group, "failover-impossible", "no failover", reason)

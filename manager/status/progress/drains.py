@@ -112,7 +112,7 @@ def _only_blocked(
 
 
 def _paused_at(blocked: Sequence[VolumeCopy], ended: Sequence[VolumeMove], since: float) -> float:
-    """Counts from the start of the wait at the earliest: the user may just have removed the obstacle."""
+    """Counts from the start of the wait at the earliest: the user may just have removed the cause."""
     failures = Counter(
         name for move in ended if move.phase is MovePhase.FAILED for name in move.volumes
     )

@@ -45,9 +45,9 @@ async def one(engine: LocalEngine) -> str:
 async def test_a_container_is_not_frozen_before_it_is_healthy(
     machine: Machine, engine: LocalEngine, one: str
 ) -> None:
-    assert engine.files.freezer.obstacle(one) == "has not passed its first health check"
+    assert engine.files.freezer.why_cannot_freeze(one) == "has not passed its first health check"
     await machine.clock.advance(1)
-    assert engine.files.freezer.obstacle(one) == ""
+    assert engine.files.freezer.why_cannot_freeze(one) == ""
 
 
 async def test_no_probe_runs_during_a_freeze(
@@ -78,7 +78,9 @@ async def test_regular_freezes_do_not_prevent_probes(
 
 async def test_a_container_is_in_one_freeze_at_a_time(engine: LocalEngine, one: str) -> None:
     async with engine.files.freezer.frozen([one], 600, Holder()):
-        assert engine.files.freezer.obstacle(one) == "is frozen for another backup or standby"
+        assert (
+            engine.files.freezer.why_cannot_freeze(one) == "is frozen for another backup or standby"
+        )
 
 
 @pytest.mark.parametrize("request_name", ["stop", "pause", "unpause", "remove"])

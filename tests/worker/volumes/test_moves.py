@@ -271,17 +271,17 @@ async def test_a_dead_peer_fails_a_move_whose_users_are_stopped(tmp_path, dead):
         assert expected in await error_of(left)
 
 
-@pytest.mark.parametrize("obstacle", ["does not exist", "driver options", "standalone container"])
-async def test_the_source_reports_why_it_cannot_serve(tmp_path, obstacle):
+@pytest.mark.parametrize("reason", ["does not exist", "driver options", "standalone container"])
+async def test_the_source_reports_why_it_cannot_serve(tmp_path, reason):
     async with volume_nodes(tmp_path) as (a, b, _):
-        if obstacle == "driver options":
+        if reason == "driver options":
             options = {"type": "tmpfs", "device": "tmpfs"}
             await a.volumes.create("db", driver=Driver(options=options))
-        elif obstacle == "standalone container":
+        elif reason == "standalone container":
             await a.run_container("mine", "db", is_task=False)
         at(COPYING, a, b)
-        assert obstacle in await error_of(a)
-        assert obstacle in await error_of(b)
+        assert reason in await error_of(a)
+        assert reason in await error_of(b)
 
 
 async def test_a_failed_pull_is_repeated_for_a_new_task_and_otherwise_fails_the_move(tmp_path):

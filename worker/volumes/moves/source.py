@@ -18,7 +18,7 @@ from worker.volumes.peers.messages import (
     records_of,
     send,
 )
-from worker.volumes.peers.serving import copy_obstacle
+from worker.volumes.peers.serving import why_nothing_to_send
 
 FREEZE_SECONDS_MAX: Final = 10.0
 """How long containers may still use the volumes after the leader has seen their tasks stop."""
@@ -54,15 +54,15 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
                 await self._freeze()
 
     async def _watch_volumes(self) -> None:
-        await self._volumes.changed.until(lambda: bool(self._obstacle()))
-        raise ConflictError(self._obstacle())
+        await self._volumes.changed.until(lambda: bool(self._why_cannot_move()))
+        raise ConflictError(self._why_cannot_move())
 
-    def _obstacle(self) -> str:
+    def _why_cannot_move(self) -> str:
         """Why the volumes cannot be moved; "" if they can."""
         volumes = self._volumes
         for name in self.assigned.volumes:
-            if obstacle := copy_obstacle(volumes, name):
-                return obstacle
+            if reason := why_nothing_to_send(volumes, name):
+                return reason
             for container_id in volumes.running(name):
                 if not volumes.is_task(container_id):
                     return f"volume {name} is in use by the standalone container {container_id[:12]}: stop it first"
@@ -116,7 +116,7 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
 
     async def serve(self, stream: ByteStream, request: Request) -> None:
         """Serves a permitted request until the target closes the stream, connects again, or the move ends."""
-        if error := self.progress.error or self._obstacle():
+        if error := self.progress.error or self._why_cannot_move():
             await send(stream, SourceStatus(error=error))
         elif not (request.volume or request.pass_id):
             self._connection += 1

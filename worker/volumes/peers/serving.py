@@ -33,7 +33,7 @@ class Source(Protocol):
         ...
 
 
-def copy_obstacle(volumes: LocalVolumes, name: str) -> str:
+def why_nothing_to_send(volumes: LocalVolumes, name: str) -> str:
     """Why this node has no data of the volume to send; "" if it has."""
     if volumes.find(name) is None:
         return f"volume {name} does not exist on the source node"

@@ -16,7 +16,7 @@ from worker.kernel.fs.directory_trees import remove_tree
 from worker.volumes.freezer import FreezeLimits, VolumeFreezer
 from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, records_of, send
-from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, copy_obstacle
+from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, why_nothing_to_send
 from worker.volumes.records import on_disk
 from worker.volumes.standbys.attempt import PassCancelledError, StandbyAttempt
 from worker.volumes.standbys.session import SourceSession, send_pass
@@ -137,8 +137,8 @@ class StandbySource(StandbyAttempt):
     def _check_volumes(self) -> None:
         volumes = self._volumes
         for name, created_at in self.assigned.volumes.items():
-            if obstacle := copy_obstacle(volumes, name):
-                raise ConflictError(obstacle)
+            if reason := why_nothing_to_send(volumes, name):
+                raise ConflictError(reason)
             if why := volumes.assigned.stale(name):
                 raise ConflictError(f"volume {name} is stale: {why}")
             if volumes.get(name).created_at != created_at:

@@ -87,13 +87,13 @@ async def test_two_a_day_and_five_kept_however_often_it_restarts(manager: Manage
 
 async def test_a_failure_is_reported_and_retried_and_loses_no_snapshot(manager: Manager) -> None:
     first = await manager.take()
-    obstacle = manager.snapshots.path / ".new"
-    obstacle.touch()
+    stray_file = manager.snapshots.path / ".new"
+    stray_file.touch()
     async with manager.running():
         await manager.wait(DAY)
         assert manager.faults == [f"cannot write to {manager.snapshots.path}: File exists"]
         assert manager.snapshots.names() == [first]
-        obstacle.unlink()
+        stray_file.unlink()
         await manager.wait(60)
         assert (manager.faults[-1], len(manager.snapshots.names())) == ("", 2)
 

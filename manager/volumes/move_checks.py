@@ -24,7 +24,7 @@ from manager.volumes.inventory import Inventory
 from manager.volumes.needed_features import features_to_run, features_to_store
 
 
-def source_obstacle(state: State, group: VolumeGroup) -> str:
+def why_cannot_leave(state: State, group: VolumeGroup) -> str:
     """Why the volumes cannot leave their node; "" if they can."""
     node = state.nodes.get(group.node_id)
     if node is None:
@@ -52,7 +52,7 @@ def unsuitable_target(target: Node, services: Iterable[Service]) -> str:
     return target.description.disk_fault
 
 
-def copy_obstacle(state: State, group: VolumeGroup, target: Node) -> str:
+def why_cannot_take_volumes(state: State, group: VolumeGroup, target: Node) -> str:
     """Why the target cannot take the volumes, because of a copy that it has or is getting; "" if it can."""
     for arriving in group.copies:
         name = arriving.name
