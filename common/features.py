@@ -28,7 +28,7 @@ RECOVERY: Final = "recovery"
 ROUTES: Final = "routes"
 """Managers store host names and their certificates; agents run the proxy that serves routes."""
 STANDBY: Final = "standby"
-"""Managers store standbys, and fail over to them; agents copy volumes to standbys, and promote those."""
+"""Managers store standbys, and fail over to them; agents copy volumes to standbys, and activate those."""
 REQUESTS: Final = "requests"
 """Managers judge rollouts by responses, autoscale services and let them sleep; agents report their load."""
 

@@ -37,7 +37,7 @@ from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
-from manager.data.standbys.loops import FailoverLoop, StandbyPassLoop, StandbyPlacementLoop
+from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.logbroker.broker import LogBroker
@@ -344,7 +344,7 @@ async def run_loops(
         RestoreLoop(),
         RecoveryLoop(),
         StandbyPlacementLoop(),
-        StandbyPassLoop(),
+        StandbySyncLoop(),
         FailoverLoop(),
         ReleaseLoop(),
         RebalanceLoop(),

@@ -45,7 +45,7 @@ class RecoveredGroup:
     error: str = ""
     """Why it was not switched. Its claims are then unchanged."""
     standby_id: str = ""
-    promotion_id: str = ""
+    activation_id: str = ""
     failover: Failover | None = None
     """Set if the managers have started it by themselves."""
 

@@ -1,6 +1,6 @@
-"""A standby: a copy on another node of volumes that are used together, which passes keep up to date.
+"""A standby: a copy on another node of volumes that are used together, which syncs keep up to date.
 
-The leader requests every pass, and the source reads the volumes only after that. So the time of the request is a lower
+The leader requests every sync, and the source reads the volumes only after that. So the time of the request is a lower
 bound for the time of the data, and no node's clock is trusted.
 """
 
@@ -20,7 +20,7 @@ class StandbyProgress:
     """What the source or the target reports about a standby."""
 
     ended_id: str = ""
-    """The last pass or promotion in which this node has finished its part, with or without success.
+    """The last sync or activation in which this node has finished its part, with or without success.
 
     The standby's own id confirms that the target has deleted it.
     """
@@ -29,13 +29,13 @@ class StandbyProgress:
     is_full: bool = False
     """It failed for lack of disk space on this node."""
     frozen_seconds: Seconds = 0.0
-    """From the source: how long that pass has frozen the writers, even if it failed."""
+    """From the source: how long that sync has frozen the writers, even if it failed."""
     has_data: bool = False
-    """From the target: it has a complete pass on its disk, which it can install or has installed."""
+    """From the target: it has a complete sync on its disk, which it can install or has installed."""
     size_bytes: int = 0
-    """From the target: of all volumes in that pass."""
+    """From the target: of all volumes in that sync."""
     image_error: str = ""
-    """From the target: why it lacks one of the images. Passes continue without it."""
+    """From the target: why it lacks one of the images. Syncs continue without it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,7 +50,7 @@ class StandbyVolume:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplacedData:
-    """What the target has under the name of a volume before a promotion."""
+    """What the target has under the name of a volume before an activation."""
 
     keeps_as: str = ""
     """The name under which it is kept; "": it is deleted."""
@@ -61,7 +61,7 @@ class ReplacedData:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Promotion:
+class Activation:
     """One attempt of a recovery to make a standby the volumes of its target."""
 
     id: str
@@ -81,38 +81,38 @@ class Standby(Stored):
     target: StandbyProgress = field(default_factory=StandbyProgress)
     """This and ``source`` are written by the dispatcher."""
     data_at: Timestamp = 0.0
-    """It has every write that was acknowledged before this time: the start of the last pass that succeeded."""
-    pass_id: str = ""
-    """The pass in progress."""
+    """It has every write that was acknowledged before this time: the start of the last sync that succeeded."""
+    sync_id: str = ""
+    """The sync in progress."""
     started_at: Timestamp = 0.0
     ended_at: Timestamp = 0.0
-    """When a pass last started, and when one last ended."""
+    """When a sync last started, and when one last ended."""
     failures: int = 0
-    """Consecutive failed passes."""
+    """Consecutive failed syncs."""
     error: str = ""
-    """Why the last pass failed."""
+    """Why the last sync failed."""
     avoided: Mapping[str, Timestamp] = field(default_factory=dict)
     """The nodes on which other standbys of these volumes have failed recently, and when."""
     fenced_at: Timestamp = 0.0
     """Since when the source is down and no task can write there; 0.0: one can."""
-    promotion: Promotion | None = None
-    """Once it is set there is no further pass: the target may have installed some volumes."""
+    activation: Activation | None = None
+    """Once it is set there is no further sync: the target may have installed some volumes."""
     freezes: tuple[Seconds, ...] = ()
-    """Those of the source's last ``FREEZES_KEPT`` passes, the latest last. Written by the dispatcher."""
+    """Those of the source's last ``FREEZES_KEPT`` syncs, the latest last. Written by the dispatcher."""
     failed_ids: tuple[str, ...] = ()
-    """The last few passes that have failed. The source's report of one may arrive after its end."""
-    discarded: tuple[StandbyVolume, ...] = ()
+    """The last few syncs that have failed. The source's report of one may arrive after its end."""
+    deleting: tuple[StandbyVolume, ...] = ()
     """The former ``volumes`` of one that is to be deleted. It then has neither volumes nor a source."""
 
     @property
-    def is_discarded(self) -> bool:
+    def is_deleting(self) -> bool:
         """Whether this is only the order to delete the data. Without one, its target keeps that as volumes."""
-        return bool(self.discarded)
+        return bool(self.deleting)
 
     @property
     def is_complete(self) -> bool:
-        """Whether the target has the data of a whole pass."""
-        return bool(self.data_at) and self.target.has_data and not self.is_discarded
+        """Whether the target has the data of a whole sync."""
+        return bool(self.data_at) and self.target.has_data and not self.is_deleting
 
     @property
     def names(self) -> tuple[str, ...]:

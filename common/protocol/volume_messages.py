@@ -44,7 +44,7 @@ class MoveReports:
     parts: Mapping[str, PartProgress] = field(default_factory=dict)
     restores: Mapping[str, RestoreProgress] = field(default_factory=dict)
     standbys: Mapping[str, StandbyProgress] = field(default_factory=dict)
-    """A target lists one only after it has read its state from disk, and a promotion after the inventory."""
+    """A target lists one only after it has read its state from disk, and an activation after the inventory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,7 +114,7 @@ class AssignedMove:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AssignedPromotion:
+class AssignedActivation:
     """Asks the target to make a standby its volumes. Each gets the standby's id as its ``restore_id``."""
 
     id: str
@@ -134,10 +134,10 @@ class AssignedStandby:
     target_id: str
     source_address: str = ""
     """As in ``AssignedMove``."""
-    pass_id: str = ""
-    """The pass to make, once. It permits the target to read the volumes. Another id or "" cancels the previous pass."""
+    sync_id: str = ""
+    """The sync to make, once. It permits the target to read the volumes. Another id or "" cancels the previous sync."""
     images: tuple[MoveImage, ...] = ()
-    promotion: AssignedPromotion | None = None
+    activation: AssignedActivation | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -18,7 +18,7 @@ DOWN_PERIODS: Final = 4
 
 
 def standby_seconds(labels: Mapping[str, str]) -> float | None:
-    """The interval between passes; None without a standby."""
+    """The interval between syncs; None without a standby."""
     return _seconds(labels, VOLUME_STANDBY)
 
 

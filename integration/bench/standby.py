@@ -1,6 +1,6 @@
 """PostgreSQL with its default settings under ``pgbench``, with and without a standby; then the recovery from it.
 
-A sample lasts one interval, and so contains one pass. The machine's speed drifts by as much as a standby costs, so
+A sample lasts one interval, and so contains one sync. The machine's speed drifts by as much as a standby costs, so
 each sample with one is compared with the samples without one before and after it.
 """
 
@@ -58,20 +58,20 @@ class Sample:
 def measure() -> Iterator[Row]:
     """The rows of a standby."""
     megabytes, interval, count = (16, 5, 1) if os.environ.get(QUICK_VARIABLE) else (1000, 60, 8)
-    loaded, states, first_passes, passes = [], [], [], 0
+    loaded, states, first_syncs, syncs = [], [], [], 0
     with lab(f"swarmd-sb{os.getpid()}", ("m1", SOURCE, TARGET)) as cluster:
         database = Database(cluster)
         database.deploy(round(megabytes / MEGABYTES_PER_SCALE))
         database.load(interval)
         without = [database.load(interval)]
         for _ in range(count):
-            # The next pass then starts in the middle of the sample.
+            # The next sync then starts in the middle of the sample.
             with database.under_load(interval // 2):
-                first_passes.append(database.add_standby(interval))
+                first_syncs.append(database.add_standby(interval))
             before = database.standby()
             loaded.append(database.load(interval))
             states.append(database.standby())
-            passes += states[-1]["DataAt"] != before["DataAt"]
+            syncs += states[-1]["DataAt"] != before["DataAt"]
             with database.under_load(interval // 5):
                 database.remove_standby()
             without.append(database.load(interval))
@@ -96,8 +96,8 @@ def measure() -> Iterator[Row]:
         for one, (earlier, later) in zip(loaded, itertools.pairwise(without), strict=True)
     ]
     freezes = [state["FrozenSeconds"] for state in states]
-    # There are fewer passes than samples if freezes have extended the interval.
-    yield row("standby", f"{title}: passes in {len(loaded)} x {interval} s", "passes", [passes])
+    # There are fewer syncs than samples if freezes have extended the interval.
+    yield row("standby", f"{title}: syncs in {len(loaded)} x {interval} s", "syncs", [syncs])
     yield compared("pgbench", "transactions/s", "rate")
     yield row("standby", f"{title}: pgbench, relative to adjacent samples", "times", ratios)
     yield compared("slowest second", "transactions/s", "slowest_rate")
@@ -105,7 +105,7 @@ def measure() -> Iterator[Row]:
     yield compared(f"CPU time of swarmd in {interval} s", "s", "cpu_seconds")
     yield row("standby", f"{title}: freeze", "s", freezes)
     yield row("standby", f"{title}: extra memory", "MiB", extra)
-    yield row("standby", f"{title}: first pass", "s", first_passes)
+    yield row("standby", f"{title}: first sync", "s", first_syncs)
     yield row("standby", f"{title}: recover: task running", "s", [to_running])
     yield row("standby", f"{title}: recover: PostgreSQL's recovery", "s", [to_answer - to_running])
 
@@ -152,7 +152,7 @@ class Database:
         return time.monotonic() - start
 
     def standby(self) -> dict[str, Any]:
-        """Empty until there is one. A failed pass would make the figures look too good."""
+        """Empty until there is one. A failed sync would make the figures look too good."""
         [found] = self._manager.engine.get("/swarmd/volumes").get("Standbys") or [{}]
         assert not found.get("Note"), found["Note"]
         return found

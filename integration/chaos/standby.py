@@ -1,4 +1,4 @@
-"""``./test.sh chaos --only standby``: faults at random moments of passes, and failovers right after them."""
+"""``./test.sh chaos --only standby``: faults at random moments of syncs, and failovers right after them."""
 
 import contextlib
 import itertools
@@ -32,9 +32,9 @@ LOSS_SECONDS_MAX = 1.0
 
 
 def run_standby(seed: int, rounds: int) -> None:
-    """Continues until ``FAULTS_PER_ROUND`` faults a round have fallen in a pass; stops at the first violation."""
+    """Continues until ``FAULTS_PER_ROUND`` faults a round have fallen in a sync; stops at the first violation."""
     count, began = rounds * FAULTS_PER_ROUND, time.monotonic()
-    print(f"==> standby: {count} faults during passes, on {SWARMS} swarms", flush=True)
+    print(f"==> standby: {count} faults during syncs, on {SWARMS} swarms", flush=True)
     moments: list[Moment] = []
     stop = threading.Event()
 
@@ -43,7 +43,7 @@ def run_standby(seed: int, rounds: int) -> None:
             with standby_swarm(f"y{name}", MANAGERS, HOLDERS) as swarm:
                 for moment in _random_faults(swarm, name, seed):
                     moments.append(moment)
-                    if stop.is_set() or sum(one.is_in_pass for one in moments) >= count:
+                    if stop.is_set() or sum(one.is_in_sync for one in moments) >= count:
                         break
                 return swarm
         finally:
@@ -54,9 +54,9 @@ def run_standby(seed: int, rounds: int) -> None:
             swarms = list(pool.map(run_swarm, "abcdefgh"[:SWARMS]))
         finally:
             stop.set()
-    inside, steps = sum(one.is_in_pass for one in moments), Counter(one.step for one in moments)
+    inside, steps = sum(one.is_in_sync for one in moments), Counter(one.step for one in moments)
     print(
-        f"    {len(moments)} faults in {time.monotonic() - began:.0f} s, {inside} of them in a pass"
+        f"    {len(moments)} faults in {time.monotonic() - began:.0f} s, {inside} of them in a sync"
     )
     print("    " + ", ".join(f"{times} {step}" for step, times in steps.most_common()))
     _print_totals(swarms)
@@ -96,7 +96,7 @@ def _random_faults(swarm: StandbySwarm, name: str, seed: int) -> Iterator[Moment
 def inject(scene: Scene, database: Database, title: str, loss: str) -> str:
     """Injects a fault, repairs it and checks the invariants; returns what has happened.
 
-    With a ``loss``, the source loses its "power" or "network" before the repair, until the failover. So no pass can
+    With a ``loss``, the source loses its "power" or "network" before the repair, until the failover. So no sync can
     repair the standby first. A fault of the source itself simply lasts that long.
     """
     swarm, fault, text = scene.swarm, FAULTS[title][2](scene), title

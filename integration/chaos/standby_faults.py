@@ -25,7 +25,7 @@ FREE_BYTES_MAX = 256 * 1024
 
 @dataclass(frozen=True, kw_only=True)
 class Scene:
-    """The hosts that take part in a pass."""
+    """The hosts that take part in a sync."""
 
     swarm: StandbySwarm = field(repr=False)
     rng: random.Random = field(repr=False)
@@ -54,7 +54,7 @@ def _power_cut(scene: Scene, *roles: str) -> Iterator[None]:
 
 
 def _halt(host: Host) -> None:
-    """Stops swarmd and its helpers. That fixes the moment: a power cut takes longer than most steps of a pass."""
+    """Stops swarmd and its helpers. That fixes the moment: a power cut takes longer than most steps of a sync."""
     host.pause()
     for thread in Path(f"/proc/{host.process.pid}/task").iterdir():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
@@ -112,7 +112,7 @@ def cut_links(scene: Scene, name: str, peers: list[str], direction: str) -> Iter
 
 @contextlib.contextmanager
 def _full_target(scene: Scene) -> Iterator[None]:
-    """Allocates the space, since writing it would outlast the pass."""
+    """Allocates the space, since writing it would outlast the sync."""
     ballast = scene.swarm.cluster[scene.target].data_root / "ballast"
     with ballast.open("wb") as file:
         size, step = 0, 64 * 1024**2

@@ -1,6 +1,6 @@
-"""Finds a random moment of a standby's pass.
+"""Finds a random moment of a standby's sync.
 
-Most of a small pass is the start of its helper processes. So a fault can also be aimed at one of the short steps that
+Most of a small sync is the start of its helper processes. So a fault can also be aimed at one of the short steps that
 change something, which show in the source's cgroups and on the target's disk.
 """
 
@@ -21,10 +21,10 @@ from worker.volumes.standby_directory import StandbyDirectory
 
 API_POLL_SECONDS, STEP_POLL_SECONDS = 0.1, 0.003
 FREEZE, TRANSFER, REPLAY = "in the freeze", "in the transfer", "in the replay"
-ANYWHERE, FIRST_PASS = "in another step", "in a first pass"
-AFTER_PASS = "as a pass ended"
+ANYWHERE, FIRST_SYNC = "in another step", "in a first sync"
+AFTER_SYNC = "as a sync ended"
 DELAYS = {ANYWHERE: 1.0, TRANSFER: 0.2, FREEZE: 0.0, REPLAY: 0.04}
-"""The longest delay after the start of each step, as a share of a usual pass."""
+"""The longest delay after the start of each step, as a share of a usual sync."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,29 +34,29 @@ class Moment:
     step: str
     standby_id: str
     previous: tuple[str, str]
-    """The time and the error of the last pass, which tell consecutive passes apart."""
+    """The time and the error of the last sync, which tell consecutive syncs apart."""
     has_standby: bool
     """Whether there is a complete one to fail over to."""
 
     @property
-    def is_in_pass(self) -> bool:
-        return self.step != AFTER_PASS
+    def is_in_sync(self) -> bool:
+        return self.step != AFTER_SYNC
 
 
 class Moments:
-    """Learns the usual length of each database's passes."""
+    """Learns the usual length of each database's syncs."""
 
     def __init__(self, swarm: StandbySwarm, rng: random.Random) -> None:
         self._swarm, self._rng = swarm, rng
-        self._pass_seconds = {one.name: 1.5 for one in DATABASES}
+        self._sync_seconds = {one.name: 1.5 for one in DATABASES}
 
     def wait(self, database: Database, aim: str) -> Moment:
-        """Returns in that step of the next pass, or at its end."""
-        delay = self._rng.uniform(0, DELAYS[aim]) * self._pass_seconds[database.name]
-        moment = self._next_pass(database)
+        """Returns in that step of the next sync, or at its end."""
+        delay = self._rng.uniform(0, DELAYS[aim]) * self._sync_seconds[database.name]
+        moment = self._next_sync(database)
         began = asked_at = time.monotonic()
         current_step = self._step_probe(database, moment)
-        is_aimed = aim != ANYWHERE and moment.step != FIRST_PASS
+        is_aimed = aim != ANYWHERE and moment.step != FIRST_SYNC
         due = began + (WAIT_SECONDS_MAX if is_aimed else delay)
         while True:
             now, step = time.monotonic(), current_step()
@@ -67,20 +67,20 @@ class Moments:
             if now >= min(due, asked_at + API_POLL_SECONDS):
                 latest, asked_at = self._read(database), time.monotonic()
                 if latest != moment:
-                    self._pass_seconds[database.name] = now - began
+                    self._sync_seconds[database.name] = now - began
                 if latest != moment or now >= due:
                     return latest
             time.sleep(STEP_POLL_SECONDS)
 
-    def _next_pass(self, database: Database) -> Moment:
+    def _next_sync(self, database: Database) -> Moment:
         earlier = self._read(database)
 
         def look() -> Moment | None:
             nonlocal earlier
             before, earlier = earlier, self._look(database) or earlier
-            return earlier if earlier.is_in_pass and earlier != before else None
+            return earlier if earlier.is_in_sync and earlier != before else None
 
-        return self._swarm.wait_for(f"a pass of {database.name}", look, API_POLL_SECONDS)
+        return self._swarm.wait_for(f"a sync of {database.name}", look, API_POLL_SECONDS)
 
     def _read(self, database: Database) -> Moment:
         return self._swarm.wait_for("the standby", lambda: self._look(database), API_POLL_SECONDS)
@@ -93,11 +93,11 @@ class Moments:
         if len(sources) != 1 or not standbys:
             return None
         standby = max(standbys, key=lambda one: one["IsCopying"])
-        step = ANYWHERE if standby["DataAt"] else FIRST_PASS
+        step = ANYWHERE if standby["DataAt"] else FIRST_SYNC
         return Moment(
             source=sources[0],
             target=standby["Node"],
-            step=step if standby["IsCopying"] else AFTER_PASS,
+            step=step if standby["IsCopying"] else AFTER_SYNC,
             standby_id=standby["ID"],
             previous=(standby["DataAt"], standby["Note"]),
             has_standby=any(one["DataAt"] for one in standbys),

@@ -183,7 +183,7 @@ class StandbySwarm:
         )
 
     def _wait_for_standby(self, database: Database) -> None:
-        """The interrupted pass must end, and the last one must have succeeded."""
+        """The interrupted sync must end, and the last one must have succeeded."""
         now = time.time()
 
         def has_succeeded(standby: Json) -> bool:
@@ -192,7 +192,7 @@ class StandbySwarm:
             return not standby["IsCopying"] or from_rfc3339(standby["DataAt"]) > now
 
         self.wait_for(
-            f"a successful pass of {database.name}",
+            f"a successful sync of {database.name}",
             lambda: any(map(has_succeeded, self.standbys(database))),
         )
 

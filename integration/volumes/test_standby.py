@@ -26,8 +26,8 @@ PAGE = REPOSITORY / "docs/guides/standby.md"
 TABLE_BYTES, PAGE_BYTES = 16_000_000, 8192
 SHARE_PORT = 7946
 FREEZE_POLL_SECONDS = 0.005
-PASS_SECONDS_MAX = 300.0
-"""A change that meets a pass causes a freeze, and each freeze lengthens the interval."""
+SYNC_SECONDS_MAX = 300.0
+"""A change that meets a sync causes a freeze, and each freeze lengthens the interval."""
 SERVE = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; sleep 9999 & wait'
 COUNT = f"""busybox head -c {TABLE_BYTES} /dev/urandom >/first/count
 while :; do n=$((n + 1)); echo $n 1<>/first/count; echo $n 1<>/second/count; done"""
@@ -79,7 +79,7 @@ def listed(cluster, kind):
     return {one["Node"]: one for one in found.get(kind, ())}
 
 
-def wait_for_pass(cluster, node, since=None):
+def wait_for_sync(cluster, node, since=None):
     """The standby on the node, once it has the writes up to a time (default: now)."""
     since = time.time() if since is None else since
 
@@ -87,20 +87,20 @@ def wait_for_pass(cluster, node, since=None):
         standby = listed(cluster, "Standbys").get(node)
         return standby and standby["DataAt"] and from_rfc3339(standby["DataAt"]) > since and standby
 
-    return wait_for(f"a pass to {node}", look, seconds=PASS_SECONDS_MAX)
+    return wait_for(f"a sync to {node}", look, seconds=SYNC_SECONDS_MAX)
 
 
 def set_interval(cluster, interval):
     cluster["m1"].ctl("service", "update", "--detach", "--standby", interval, "db")
 
 
-def run_a_pass(cluster, node):
-    """Passes run only on demand, to save CPU time and to keep them out of the byte counts."""
+def run_a_sync(cluster, node):
+    """Syncs run only on demand, to save CPU time and to keep them out of the byte counts."""
     now = time.time()
     set_interval(cluster, "1s")
-    standby = wait_for_pass(cluster, node, now)
+    standby = wait_for_sync(cluster, node, now)
     set_interval(cluster, "1h")
-    wait_for("the passes to end", lambda: not listed(cluster, "Standbys")[node]["IsCopying"])
+    wait_for("the syncs to end", lambda: not listed(cluster, "Standbys")[node]["IsCopying"])
     return standby
 
 
@@ -132,7 +132,7 @@ def task_ids(cluster):
 
 def the_manuals_command_creates_a_standby_without_a_restart(cluster):
     cluster["m1"].ctl(*documented("service update")[0])
-    wait_for_pass(cluster, "w2", since=0)
+    wait_for_sync(cluster, "w2", since=0)
 
     command, expected = documented("volume ls")
     # The size is left out if its node is slow to answer.
@@ -152,7 +152,7 @@ def the_image_and_the_standby_survive_a_prune_on_the_target(cluster):
     assert [one["Id"] for one in target.engine.get("/images/json")] == [image["Id"]]
     with receiving_only_the_difference(target):
         change_a_page(cluster, "w1")
-        run_a_pass(cluster, "w2")
+        run_a_sync(cluster, "w2")
 
 
 def a_command_for_volumes_says_that_the_node_has_only_a_standby(cluster, command):
@@ -165,7 +165,7 @@ def an_idle_volume_is_not_frozen(cluster):
     wait_for("the last change to settle", lambda: time.time() > changed_at + SETTLE_SECONDS)
     is_frozen = freeze_probe(cluster["w1"], "db")
     with ThreadPoolExecutor(1) as pool:
-        passing = pool.submit(run_a_pass, cluster, "w2")
+        passing = pool.submit(run_a_sync, cluster, "w2")
         while not wait([passing], FREEZE_POLL_SECONDS).done:
             assert not is_frozen()
     assert passing.result()["FrozenSeconds"] == 0
@@ -178,15 +178,15 @@ def only_the_difference_is_sent_after_a_power_cut(cluster, node):
 
     with receiving_only_the_difference(cluster["w2"]):
         wait_for("the task", lambda: cluster["w1"].engine.get("/containers/json"))
-        run_a_pass(cluster, "w2")
+        run_a_sync(cluster, "w2")
 
 
-def a_pass_goes_through_the_leader_when_the_port_is_closed(cluster):
+def a_sync_goes_through_the_leader_when_the_port_is_closed(cluster):
     change_a_page(cluster, "w1")
     chain = f"type filter hook input priority 0; tcp dport {SHARE_PORT} reject;"
     cluster["w1"].inside("nft", f"table inet closed {{ chain input {{ {chain} }}; }}")
     try:
-        run_a_pass(cluster, "w2")
+        run_a_sync(cluster, "w2")
     finally:
         cluster["w1"].inside("nft", "delete table inet closed")
     assert "is relayed by the leader" in cluster["w2"].log.read_text()
@@ -200,7 +200,7 @@ def node_recover_takes_the_standby_and_the_old_copy_keeps_the_lost_writes(cluste
     wait_for(
         "w1 to be down",
         lambda: listed(cluster, "Volumes")["w1"]["NodeState"] == "down",
-        seconds=PASS_SECONDS_MAX,
+        seconds=SYNC_SECONDS_MAX,
     )
 
     command, expected = documented("node recover")
@@ -210,7 +210,7 @@ def node_recover_takes_the_standby_and_the_old_copy_keeps_the_lost_writes(cluste
     assert table(cluster, "w2") == copied
     tasks = task_ids(cluster)
     cluster.start("w1")
-    wait_for_pass(cluster, "w1", since=0)
+    wait_for_sync(cluster, "w1", since=0)
     assert task_ids(cluster) == tasks
     assert table(cluster, "w1") == latest
     manager.ctl("volume", "forget", "pgdata", listed(cluster, "Volumes")["w1"]["History"])
@@ -219,7 +219,7 @@ def node_recover_takes_the_standby_and_the_old_copy_keeps_the_lost_writes(cluste
 def a_move_to_the_standby_sends_only_the_difference_and_loses_nothing(
     cluster, source, target, command
 ):
-    wait_for_pass(cluster, target, since=0)
+    wait_for_sync(cluster, target, since=0)
     cluster["m1"].ctl("volume", "rm", "--node", target, "pgdata")  # a move could start from it
     wait_for("the stale copy to go", lambda: target not in listed(cluster, "Volumes"))
     change_a_page(cluster, source)
@@ -238,7 +238,7 @@ def turning_it_off_deletes_the_standby(cluster):
 
     cluster["m1"].ctl("volume", "rm", "--node", "w1", "pgdata")
     cluster["m1"].ctl("node", "update", "--availability", "active", "w1")
-    wait_for_pass(cluster, "w1", since=0)
+    wait_for_sync(cluster, "w1", since=0)
     assert copies()
 
     cluster["m1"].ctl(
@@ -262,7 +262,7 @@ def the_manuals_failover_restarts_the_task_and_a_lower_limit_is_refused(cluster)
 
 
 def two_busy_volumes_are_from_the_same_instant(cluster):
-    """Unlike the throttled databases, this writer never pauses, so a pass needs the freeze."""
+    """Unlike the throttled databases, this writer never pauses, so a sync needs the freeze."""
     manager, names = cluster["m1"], ("first", "second")
     manager.ctl(
         "service", "create", "--detach", "--name", "pair", "--no-healthcheck", "--stop-signal", "KILL",
@@ -277,7 +277,7 @@ def two_busy_volumes_are_from_the_same_instant(cluster):
         return next((one for one in standbys if one["DataAt"]), None)
 
     manager.ctl("service", "update", "--detach", "--standby", "1h", "pair")
-    standby = wait_for("the standby", complete, seconds=PASS_SECONDS_MAX)
+    standby = wait_for("the standby", complete, seconds=SYNC_SECONDS_MAX)
 
     copy = StandbyDirectory(
         cluster[standby["Node"]].data_root / "volumes" / STANDBYS / standby["ID"]
@@ -290,7 +290,7 @@ def two_busy_volumes_are_from_the_same_instant(cluster):
 
 
 def swarm_leave_keeps_the_standby_as_a_volume(cluster):
-    wait_for_pass(cluster, "w1", since=0)
+    wait_for_sync(cluster, "w1", since=0)
     cluster.kill("m1")
 
     cluster["w1"].ctl("swarm", "leave")
@@ -308,7 +308,7 @@ def test_a_standby_from_its_creation_to_the_end_of_the_swarm(cluster):
     an_idle_volume_is_not_frozen(cluster)
     only_the_difference_is_sent_after_a_power_cut(cluster, "w1")  # the source
     only_the_difference_is_sent_after_a_power_cut(cluster, "w2")  # the target
-    a_pass_goes_through_the_leader_when_the_port_is_closed(cluster)
+    a_sync_goes_through_the_leader_when_the_port_is_closed(cluster)
     node_recover_takes_the_standby_and_the_old_copy_keeps_the_lost_writes(cluster)
     a_move_to_the_standby_sends_only_the_difference_and_loses_nothing(
         cluster, "w2", "w1", "volume move pgdata w1"

@@ -21,7 +21,7 @@ def with_standby(moments, database):
     return moment if moment.has_standby else None
 
 
-def test_a_failover_after_an_interrupted_pass_loses_only_what_it_reports() -> None:
+def test_a_failover_after_an_interrupted_sync_loses_only_what_it_reports() -> None:
     with standby_swarm("y", managers=("m1",), holders=("w1", "w2")) as swarm:
         switch, rng = swarm.cluster.switch, random.Random(1)
         moments = Moments(swarm, rng)

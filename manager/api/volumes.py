@@ -239,14 +239,14 @@ def _render_standby(state: State, standby: Standby, name: str) -> Json:
         "NodeState": "removed" if node is None else node.status.state.value,
         "State": "standby",
         "Services": services_of(state, source) if source else [],
-        "Note": standby.error and f"the last pass failed: {standby.error}",
+        "Note": standby.error and f"the last sync failed: {standby.error}",
         "History": standby.volume(name).history.id,
         "DataAt": rfc3339(standby.data_at) if standby.is_complete else "",
         "Size": standby.target.size_bytes
         if standby.is_complete and not standby.volumes[1:]
         else -1,
         "FrozenSeconds": standby.source.frozen_seconds,
-        "IsCopying": bool(standby.pass_id),
+        "IsCopying": bool(standby.sync_id),
     }
 
 

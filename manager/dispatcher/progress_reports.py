@@ -86,7 +86,7 @@ def restore_updates(
 def standby_updates(
     state: State, node_id: str, reports: Mapping[str, StandbyProgress]
 ) -> list[StatusUpdate]:
-    """Records each side's report. A standby has many passes, so an error is not final."""
+    """Records each side's report. A standby has many syncs, so an error is not final."""
 
     def change(key: str, current: State) -> Change | None:
         standby, report = current.standbys.get(key), _bounded(reports[key])

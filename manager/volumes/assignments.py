@@ -114,10 +114,10 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
 
 
 def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
-    if isinstance(changed.new, Recovery):  # a promotion ends with it
+    if isinstance(changed.new, Recovery):  # an activation ends with it
         return {one.target_id for one in state.standbys_by_source.of(changed.new.node_id)}
     versions = [one for one in (changed.old, changed.new) if isinstance(one, Standby)]
-    orders = [(one.source_id, one.pass_id, one.promotion) for one in versions]
+    orders = [(one.source_id, one.sync_id, one.activation) for one in versions]
     if len(orders) > 1 and orders[0] == orders[1]:
         return set()
     return {key for one in versions for key in (one.source_id, one.target_id)}

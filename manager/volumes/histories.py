@@ -90,9 +90,9 @@ def reported_history(state: State, copy: VolumeCopy, facts: VolumeFacts) -> Hist
     if restore is not None and (restore.name, restore.node_id) == (copy.name, copy.node_id):
         return restored(state, restore)
     standby = state.standbys.get(facts.restore_id)
-    promotion = standby.promotion if standby and standby.target_id == copy.node_id else None
-    if standby and promotion and copy.name in promotion.replaced:
-        return promoted(state, standby, copy.name)
+    activation = standby.activation if standby and standby.target_id == copy.node_id else None
+    if standby and activation and copy.name in activation.replaced:
+        return activated(state, standby, copy.name)
     return History(
         id=derived_id(copy.name, copy.node_id, facts.created_at),
         origin=Origin.IMPORT if facts.is_imported else Origin.EMPTY,
@@ -130,8 +130,8 @@ def restored(state: State, volume: VolumeRestore) -> History:
     )
 
 
-def promoted(state: State, standby: Standby, name: str) -> History:
-    """The history that the promotion of a standby begins."""
+def activated(state: State, standby: Standby, name: str) -> History:
+    """The history that the activation of a standby begins."""
     return History(
         id=derived_id(standby.id, name),
         origin=Origin.COPY,

@@ -66,7 +66,7 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
             copy = changed(copy, history=volume.kept_history, lost_at=volume.kept_data_at)
             reason = StaleReason.REPLACED if volume.is_kept_given_up else reason
     for standby in state.standbys_by_target.of(node.id):
-        for data in standby.promotion.replaced.values() if standby.promotion else ():
+        for data in standby.activation.replaced.values() if standby.activation else ():
             if data.keeps_as == facts.name:
                 copy = changed(copy, history=data.history, lost_at=data.data_at)
                 reason = StaleReason.REPLACED if data.is_given_up else reason

@@ -46,7 +46,7 @@ def wants_standby(state: State, copy: VolumeCopy) -> bool:
 
 
 def needs_recovery(state: State, copy: VolumeCopy) -> bool:
-    """Whether only a recovery may take its slots to another node. That holds before the first pass too."""
+    """Whether only a recovery may take its slots to another node. That holds before the first sync too."""
     is_local = copy.is_created and not has_options(copy)
     return (is_local and wants_standby(state, copy)) or complete_standby(state, copy) is not None
 
@@ -79,9 +79,9 @@ def source_copies(state: State, standby: Standby) -> list[VolumeCopy]:
 
 
 def copied_group(state: State, standby: Standby) -> VolumeGroup | None:
-    """The group that passes copy; None if its volumes have changed, or the standby was promoted."""
+    """The group that syncs copy; None if its volumes have changed, or the standby was activated."""
     copies = source_copies(state, standby)
-    if standby.promotion is not None or len(copies) < len(standby.volumes):
+    if standby.activation is not None or len(copies) < len(standby.volumes):
         return None
     group = group_of(state, copies[0])
     return group if group.users and group.names == standby.names else None

@@ -1,4 +1,4 @@
-"""Simulated agents that copy and promote standbys, through the manager's real messages."""
+"""Simulated agents that copy and activate standbys, through the manager's real messages."""
 
 import asyncio
 from collections import defaultdict
@@ -33,7 +33,7 @@ class StandbyAgents:
     unreachable: set = field(default_factory=set)
     """Nodes that have a manager, but no stream to another node."""
     source_error: str = ""
-    promotion_error: str = ""
+    activation_error: str = ""
     stored: dict = field(default_factory=lambda: defaultdict(dict))
     """By node and standby, the rows of each volume."""
     freezes: list = field(default_factory=list)
@@ -70,15 +70,15 @@ class StandbyAgents:
             if not one.volumes:
                 self.stored[key].pop(one.id, None)
                 report = StandbyProgress(ended_id=one.id)
-            elif one.promotion and one.promotion.id != report.ended_id:
-                report = self._promote(one, now) or report
-            elif one.pass_id not in ("", report.ended_id):
+            elif one.activation and one.activation.id != report.ended_id:
+                report = self._activate(one, now) or report
+            elif one.sync_id not in ("", report.ended_id):
                 step = self._read if key == one.source_id else self._receive
                 report = step(one, now) or report
             reports[one.id] = replace(report, has_data=one.id in self.stored[key])
         changes = self._inventory_changes(state, key, now, new_id)
         changes += (update.change(state) for update in standby_updates(state, key, reports))
-        is_busy = any(one.pass_id or one.promotion for one in assigned.values())
+        is_busy = any(one.sync_id or one.activation for one in assigned.values())
         return Decision(
             changes=tuple(changes), look_again_at=now + STEP_SECONDS if is_busy else None
         )
@@ -101,7 +101,7 @@ class StandbyAgents:
         return node is not None and node.status.state is NodeState.READY
 
     def _keep(self, node_id, standby_id, now):
-        """Turns what no promotion has installed into volumes."""
+        """Turns what no activation has installed into volumes."""
         disks = self.world.disks
         for name, rows in self.stored[node_id].pop(standby_id).items():
             present = disks.of(node_id).get(name)
@@ -110,7 +110,7 @@ class StandbyAgents:
                 self._install(node_id, name + kept_suffix(now), volume)
 
     def _read(self, assigned, now):
-        disk, key = self.world.disks.of(assigned.source_id), assigned.pass_id
+        disk, key = self.world.disks.of(assigned.source_id), assigned.sync_id
         if now < self._since.setdefault(key, now) + STEP_SECONDS:
             return None
         if {assigned.source_id, assigned.target_id} & self.unreachable:
@@ -128,7 +128,7 @@ class StandbyAgents:
         )
 
     def _receive(self, assigned, now):
-        key, ends = assigned.pass_id, {assigned.source_id, assigned.target_id}
+        key, ends = assigned.sync_id, {assigned.source_id, assigned.target_id}
         if assigned.target_id in self.full:
             return StandbyProgress(ended_id=key, error="no space left", is_full=True)
         spool = self._spools[assigned.source_id].get(key)
@@ -142,13 +142,13 @@ class StandbyAgents:
         is_reported = now >= spool[0] + self.send_seconds + STEP_SECONDS
         return StandbyProgress(ended_id=key) if is_reported else None
 
-    def _promote(self, assigned, now):
+    def _activate(self, assigned, now):
         """Installs one volume per step."""
-        disks, promotion = self.world.disks, assigned.promotion
-        if self.promotion_error:
-            return StandbyProgress(ended_id=promotion.id, error=self.promotion_error)
-        began = self._since.setdefault(promotion.id, now)
-        for number, (name, keeps_as) in enumerate(promotion.keeps_as.items()):
+        disks, activation = self.world.disks, assigned.activation
+        if self.activation_error:
+            return StandbyProgress(ended_id=activation.id, error=self.activation_error)
+        began = self._since.setdefault(activation.id, now)
+        for number, (name, keeps_as) in enumerate(activation.keeps_as.items()):
             if now < began + number * STEP_SECONDS:
                 return None
             present = disks.of(assigned.target_id).get(name)
@@ -156,7 +156,7 @@ class StandbyAgents:
                 rows = list(self.stored[assigned.target_id][assigned.id][name])
                 volume = FakeVolume(created_at=now, rows=rows, restore_id=assigned.id)
                 self._install(assigned.target_id, name, volume, keeps_as)
-        return StandbyProgress(ended_id=promotion.id)
+        return StandbyProgress(ended_id=activation.id)
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from common.system.clock import Clock
 from worker.agent.attempts import Attempts
 from worker.volumes.local import LocalVolumes
 from worker.volumes.records import on_disk
-from worker.volumes.standbys.slots import PassSlots
+from worker.volumes.standbys.slots import SyncSlots
 
 if TYPE_CHECKING:
     from worker.volumes.freezer import VolumeFreezer
@@ -42,9 +42,9 @@ class StandbySync:
         self.sources: Attempts[AssignedStandby, StandbySource] = Attempts(self._new_source)
         self._targets: Attempts[AssignedStandby, StandbyTarget] = Attempts(self._new_target)
         # Separate, so that two nodes with standbys of each other cannot deadlock.
-        self._sending, self._receiving = PassSlots(volumes.changed), PassSlots(volumes.changed)
+        self._sending, self._receiving = SyncSlots(volumes.changed), SyncSlots(volumes.changed)
         self._kept: dict[str, AssignedStandby] = {}
-        self._discarded: frozenset[str] = frozenset()
+        self._deleting: frozenset[str] = frozenset()
         self._deleted: frozenset[str] = frozenset()
         self._needs_sweep = True
 
@@ -52,9 +52,9 @@ class StandbySync:
         """Replaces the assignments; notify ``volumes.changed`` afterwards."""
         own = [one for one in standbys if one.target_id == node_id]
         kept = {one.id: one for one in own if one.volumes}
-        discarded = frozenset(one.id for one in own if not one.volumes)
-        self._needs_sweep |= not (self._kept.keys() <= kept.keys() and discarded <= self._discarded)
-        self._kept, self._discarded, self._deleted = kept, discarded, self._deleted & discarded
+        deleting = frozenset(one.id for one in own if not one.volumes)
+        self._needs_sweep |= not (self._kept.keys() <= kept.keys() and deleting <= self._deleting)
+        self._kept, self._deleting, self._deleted = kept, deleting, self._deleted & deleting
         self._targets.assign(self._kept)
         self.sources.assign(
             {one.id: one for one in standbys if one.source_id == node_id != one.target_id}
@@ -91,19 +91,19 @@ class StandbySync:
                         lambda: self._needs_sweep, None if is_done else RETRY_SECONDS
                     )
         finally:
-            self._kept, self._discarded, self._deleted = {}, frozenset(), frozenset()
+            self._kept, self._deleting, self._deleted = {}, frozenset(), frozenset()
         raise AssertionError("unreachable: runs until cancelled")
 
     async def _sweep(self) -> bool:
-        discarded = self._discarded
+        deleting = self._deleting
 
         def is_assigned(key: str) -> bool:
-            """One that is discarded during a sweep is left to the next."""
-            return key in self._kept or key in self._discarded - discarded
+            """One whose deletion is ordered during a sweep is left to the next."""
+            return key in self._kept or key in self._deleting - deleting
 
-        is_done = await sweep_standbys(self._volumes, self._clock, is_assigned, discarded)
-        if is_done and discarded:
-            self._deleted = discarded & self._discarded
+        is_done = await sweep_standbys(self._volumes, self._clock, is_assigned, deleting)
+        if is_done and deleting:
+            self._deleted = deleting & self._deleting
             self._volumes.changed.notify()
         return is_done
 
@@ -122,7 +122,7 @@ async def sweep_standbys(
     volumes: LocalVolumes,
     clock: Clock,
     is_assigned: Callable[[str], bool] = lambda _: False,
-    discarded: Collection[str] = (),
+    deleting: Collection[str] = (),
 ) -> bool:
     """Runs ``remove_standby`` for each one that is not assigned. Returns False, and logs why, if any is left."""
     try:
@@ -136,7 +136,7 @@ async def sweep_standbys(
 
     removed = [
         await remove_standby(
-            key, volumes, clock, partial(is_assigned, key), is_discarded=key in discarded
+            key, volumes, clock, partial(is_assigned, key), is_deleting=key in deleting
         )
         for key in ids
     ]

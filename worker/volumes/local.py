@@ -168,7 +168,7 @@ class LocalVolumes:
         return name in self._writes
 
     def is_being_backed_up(self, name: str) -> bool:
-        """Whether a backup or the pass of a standby holds the volume."""
+        """Whether a backup or the sync of a standby reads the volume."""
         return name in self._backed_up
 
     async def contents(self, names: Collection[str]) -> Mapping[str, Content]:

@@ -21,9 +21,9 @@ class TreeRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Generation:
-    """The result of a pass."""
+    """The result of a sync."""
 
-    pass_id: str
+    sync_id: str
     started_at: float
     trees: Mapping[str, TreeRecord]
     size_bytes: int = 0
@@ -56,7 +56,7 @@ class StandbyDirectory:
             return None
 
     def invalidate(self) -> None:
-        """Marks the trees as incomplete, durably. The next pass repairs them."""
+        """Marks the trees as incomplete, durably. The next sync repairs them."""
         if self.path.exists():
             self.record.unlink(missing_ok=True)
             sync_directory(self.path)

@@ -18,7 +18,7 @@ class StandbyStore:
         self.root, self._locks = volumes_root, KeyLocks()
 
     def lock(self, standby_id: str) -> AbstractAsyncContextManager[None]:
-        """Held by a pass, a move, a promotion or a removal."""
+        """Held by a sync, a move, an activation or a removal."""
         return self._locks.one(standby_id)
 
     def directory(self, standby_id: str) -> StandbyDirectory:

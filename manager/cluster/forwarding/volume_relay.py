@@ -36,7 +36,7 @@ class VolumeRelay:
         self._streams = Counter[str]()
 
     async def open(self, node_id: str, move_id: str) -> FramedStream:
-        """A stream to the source of a move, or of a standby during a pass, for the node ``node_id``.
+        """A stream to the source of a move, or of a standby during a sync, for the node ``node_id``.
 
         Raises:
             ForbiddenError: that node is not the target of this move, or the move has ended.
@@ -68,6 +68,6 @@ def _source_for(state: State, node_id: str, key: str) -> str:
     move, standby = state.moves.get(key), state.standbys.get(key)
     if move is not None and move.is_active and move.target_id == node_id:
         return move.source_id
-    if standby is not None and standby.pass_id and standby.target_id == node_id:
+    if standby is not None and standby.sync_id and standby.target_id == node_id:
         return standby.source_id
-    raise ForbiddenError(f"node {node_id} is not the target of an active move or pass {key}")
+    raise ForbiddenError(f"node {node_id} is not the target of an active move or sync {key}")

@@ -7,7 +7,7 @@ from itertools import islice
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.volume import StaleReason, VolumeCopy
 from common.text.wording import and_more
-from manager.data.recovery.retirement import release
+from manager.data.recovery.retirement import detach
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.volumes.claims import host_of, is_node_lost, name_of_node
@@ -52,7 +52,7 @@ def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list
         if copy.node_id in state.nodes:
             warnings.append(f"its stale copy stays on {host} until you run {removal}")
     for standby in (one.standby for one in data.standbys):
-        changes.append(release(standby))
+        changes.append(detach(standby))
         warnings.append(
             f"its standby stays on {name_of_node(state, standby.target_id)} as volume "
             f"{name}-standby-DATE-TIME until you remove that"

@@ -11,7 +11,7 @@ from common.model.node import Node, is_down, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
 from common.text.wording import and_more, named
-from manager.data.recovery.promotion import is_installed
+from manager.data.recovery.activation import is_installed
 from manager.data.recovery.sources import (
     Sources,
     check_sources,

@@ -16,9 +16,9 @@ def replaced_data(
     node_id: str,
     now: float,
     *,
-    promoted: Standby | None = None,
+    activated: Standby | None = None,
 ) -> ReplacedData:
-    """It is set aside, unless it is the source of a move, and a backup or the promoted standby is a later state of it.
+    """It is set aside, unless it is the source of a move, and a backup or the activated standby is a later state of it.
 
     A later copy on a node does not count: that host may be lost meanwhile. Nor does a move from before a rollback of
     the swarm: the copy may have become current again.
@@ -26,7 +26,7 @@ def replaced_data(
     copy = state.volumes.copy(name, node_id)
     key, data_at = history_id(copy), stale_data_at(copy) if copy else 0.0
     if copy is not None and is_left_by_move(copy) and data_at > rolled_back_at(state):
-        standby = promoted if promoted and promoted.volume(name).history.id == key else None
+        standby = activated if activated and activated.volume(name).history.id == key else None
         if any(
             one and one.data_at > data_at
             for one in (inventory.of(name).newest_backup(key), standby)

@@ -12,16 +12,16 @@ from manager.volumes.lineage import rolled_back_at
 
 def retire(state: State, standby: Standby) -> Change:
     """Ends a standby that is no longer needed."""
-    return discard(standby) if is_superseded(state, standby) else release(standby)
+    return start_deletion(standby) if is_superseded(state, standby) else detach(standby)
 
 
-def discard(standby: Standby) -> Change:
+def start_deletion(standby: Standby) -> Change:
     """Has its node delete the data. The record stays until the node confirms that."""
-    order = replace(standby, discarded=standby.volumes, volumes=(), source_id="")
-    return Update(object=replace(order, pass_id="", promotion=None))
+    order = replace(standby, deleting=standby.volumes, volumes=(), source_id="")
+    return Update(object=replace(order, sync_id="", activation=None))
 
 
-def release(standby: Standby) -> Change:
+def detach(standby: Standby) -> Change:
     """Deletes only the record, as a rollback of the swarm may. Its node keeps the data as ordinary volumes."""
     return Delete(table="standby", id=standby.id, basis=standby.version)
 
@@ -29,10 +29,10 @@ def release(standby: Standby) -> Change:
 def is_superseded(state: State, standby: Standby) -> bool:
     """Whether a node that is up, or a backup, has the writes of each of its volumes."""
     inventory, until = Inventory(state), written_until(state, standby)
-    volumes = standby.volumes or standby.discarded
+    volumes = standby.volumes or standby.deleting
     return all(inventory.of(one.name).has_writes(one.history.id, until) for one in volumes)
 
 
 def written_until(state: State, standby: Standby) -> float:
-    """The time of its data; infinite if no pass is recorded, or a rollback of the swarm may have lost later ones."""
+    """The time of its data; infinite if no sync is recorded, or a rollback of the swarm may have lost later ones."""
     return standby.data_at if standby.data_at > rolled_back_at(state) else math.inf

@@ -18,7 +18,7 @@ Sources = Mapping[str, Source]
 
 
 def grouped(losses: Sequence[Loss]) -> list[list[Loss]]:
-    """The losses that are connected by their slots, or by a standby, which can be promoted only once."""
+    """The losses that are connected by their slots, or by a standby, which can be activated only once."""
     by_link: dict[VolumeUser | str, list[Loss]] = {}
     for loss in losses:
         for link in _links(loss):

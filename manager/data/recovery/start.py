@@ -39,7 +39,7 @@ def start(
     for group in sorted(plan.groups, key=lambda one: _size(_saved(plan, one))):
         saved = _saved(plan, group)
         if not saved:
-            groups.append(replace(group, promotion_id=new_id()) if group.standby_id else group)
+            groups.append(replace(group, activation_id=new_id()) if group.standby_id else group)
             continue
         groups.append(replace(group, restore_id=new_id()))
         if keys is None:

@@ -7,7 +7,7 @@ from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, Sou
 from common.model.task import Task
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
 from common.services.disconnect import is_leased
-from manager.data.recovery.promotion import superseded_standbys
+from manager.data.recovery.activation import superseded_standbys
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.volumes.claims import (

@@ -1,6 +1,6 @@
 """The steps of a recovery. All its state is in the store, so a new leader continues it.
 
-    each group:  locked ─(no writer; restored or promoted)─▶ switched ─▶ its services run ─▶ undone migrations run
+    each group:  locked ─(no writer; restored or activated)─▶ switched ─▶ its services run ─▶ undone migrations run
     then:        all services and their dependents are stable ─▶ ended
 
 A group that fails before its switch keeps its claims, so its services wait for the lost node as they did before.
@@ -16,8 +16,8 @@ from common.model.task import may_run
 from common.services.jobs import last_run, pending_run
 from common.text.wording import named
 from manager.data.recovery import switch
+from manager.data.recovery.activation import activate
 from manager.data.recovery.plan import services_of
-from manager.data.recovery.promotion import promote
 from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
 from manager.orchestrator import runs
 from manager.orchestrator.convergence import PENDING, SUCCEEDED, Convergence, Goal, judge, worst
@@ -130,7 +130,7 @@ def _switch(
             return Decision(look_again_at=recovery.created_at + STOPPING_SECONDS_MAX)
         error = f"a task of service {task.service_name} has not stopped"
     if not error and group.standby_id:
-        if isinstance(step := promote(state, group, now), Decision):
+        if isinstance(step := activate(state, group, now), Decision):
             return step
         error = step
     if error:

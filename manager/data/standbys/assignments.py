@@ -2,7 +2,7 @@
 
 from common.model.node import share_address
 from common.model.standby import Standby
-from common.protocol.volume_messages import AssignedPromotion, AssignedStandby
+from common.protocol.volume_messages import AssignedActivation, AssignedStandby
 from manager.data.recovery.retirement import is_superseded
 from manager.store.state import State
 from manager.volumes.assignments import images_of, tasks_of_standby
@@ -18,7 +18,7 @@ def standby_assignments(state: State, node_id: str) -> tuple[AssignedStandby, ..
     return tuple(
         _assigned(state, one, is_target=one.target_id == node_id)
         for one in sorted(standbys, key=lambda one: one.id)
-        if not one.is_discarded or is_superseded(state, one)
+        if not one.is_deleting or is_superseded(state, one)
     )
 
 
@@ -30,16 +30,16 @@ def _assigned(state: State, standby: Standby, *, is_target: bool) -> AssignedSta
         source_id=standby.source_id,
         target_id=standby.target_id,
         source_address="" if source is None else share_address(source),
-        pass_id=standby.pass_id,
+        sync_id=standby.sync_id,
         images=images_of(tasks_of_standby(state, standby)) if is_target else (),
-        promotion=_promotion(state, standby) if is_target else None,
+        activation=_activation(state, standby) if is_target else None,
     )
 
 
-def _promotion(state: State, standby: Standby) -> AssignedPromotion | None:
+def _activation(state: State, standby: Standby) -> AssignedActivation | None:
     """A target that was away must not find the order of a recovery that has failed since."""
-    promotion = standby.promotion
-    if promotion is None or not is_used_by_recovery(state, standby):
+    activation = standby.activation
+    if activation is None or not is_used_by_recovery(state, standby):
         return None
-    keeps_as = {name: one.keeps_as for name, one in promotion.replaced.items()}
-    return AssignedPromotion(id=promotion.id, keeps_as=keeps_as)
+    keeps_as = {name: one.keeps_as for name, one in activation.replaced.items()}
+    return AssignedActivation(id=activation.id, keeps_as=keeps_as)

@@ -58,7 +58,7 @@ def _accepted_loss(group: VolumeGroup) -> float:
 
 
 def why_failover_would_fail(state: State, group: VolumeGroup, interval: float) -> str:
-    """What would prevent a failover if the node were lost just before a pass; "" if nothing would."""
+    """What would prevent a failover if the node were lost just before a sync; "" if nothing would."""
     cluster = state.cluster()
     fences = (failover_seconds(cluster, one.spec) for one in _writing_services(group) if cluster)
     fence = max(fences, default=0.0)

@@ -30,7 +30,7 @@ class StandbyPlacementLoop:
         return sorted(_sources(state).union(copy.node_id for copy in copies))
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """The sources of the affected standbys and copies. A pass that succeeds again changes no placement."""
+        """The sources of the affected standbys and copies. A sync that succeeds again changes no placement."""
         match changed.old, changed.new:
             case Standby() as old, Standby() as new if _outline(old) == _outline(new):
                 return ()
@@ -50,10 +50,10 @@ class StandbyPlacementLoop:
         )
 
 
-class StandbyPassLoop:
-    """Requests passes, and awaits the deletion of a discarded standby; its key is the id of a standby."""
+class StandbySyncLoop:
+    """Requests syncs, and awaits the deletion of a standby in deletion; its key is the id of a standby."""
 
-    name = "standby passes"
+    name = "standby syncs"
     kinds = (Node, Service, VolumeCopy, Recovery, Standby)
     settle_seconds = 0.0
 
@@ -67,14 +67,14 @@ class StandbyPassLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about one standby."""
-        from manager.data.standbys import passes, placement  # noqa: PLC0415 - only with standbys
+        from manager.data.standbys import placement, syncs  # noqa: PLC0415 - only with standbys
 
         standby = state.standbys.get(key)
         if standby is None:
             return Decision()
-        if standby.is_discarded:
+        if standby.is_deleting:
             return placement.await_deletion(state, standby)
-        return passes.advance(state, standby, now, new_id)
+        return syncs.advance(state, standby, now, new_id)
 
 
 class FailoverLoop:
@@ -100,7 +100,7 @@ class FailoverLoop:
 
 
 def _sources(state: State) -> set[str]:
-    return {one.source_id for one in state.standbys.values() if not one.is_discarded}
+    return {one.source_id for one in state.standbys.values() if not one.is_deleting}
 
 
 def _outline(standby: Standby) -> object:
@@ -120,7 +120,7 @@ def _copies(state: State, changed: Changed) -> Iterable[VolumeCopy]:
 def _standbys(state: State, changed: Changed) -> Iterable[Standby]:
     match changed.new or changed.old:
         case Standby() as standby:
-            others = () if standby.is_discarded else state.standbys_by_volume.of(standby.names[0])
+            others = () if standby.is_deleting else state.standbys_by_volume.of(standby.names[0])
             return standby, *others
         case Node(id=node_id) | Recovery(node_id=node_id):
             return *state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id)

@@ -7,7 +7,7 @@ from typing import Final
 from common.model.node import Node, NodeState
 from common.model.standby import Standby, StandbyProgress, StandbyVolume
 from common.model.volume import StaleReason
-from manager.data.recovery.retirement import is_superseded, release, retire
+from manager.data.recovery.retirement import detach, is_superseded, retire
 from manager.data.standbys import targets
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
@@ -28,7 +28,7 @@ from manager.volumes.standbys import (
 RECHECK_SECONDS: Final = 10.0
 """How often the other nodes are looked at: one may have joined, or have room again."""
 AVOID_SECONDS: Final = 600.0
-"""How long a node on which passes have failed gets no new standby of these volumes."""
+"""How long a node on which syncs have failed gets no new standby of these volumes."""
 AVOIDED_MAX: Final = 32
 
 
@@ -58,10 +58,10 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
 
 
 def await_deletion(state: State, standby: Standby) -> Decision:
-    """Deletes the record of a discarded standby once its node has deleted the data, or is not to."""
+    """Deletes the record of a standby in deletion once its node has deleted the data, or is not to."""
     is_done = standby.target.ended_id == standby.id or standby.target_id not in state.nodes
     if is_done or (_is_ready(state, standby.target_id) and not is_superseded(state, standby)):
-        return Decision(changes=(release(standby),))
+        return Decision(changes=(detach(standby),))
     return Decision()
 
 
@@ -85,7 +85,7 @@ def _relocated(state: State, standby: Standby) -> Change | None:
     """Follows volumes that have moved, or whose host has joined as a new node."""
     is_void = not standby.is_complete and standby.source_id not in state.nodes
     if is_void or standby.target_id not in state.nodes:
-        return release(standby)
+        return detach(standby)
     holders = {
         copy.node_id
         for volume in standby.volumes
@@ -97,7 +97,7 @@ def _relocated(state: State, standby: Standby) -> Change | None:
     if standby.target_id in holders:
         return retire(state, standby)
     moved = replace(standby, source_id=holders.pop(), source=StandbyProgress())
-    return Update(object=replace(moved, pass_id="", fenced_at=0.0))
+    return Update(object=replace(moved, sync_id="", fenced_at=0.0))
 
 
 def _is_indispensable(state: State, standby: Standby) -> bool:

@@ -20,7 +20,7 @@ from manager.volumes.groups import VolumeGroup
 STANDBYS_PER_NODE_MAX: Final = 100
 """As a source and as a target, each. Together they fit into one report."""
 FAILURES_MAX: Final = 3
-"""After this many failed passes in a row, another node is tried."""
+"""After this many failed syncs in a row, another node is tried."""
 
 
 def why_no_source(state: State, group: VolumeGroup) -> str:
@@ -39,7 +39,7 @@ def why_no_source(state: State, group: VolumeGroup) -> str:
 
 
 def outdated_source(state: State, node_id: str) -> str:
-    """Why the node's release can serve no pass; "" if it can."""
+    """Why the node's release can serve no sync; "" if it can."""
     if supports(node := state.nodes[node_id], STANDBY):
         return ""
     return f"node {node_name(node)} runs a release without standbys: upgrade it"
@@ -55,11 +55,11 @@ def why_cannot_take_over(state: State, group: VolumeGroup, node: Node) -> str:
 
 
 def is_failing(standby: Standby) -> bool:
-    """Whether its passes fail for a reason that another target may not have."""
+    """Whether its syncs fail for a reason that another target may not have."""
     if standby.failures and standby.target.is_full:
         return True
-    # A source that the target cannot reach reports nothing, so its last error may be of a much earlier pass.
-    is_recent = standby.source.ended_id in (*standby.failed_ids, standby.pass_id)
+    # A source that the target cannot reach reports nothing, so its last error may be of a much earlier sync.
+    is_recent = standby.source.ended_id in (*standby.failed_ids, standby.sync_id)
     return standby.failures >= FAILURES_MAX and not (standby.source.error and is_recent)
 
 

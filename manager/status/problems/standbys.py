@@ -7,7 +7,7 @@ from common.model.service import Service
 from common.model.standby import FREEZES_KEPT, Standby
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
-from manager.data.standbys import failover, passes, placement, targets
+from manager.data.standbys import failover, placement, syncs, targets
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -30,7 +30,7 @@ LATE_INTERVALS: Final = 2
 LATE_SLACK_SECONDS: Final = 30.0
 """A standby is late once it is older than ``LATE_INTERVALS`` and this."""
 SLOW_FACTOR: Final = 1.25
-"""A smaller growth of the interval is not reported: freezes vary from pass to pass."""
+"""A smaller growth of the interval is not reported: freezes vary from sync to sync."""
 
 
 class StandbyCheck:
@@ -52,7 +52,7 @@ class StandbyCheck:
             if is_node_lost(state, group.node_id):
                 yield from self._waiting_failover(group)
             elif interval is not None and not any(map(is_missing, group.copies)):
-                actual = max(interval, passes.shortest_interval(state, group))
+                actual = max(interval, syncs.shortest_interval(state, group))
                 yield from self._of_standby(group, actual)
                 yield from self._slow(group, interval, actual)
                 yield from self._impossible_failover(group, actual)
@@ -81,35 +81,35 @@ class StandbyCheck:
         ids = avoided - {one.target_id for one in standbys}
         hosts = and_more(sorted(name_of_node(self._state, one) for one in ids))
         pause = exact_span(placement.AVOID_SECONDS)
-        return [f"passes to {hosts} have failed, and are tried again after {pause}"] if ids else []
+        return [f"syncs to {hosts} have failed, and are tried again after {pause}"] if ids else []
 
     def _progress(self, standby: Standby) -> str:
         host = name_of_node(self._state, standby.target_id)
         if is_node_lost(self._state, standby.target_id):
             return f"its standby is on node {host}, which is down"
         if standby.error:
-            return f"the last pass to {host} failed and will be retried: {standby.error}"
+            return f"the last sync to {host} failed and will be retried: {standby.error}"
         if not standby.is_complete:
             return f"the first copy to {host} is in progress"
-        if not standby.pass_id:
+        if not standby.sync_id:
             return ""
-        return f"a pass to {host} has been running for {exact_span(self._now - standby.started_at)}"
+        return f"a sync to {host} has been running for {exact_span(self._now - standby.started_at)}"
 
     def _slow(self, group: VolumeGroup, interval: float, shortest: float) -> Iterator[Problem]:
         if shortest > SLOW_FACTOR * interval:
-            usual = passes.usual_freeze_seconds(self._state, group)
-            suitable = usual / passes.FROZEN_SHARE_MAX
+            usual = syncs.usual_freeze_seconds(self._state, group)
+            suitable = usual / syncs.FROZEN_SHARE_MAX
             advice = (
                 f"set --standby {exact_span(max(suitable, shortest))} or more, "
                 "or use the database's own replication"
                 if suitable > interval
-                else f"it shrinks again within {FREEZES_KEPT} passes"
+                else f"it shrinks again within {FREEZES_KEPT} syncs"
             )
             yield _problem(
                 group,
                 "standby-slow",
                 "standby interval extended",
-                f"freezes of its writers (usually {usual:.2f}s a pass) have lengthened the interval "
+                f"freezes of its writers (usually {usual:.2f}s a sync) have lengthened the interval "
                 f"from {exact_span(interval)} to {exact_span(shortest)}: {advice}",
             )
 

@@ -111,14 +111,14 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
             self._phase is not None
             and node_id in (None, self.assigned.target_id)
             and request.volume in ("", *self.assigned.volumes)
-            and (not request.pass_id or bool(self.assigned.standby_id))
+            and (not request.sync_id or bool(self.assigned.standby_id))
         )
 
     async def serve(self, stream: ByteStream, request: Request) -> None:
         """Serves a permitted request until the target closes the stream, connects again, or the move ends."""
         if error := self.progress.error or self._why_cannot_move():
             await send(stream, SourceStatus(error=error))
-        elif not (request.volume or request.pass_id):
+        elif not (request.volume or request.sync_id):
             self._connection += 1
             self._volumes.changed.notify()
             async with run_alongside(self._cut(self._connection)):
@@ -127,7 +127,7 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
             self._streams += 1
             try:
                 async with run_alongside(self._cut(self._connection)):
-                    if request.pass_id:
+                    if request.sync_id:
                         await self._serve_difference(stream)
                     else:
                         await self._serve_data(stream, request.volume)
@@ -147,15 +147,15 @@ class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
         await send_tree(stream, self._volumes.path(name))
 
     async def _serve_difference(self, stream: ByteStream) -> None:
-        """One pass into the target's standby, whose final round waits until the users have stopped."""
-        from worker.volumes.standbys.session import send_pass  # noqa: PLC0415 - seldom needed
+        """One sync into the target's standby, whose final round waits until the users have stopped."""
+        from worker.volumes.standbys.session import send_sync  # noqa: PLC0415 - seldom needed
 
         volumes = self._volumes
         paths = {name: volumes.path(name) for name in self.assigned.volumes}
         await send(stream, SourceStatus())
         async with (
             volumes.staging.directory(f"index-{self.assigned.id}") as scratch,
-            send_pass(stream, paths, Path(scratch, "indexes")) as session,
+            send_sync(stream, paths, Path(scratch, "indexes")) as session,
         ):
             await session.catch_up(self._clock)
             await session.run("pause")

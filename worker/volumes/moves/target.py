@@ -177,10 +177,10 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
 
     @asynccontextmanager
     async def _open(
-        self, volume: str, pass_id: str = ""
+        self, volume: str, sync_id: str = ""
     ) -> AsyncIterator[tuple[ByteStream, SourceStatus]]:
         with closing(await self._dialer.dial(self.assigned)) as stream:
-            await send(stream, Request(move_id=self.assigned.id, volume=volume, pass_id=pass_id))
+            await send(stream, Request(move_id=self.assigned.id, volume=volume, sync_id=sync_id))
             yield stream, await self._receive_status(stream)
 
     async def _receive_status(self, stream: ByteStream) -> SourceStatus:
@@ -324,7 +324,7 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
             await self._await_freeze()
 
         await copy.check_updatable(records)
-        async with self._open("", pass_id=move_id) as (stream, _):
+        async with self._open("", sync_id=move_id) as (stream, _):
             await gather_all(
                 [copy.receive(stream, move_id, records, caught_up.set), await_freeze()]
             )

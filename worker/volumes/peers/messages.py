@@ -2,7 +2,7 @@
 
 The target opens each stream with a ``Request``, and the source answers with a ``SourceStatus``. A data stream then
 belongs to ``worker.volumes.transfer``. On the control stream the source repeats its status, and the target acknowledges
-each one; the target ends that stream when it has installed the volumes. A stream with a ``pass_id`` belongs to
+each one; the target ends that stream when it has installed the volumes. A stream with a ``sync_id`` belongs to
 ``worker.volumes.standbys`` after the first status.
 """
 
@@ -33,8 +33,8 @@ class Request:
     """Or the id of a standby."""
     volume: str = ""
     """The volume of a data stream; "" opens the control stream."""
-    pass_id: str = ""
-    """Asks for a pass over all volumes into a standby instead. In a move it is the move's id."""
+    sync_id: str = ""
+    """Asks for a sync over all volumes into a standby instead. In a move it is the move's id."""
     is_first: bool = False
     """The standby has no complete copy yet."""
 
@@ -49,16 +49,16 @@ class VolumeRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceStatus:
-    """The state of the move or the pass at its source."""
+    """The state of the move or the sync at its source."""
 
     error: str = ""
     """Why it cannot continue."""
     records: Mapping[str, VolumeRecord] = field(default_factory=dict)
-    """In the first status of the control stream, or of a standby's pass."""
+    """In the first status of the control stream, or of a standby's sync."""
     is_frozen: bool = False
     """Nothing writes to the volumes until the move has ended, even if the source restarts."""
     is_busy: bool = False
-    """The source runs too many passes; the target asks again later."""
+    """The source runs too many syncs; the target asks again later."""
 
     def check_records(self, names: Iterable[str]) -> None:
         """Raises ``SystemFailureError`` unless the records are those of these volumes."""

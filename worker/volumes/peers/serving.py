@@ -17,7 +17,7 @@ from worker.volumes.peers.messages import (
 )
 
 ASSIGNMENT_SECONDS_MAX: Final = 5.0
-"""How long a request waits for its move or pass: the target may get its assignments first."""
+"""How long a request waits for its move or sync: the target may get its assignments first."""
 _log = logging.getLogger(__name__)
 
 

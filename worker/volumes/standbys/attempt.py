@@ -1,4 +1,4 @@
-"""What the source and the target of a standby have in common: how a pass ends, and how that is reported."""
+"""What the source and the target of a standby have in common: how a sync ends, and how that is reported."""
 
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
@@ -12,12 +12,12 @@ from common.system.disk_space import is_disk_full
 from worker.volumes.attempt import VolumeAttempt, log_failure
 from worker.volumes.transfer.space import DiskFullError
 
-PASS_HOURS_MAX: Final = 24
-"""Against a peer that never finishes. A first pass continues where the previous one ended."""
+SYNC_HOURS_MAX: Final = 24
+"""Against a peer that never finishes. A first sync continues where the previous one ended."""
 
 
-class PassCancelledError(ConflictError):
-    """The leader no longer wants the pass, so there is nothing to report."""
+class SyncCancelledError(ConflictError):
+    """The leader no longer wants the sync, so there is nothing to report."""
 
 
 class StandbyAttempt(VolumeAttempt[AssignedStandby, StandbyProgress]):
@@ -26,12 +26,12 @@ class StandbyAttempt(VolumeAttempt[AssignedStandby, StandbyProgress]):
     async def _while_requested(
         self, work: Coroutine[Any, Any, None], is_requested: Callable[[], bool]
     ) -> None:
-        """Runs a pass, and raises its error or ``PassCancelledError``."""
+        """Runs a sync, and raises its error or ``SyncCancelledError``."""
 
         async def watch() -> None:
-            if await self._volumes.changed.until(lambda: not is_requested(), PASS_HOURS_MAX * 3600):
-                raise PassCancelledError("the pass was cancelled")
-            raise ConflictError(f"the pass did not end within {PASS_HOURS_MAX} hours")
+            if await self._volumes.changed.until(lambda: not is_requested(), SYNC_HOURS_MAX * 3600):
+                raise SyncCancelledError("the sync was cancelled")
+            raise ConflictError(f"the sync did not end within {SYNC_HOURS_MAX} hours")
 
         async def run() -> None:
             async with run_alongside(watch()):

@@ -12,7 +12,7 @@ from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.peers.messages import VolumeRecord
 from worker.volumes.records import on_disk
 from worker.volumes.standby_directory import Generation, TreeRecord
-from worker.volumes.standbys.session import receive_pass, replay_journal
+from worker.volumes.standbys.session import receive_sync, replay_journal
 from worker.volumes.volume import check_name
 
 
@@ -25,7 +25,7 @@ class StandbyCopy:
         self._indexes = volumes.standbys.indexes(standby_id)
 
     def is_installed(self, name: str) -> bool:
-        """Whether a promotion has installed this volume, or a move that returns it if it fails."""
+        """Whether an activation has installed this volume, or a move that returns it if it fails."""
         volume = self._volumes.find(name)
         return volume is not None and self.id in (volume.restore_id, volume.standby_id)
 
@@ -47,7 +47,7 @@ class StandbyCopy:
         return found
 
     async def check_updatable(self, names: Collection[str]) -> None:
-        """Raises ``ConflictError`` if a pass over these volumes would destroy the standby."""
+        """Raises ``ConflictError`` if a sync over these volumes would destroy the standby."""
         for name in names:
             check_name(name)
             if self.is_installed(name):
@@ -59,17 +59,17 @@ class StandbyCopy:
     async def receive(
         self,
         stream: ByteStream,
-        pass_id: str,
+        sync_id: str,
         records: Mapping[str, VolumeRecord],
         on_caught_up: Callable[[], None] | None = None,
     ) -> None:
-        """Receives a pass, after ``check_updatable``. If it fails, the standby is the old generation or the new one."""
+        """Receives a sync, after ``check_updatable``. If it fails, the standby is the old generation or the new one."""
         draft = Generation(
-            pass_id=pass_id,
+            sync_id=sync_id,
             started_at=self._clock.now(),
             trees={name: TreeRecord(labels=one.labels) for name, one in records.items()},
         )
-        await receive_pass(stream, self._directory, self._indexes, draft, on_caught_up)
+        await receive_sync(stream, self._directory, self._indexes, draft, on_caught_up)
 
     async def recover(self) -> None:
         """Finishes a committed journal. Trees may be installed only after this."""
@@ -88,7 +88,7 @@ class StandbyCopy:
         tree = SyncedTree(path=self._directory.tree(name), trash=self._directory.replaced / name)
         await self._volumes.staging.install(tree, volume, replaces=replaces, keeps_as=keeps_as)
 
-    async def promote(self, keeps_as: Mapping[str, str]) -> None:
+    async def activate(self, keeps_as: Mapping[str, str]) -> None:
         """Installs those of these volumes that are not installed yet; none if one of them would be refused."""
         await self.recover()
         generation, staging = await self.generation(keeps_as), self._volumes.staging

@@ -1,4 +1,4 @@
-"""Deletes the standbys that the managers have discarded. Others that are no longer assigned become ordinary volumes."""
+"""Deletes standbys when the managers order it. Others that are no longer assigned become ordinary volumes."""
 
 import logging
 from collections.abc import Callable
@@ -24,7 +24,7 @@ async def remove_standby(
     clock: Clock,
     is_assigned: Callable[[], bool],
     *,
-    is_discarded: bool,
+    is_deleting: bool,
 ) -> bool:
     """Returns False, and logs why, if it is still there.
 
@@ -36,7 +36,7 @@ async def remove_standby(
             generation = await copy.generation()
             if is_assigned():
                 return True
-            if generation is not None and not is_discarded:
+            if generation is not None and not is_deleting:
                 await copy.recover()
                 await _keep(copy, generation, volumes)
             await run_whole(on_disk(volumes.standbys.remove, standby_id))

@@ -1,4 +1,4 @@
-"""The two ends of a pass in the daemon. Each runs ``helper/main.py``, and relays bytes between it and the stream."""
+"""The two ends of a sync in the daemon. Each runs ``helper/main.py``, and relays bytes between it and the stream."""
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -16,7 +16,7 @@ _PROGRAM: Final = Path(__file__).with_name("helper") / "main.py"
 
 
 class SourceSession:
-    """The source's helper. Each method raises ``SwarmdError`` if the pass has failed."""
+    """The source's helper. Each method raises ``SwarmdError`` if the sync has failed."""
 
     def __init__(self, helper: Helper) -> None:
         self._helper = helper
@@ -24,7 +24,7 @@ class SourceSession:
     async def run(
         self, step: Literal["begin", "copy", "spool", "pause", "finish", "commit"]
     ) -> bool:
-        """Calls a method of ``PassSender``, and returns its result."""
+        """Calls a method of ``SyncSender``, and returns its result."""
         await self._helper.send_line(step=step)
         return bool((await self._helper.next_line())["result"])
 
@@ -40,10 +40,10 @@ class SourceSession:
 
 
 @asynccontextmanager
-async def send_pass(
+async def send_sync(
     stream: Stream, paths: Mapping[str, str], indexes: Path
 ) -> AsyncIterator[SourceSession]:
-    """Starts a pass over the volumes at ``paths``. The target discards it unless the step "commit" runs."""
+    """Starts a sync over the volumes at ``paths``. The target discards it unless the step "commit" runs."""
     async with _connected("send", indexes, stream) as helper:
         await helper.send_line(paths=paths)
         session = SourceSession(helper)
@@ -51,14 +51,14 @@ async def send_pass(
         yield session
 
 
-async def receive_pass(
+async def receive_sync(
     stream: Stream,
     directory: StandbyDirectory,
     indexes: Path,
     draft: Generation,
     on_caught_up: Callable[[], None] | None,
 ) -> None:
-    """Runs ``PassReceiver``, and raises its errors as ``SwarmdError``."""
+    """Runs ``SyncReceiver``, and raises its errors as ``SwarmdError``."""
     async with _connected("receive", indexes, stream) as helper:
         await helper.send_line(
             directory=str(directory.path), draft=encode(draft).hex(), is_move=bool(on_caught_up)

@@ -1,4 +1,4 @@
-"""The source of a standby: serves the pass that the leader has requested, and freezes the writers for its end."""
+"""The source of a standby: serves the sync that the leader has requested, and freezes the writers for its end."""
 
 import asyncio
 import logging
@@ -18,9 +18,9 @@ from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, records_of, send
 from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, why_nothing_to_send
 from worker.volumes.records import on_disk
-from worker.volumes.standbys.attempt import PassCancelledError, StandbyAttempt
-from worker.volumes.standbys.session import SourceSession, send_pass
-from worker.volumes.standbys.slots import PassSlots
+from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
+from worker.volumes.standbys.session import SourceSession, send_sync
+from worker.volumes.standbys.slots import SyncSlots
 
 FREEZE_LIMITS: Final = FreezeLimits(
     wait_seconds=60.0,
@@ -38,7 +38,7 @@ class StandbySource(StandbyAttempt):
         assigned: AssignedStandby,
         volumes: LocalVolumes,
         freezer: VolumeFreezer,
-        slots: PassSlots,
+        slots: SyncSlots,
         clock: Clock,
     ) -> None:
         super().__init__(assigned, StandbyProgress(), volumes, clock)
@@ -46,10 +46,10 @@ class StandbySource(StandbyAttempt):
         self._serving = asyncio.Lock()
         self._is_withdrawn = False
         self._frozen_seconds, self._has_frozen = 0.0, False
-        """Of the pass that is being served."""
+        """Of the sync that is being served."""
 
     async def run(self) -> None:
-        """Waits until it is cancelled; then ends the pass and removes the indexes."""
+        """Waits until it is cancelled; then ends the sync and removes the indexes."""
         try:
             await asyncio.Event().wait()
         finally:
@@ -70,18 +70,18 @@ class StandbySource(StandbyAttempt):
 
     def permits(self, request: Request, node_id: str | None) -> bool:
         """Whether a node may make this request; None: the leader has verified that it is the target."""
-        return bool(request.pass_id) and node_id in (None, self.assigned.target_id)
+        return bool(request.sync_id) and node_id in (None, self.assigned.target_id)
 
     async def serve(self, stream: ByteStream, request: Request) -> None:
-        """Serves a pass that has not ended here yet. So it freezes once, however often the target connects."""
-        pass_id = request.pass_id
+        """Serves a sync that has not ended here yet. So it freezes once, however often the target connects."""
+        sync_id = request.sync_id
 
         def is_requested() -> bool:
-            return self.assigned.pass_id == pass_id and not self._is_withdrawn
+            return self.assigned.sync_id == sync_id and not self._is_withdrawn
 
         if not await self._volumes.changed.until(is_requested, ASSIGNMENT_SECONDS_MAX):
-            await send(stream, SourceStatus(error="the leader has not requested this pass"))
-        elif self.progress.ended_id == pass_id:
+            await send(stream, SourceStatus(error="the leader has not requested this sync"))
+        elif self.progress.ended_id == sync_id:
             error = self.progress.error or "the connection to the target node was lost"
             await send(stream, SourceStatus(error=error))
         elif self._serving.locked() or not self._slots.has_room(is_first=request.is_first):
@@ -89,36 +89,36 @@ class StandbySource(StandbyAttempt):
         else:
             with self._slots.taken(is_first=request.is_first):
                 async with self._serving:
-                    await self._serve_pass(stream, pass_id, is_requested)
+                    await self._serve_sync(stream, sync_id, is_requested)
 
-    async def _serve_pass(
-        self, stream: ByteStream, pass_id: str, is_requested: Callable[[], bool]
+    async def _serve_sync(
+        self, stream: ByteStream, sync_id: str, is_requested: Callable[[], bool]
     ) -> None:
         self._frozen_seconds, self._has_frozen = 0.0, False
         failure: Exception | None = None
         try:
-            await self._while_requested(self._send(stream, pass_id), is_requested)
-        except (PassCancelledError, UnavailableError):
+            await self._while_requested(self._send(stream, sync_id), is_requested)
+        except (SyncCancelledError, UnavailableError):
             raise  # the target reports it, and may know the cause
         except Exception as error:  # noqa: BLE001 - reported below
             failure = error
         finally:
             if failure or self._has_frozen:
-                self._report_end(pass_id, failure, frozen_seconds=self._frozen_seconds)
+                self._report_end(sync_id, failure, frozen_seconds=self._frozen_seconds)
 
-    async def _send(self, stream: ByteStream, pass_id: str) -> None:
+    async def _send(self, stream: ByteStream, sync_id: str) -> None:
         volumes, names = self._volumes, sorted(self.assigned.volumes)
         await volumes.contents([name for name in names if not volumes.options(name)])
         self._check_volumes()
         await send(stream, SourceStatus(records=records_of(map(volumes.get, names))))
         paths = {name: volumes.path(name) for name in names}
         roots = await on_disk(_identities, paths.values())
-        async with send_pass(stream, paths, self._indexes) as session:
+        async with send_sync(stream, paths, self._indexes) as session:
             await self._read_instant(session, names)
             self._check_volumes()
             if roots != await on_disk(_identities, paths.values()):
-                raise ConflictError("a volume was replaced or populated during the pass")
-            self._report_end(pass_id, None, frozen_seconds=self._frozen_seconds)
+                raise ConflictError("a volume was replaced or populated during the sync")
+            self._report_end(sync_id, None, frozen_seconds=self._frozen_seconds)
             await session.run("commit")
 
     async def _read_instant(self, session: SourceSession, names: list[str]) -> None:

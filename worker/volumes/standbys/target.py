@@ -1,4 +1,4 @@
-"""The target of a standby: pulls the passes that the leader requests, keeps the images, and promotes the copy."""
+"""The target of a standby: pulls the syncs that the leader requests, keeps the images, and activates the copy."""
 
 import logging
 from collections.abc import Awaitable, Callable
@@ -10,17 +10,17 @@ from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_isolated
 from common.errors import ConflictError, SwarmdError, UnavailableError
 from common.model.standby import StandbyProgress
-from common.protocol.volume_messages import AssignedPromotion, AssignedStandby, MoveImage
+from common.protocol.volume_messages import AssignedActivation, AssignedStandby, MoveImage
 from worker.kernel.fs.reserve import Reserve
 from worker.volumes.attempt import log_failure
 from worker.volumes.peers.dialing import Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
-from worker.volumes.standbys.attempt import PassCancelledError, StandbyAttempt
+from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
 from worker.volumes.standbys.copy import StandbyCopy
-from worker.volumes.standbys.slots import PassSlots
+from worker.volumes.standbys.slots import SyncSlots
 
 CONNECTIONS_MAX: Final = 2
-"""For one pass. A source that has failed closes the first, and gives the reason on the second."""
+"""For one sync. A source that has failed closes the first, and gives the reason on the second."""
 BUSY_SECONDS: Final = 1.0
 """Until a busy source is asked again. No stream is held meanwhile."""
 RETRY_SECONDS: Final = 10.0
@@ -35,7 +35,7 @@ class StandbyTarget(StandbyAttempt):
     """This node's part as the target of one standby."""
 
     def __init__(
-        self, assigned: AssignedStandby, deps: TargetDependencies, slots: PassSlots
+        self, assigned: AssignedStandby, deps: TargetDependencies, slots: SyncSlots
     ) -> None:
         super().__init__(assigned, StandbyProgress(), deps.volumes, deps.clock)
         self._deps, self._slots = deps, slots
@@ -61,7 +61,7 @@ class StandbyTarget(StandbyAttempt):
         assigned = self.assigned
         moves = [self._volumes.assigned.move_of(name) is None for name in assigned.volumes]
         installed = list(map(self._copy.is_installed, assigned.volumes))
-        return assigned.pass_id, assigned.promotion, assigned.source_id, moves, installed
+        return assigned.sync_id, assigned.activation, assigned.source_id, moves, installed
 
     def _differs_from(self, inputs: tuple[object, ...]) -> bool:
         return self._inputs() != inputs
@@ -69,14 +69,14 @@ class StandbyTarget(StandbyAttempt):
     async def _step(self) -> None:
         self._report(**await self._disk_state())
         self.is_loaded = True
-        pass_id, promotion = self.assigned.pass_id, self.assigned.promotion
+        sync_id, activation = self.assigned.sync_id, self.assigned.activation
         try:
-            if promotion is not None:
-                await self._once(promotion.id, partial(self._promote, promotion))
-            elif pass_id:
-                await self._once(pass_id, partial(self._run_pass, self.assigned))
-        except PassCancelledError:
-            return  # the next step follows at once, and may be an urgent promotion
+            if activation is not None:
+                await self._once(activation.id, partial(self._activate, activation))
+            elif sync_id:
+                await self._once(sync_id, partial(self._run_sync, self.assigned))
+        except SyncCancelledError:
+            return  # the next step follows at once, and may be an urgent activation
         try:
             await self._copy.tidy()
             await self._copy.recover()
@@ -84,7 +84,7 @@ class StandbyTarget(StandbyAttempt):
             self._report(**await self._disk_state())
 
     async def _disk_state(self) -> dict[str, object]:
-        """A standby that cannot be read cannot be promoted either."""
+        """A standby that cannot be read cannot be activated either."""
         try:
             found = await self._copy.generation(self.assigned.volumes)
         except SwarmdError as error:
@@ -93,31 +93,31 @@ class StandbyTarget(StandbyAttempt):
         return {"has_data": found is not None, "size_bytes": found.size_bytes if found else 0}
 
     async def _once(self, work_id: str, work: Callable[[], Awaitable[None]]) -> None:
-        """Runs a pass or a promotion that has not ended yet, and reports its outcome."""
+        """Runs a sync or an activation that has not ended yet, and reports its outcome."""
         if work_id == self.progress.ended_id:
             return
         failure: Exception | None = None
         try:
             await self._deps.settle()  # a failed move returns the trees
             await work()
-        except PassCancelledError:
+        except SyncCancelledError:
             raise
         except Exception as error:  # noqa: BLE001 - reported below
             failure = error
         self._report_end(work_id, failure, **await self._disk_state())
 
-    async def _promote(self, promotion: AssignedPromotion) -> None:
+    async def _activate(self, activation: AssignedActivation) -> None:
         async with Reserve(self._volumes.standbys.root.parent).room():
-            await self._copy.promote(promotion.keeps_as)
-        _log.info("promoted the standby of %s", ", ".join(promotion.keeps_as))
+            await self._copy.activate(activation.keeps_as)
+        _log.info("activated the standby of %s", ", ".join(activation.keeps_as))
 
-    # ----------------------------------------------------------------------------------- passes
+    # ----------------------------------------------------------------------------------- syncs
 
-    async def _run_pass(self, requested: AssignedStandby) -> None:
+    async def _run_sync(self, requested: AssignedStandby) -> None:
         def is_requested() -> bool:
             now = self.assigned
-            return (now.pass_id, now.source_id, now.promotion) == (
-                requested.pass_id,
+            return (now.sync_id, now.source_id, now.activation) == (
+                requested.sync_id,
                 requested.source_id,
                 None,
             )
@@ -130,10 +130,10 @@ class StandbyTarget(StandbyAttempt):
         while True:
             await self._copy.recover()
             found = await self._copy.generation(requested.volumes)
-            if found is not None and found.pass_id == requested.pass_id:
+            if found is not None and found.sync_id == requested.sync_id:
                 return
             request = Request(
-                move_id=requested.id, pass_id=requested.pass_id, is_first=found is None
+                move_id=requested.id, sync_id=requested.sync_id, is_first=found is None
             )
             try:
                 if not await run_isolated(self._connect(request)):
@@ -144,7 +144,7 @@ class StandbyTarget(StandbyAttempt):
                     raise UnavailableError(f"the source node is not reachable: {error}") from error
 
     async def _connect(self, request: Request) -> bool:
-        """Receives the pass; False if the source is busy."""
+        """Receives the sync; False if the source is busy."""
         await self._volumes.changed.until(lambda: self._slots.has_room(is_first=request.is_first))
         with (
             self._slots.taken(is_first=request.is_first),
@@ -157,7 +157,7 @@ class StandbyTarget(StandbyAttempt):
             if status.is_busy:
                 return False
             status.check_records(self.assigned.volumes)
-            await self._copy.receive(stream, request.pass_id, status.records)
+            await self._copy.receive(stream, request.sync_id, status.records)
         return True
 
     # ----------------------------------------------------------------------------------- images
@@ -182,7 +182,7 @@ class StandbyTarget(StandbyAttempt):
             return ""
         try:
             await run_isolated(self._deps.pull(image))
-        except Exception as error:  # noqa: BLE001 - passes continue without the image
+        except Exception as error:  # noqa: BLE001 - syncs continue without the image
             return log_failure(f"the pull of {image.image} for a standby", error)
         pulled.add(image.image)
         return ""

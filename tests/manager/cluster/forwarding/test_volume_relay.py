@@ -1,4 +1,4 @@
-"""The leader relays volume streams only for the target of an active move or pass."""
+"""The leader relays volume streams only for the target of an active move or sync."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -12,8 +12,8 @@ from manager.cluster.forwarding.volume_relay import STREAMS_PER_SOURCE_MAX, Volu
 
 MOVE = VolumeMove(id="m1", volumes=("db",), source_id="a", target_id="b")
 MOVES = {"m1": MOVE, "m2": replace(MOVE, id="m2", phase=MovePhase.DONE)}
-STANDBY = Standby(id="s1", volumes=(), source_id="a", target_id="b", pass_id="p")
-STATE = SimpleNamespace(moves=MOVES, standbys={"s1": STANDBY, "s2": replace(STANDBY, pass_id="")})
+STANDBY = Standby(id="s1", volumes=(), source_id="a", target_id="b", sync_id="p")
+STATE = SimpleNamespace(moves=MOVES, standbys={"s1": STANDBY, "s2": replace(STANDBY, sync_id="")})
 
 
 class Leader:
@@ -49,7 +49,7 @@ async def test_the_streams_of_a_source_are_limited():
     assert set(leader.asked) == {("a", "request", "m1")}
 
 
-async def test_the_target_of_a_standby_reaches_its_source_during_a_pass():
+async def test_the_target_of_a_standby_reaches_its_source_during_a_sync():
     leader = Leader()
     await leader.relay.open("b", "s1")
     assert leader.asked == [("a", "request", "s1")]

@@ -89,7 +89,7 @@ async def test_a_service_with_a_standby_does_not_start_empty(cause):
         assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
 
 
-async def test_nor_does_it_start_empty_before_the_first_pass():
+async def test_nor_does_it_start_empty_before_the_first_sync():
     async with site(others=()) as one:
         await one.lose(removes=True)
         await one.join("w2")
@@ -108,7 +108,7 @@ async def test_a_directory_that_disappears_is_recovered_from_the_standby():
         assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
 
 
-async def test_a_promotion_continues_after_its_node_was_down():
+async def test_an_activation_continues_after_its_node_was_down():
     async with site() as one:
         await one.lose()
         await one.start()
@@ -312,11 +312,11 @@ async def test_a_state_that_was_rolled_back_is_no_fence():
 
 async def test_a_failover_that_has_failed_is_retried():
     async with site(FAILOVER) as one:
-        one.agents.promotion_error = "I/O error"
+        one.agents.activation_error = "I/O error"
         await one.lose()
         await one.advance(55)
         assert "will be retried: w2: I/O error" in one.reasons()["failover-waiting"]
-        one.agents.promotion_error = ""
+        one.agents.activation_error = ""
         await one.advance(20)
         assert one.rows() == {"1@w2": OLD}
 
@@ -398,9 +398,9 @@ async def test_a_standby_that_is_older_than_the_accepted_loss_is_no_failover():
         assert list(one.reasons()) == ["failover-impossible"]
 
 
-async def test_status_names_a_node_that_is_avoided_after_failed_passes():
+async def test_status_names_a_node_that_is_avoided_after_failed_syncs():
     async with site(others=("w2", "w3")) as one:
         one.agents.unreachable.add(one.ids["w2"])
         await one.advance(300)
         await one.lose("w3")
-        assert "passes to w2 have failed" in one.reasons()["standby-missing"]
+        assert "syncs to w2 have failed" in one.reasons()["standby-missing"]

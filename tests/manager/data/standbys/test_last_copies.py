@@ -153,7 +153,7 @@ async def test_the_order_to_delete_a_standby_waits_for_its_node(is_removed):
         await one.lose("w2")
         await one.world.change_spec("db", labels={})
         await one.advance(100)
-        assert [each.is_discarded for each in one.state.standbys.values()] == [True]
+        assert [each.is_deleting for each in one.state.standbys.values()] == [True]
         assert one.reasons() == {}
         if is_removed:
             await one.world.remove_node(one.ids["w2"])
@@ -186,7 +186,7 @@ async def test_a_node_that_was_away_deletes_what_a_failover_has_continued():
         assert len(one.agents.stored[one.ids["w2"]]) == 1
 
 
-async def test_a_first_pass_that_was_never_reported_outlasts_an_empty_recovery():
+async def test_a_first_sync_that_was_never_reported_outlasts_an_empty_recovery():
     async with site({}) as one:
         await one.world.change_spec("db", labels=STANDBY)
         while not one.agents.stored[one.ids["w2"]]:

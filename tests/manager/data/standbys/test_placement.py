@@ -43,7 +43,7 @@ async def test_asking_for_a_standby_restarts_no_task():
 
 
 @pytest.mark.parametrize("error", ["", "the freeze has expired"])
-async def test_long_freezes_extend_the_interval_also_if_passes_fail(error):
+async def test_long_freezes_extend_the_interval_also_if_syncs_fail(error):
     async with site(FAILOVER, ("w2", "w3")) as one:
         one.agents.frozen_seconds, one.agents.source_error = 3.0, error
         await one.advance(2700)
@@ -235,12 +235,12 @@ async def test_only_the_target_gets_the_image():
 
 
 @pytest.mark.parametrize("host", ["w1", "w2", "w3"])
-async def test_no_report_makes_a_standby_newer_than_its_last_pass(host):
+async def test_no_report_makes_a_standby_newer_than_its_last_sync(host):
     async with site(others=("w2", "w3")) as one:
         one.agents.send_seconds = 1000
         await one.advance(60)
         (standby,) = one.state.standbys.values()
-        ended_id = "x" * 10**6 if host == "w2" else standby.pass_id
+        ended_id = "x" * 10**6 if host == "w2" else standby.sync_id
         report = StandbyProgress(ended_id=ended_id, has_data=True, frozen_seconds=float("nan"))
         updates = standby_updates(one.state, one.ids[host], {standby.id: report, "other": report})
         assert len(updates) == (host != "w3")

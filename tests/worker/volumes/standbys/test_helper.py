@@ -1,4 +1,4 @@
-"""The file work of a pass, in one process: crashes at every step, full disks, missed writes and hostile peers."""
+"""The file work of a sync, in one process: crashes at every step, full disks, missed writes and hostile peers."""
 
 import errno
 import io
@@ -35,7 +35,7 @@ from worker.volumes.standbys.helper.messages import (
     Round,
     TreeDigest,
 )
-from worker.volumes.standbys.helper.sending import PassSender
+from worker.volumes.standbys.helper.sending import SyncSender
 from worker.volumes.standbys.helper.trees import Trees, open_indexes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer import sender, writer
@@ -71,19 +71,19 @@ class Pair:
     @contextmanager
     def sender(self, connection):
         with ExitStack() as cleanup:
-            source = PassSender(
+            source = SyncSender(
                 Peer(connection, "target"), self.volumes, self.path / "index", cleanup
             )
             source.begin()
             yield source
 
-    def receive(self, connection, pass_id="new"):
+    def receive(self, connection, sync_id="new"):
         trees = dict.fromkeys(NAMES, TreeRecord(labels={}))
         with self._trees() as found, closing_fd(os.open(self.path, os.O_RDONLY)) as disk:
-            receiver = receiving.PassReceiver(
+            receiver = receiving.SyncReceiver(
                 Peer(connection, "source"), found, SpaceGuard(disk), self.on_caught_up
             )
-            receiver.run(Generation(pass_id=pass_id, started_at=0.0, trees=trees))
+            receiver.run(Generation(sync_id=sync_id, started_at=0.0, trees=trees))
 
     @contextmanager
     def _trees(self):
@@ -91,15 +91,15 @@ class Pair:
             yield Trees(self.directory, indexes)
 
     def recover(self):
-        """Returns the pass that the target has."""
+        """Returns the sync that the target has."""
         with self._trees() as trees:
             replay(trees)
         generation = self.directory.generation()
-        return generation and generation.pass_id
+        return generation and generation.sync_id
 
     @contextmanager
     def connected(self):
-        """Yields the source of a pass, and commits it."""
+        """Yields the source of a sync, and commits it."""
 
         def receive(end):
             with end:
@@ -116,16 +116,16 @@ class Pair:
                 source.commit()
             received.result()
 
-    def run_pass(self, before_freeze=lambda: None):
+    def run_sync(self, before_freeze=lambda: None):
         with self.connected() as source:
             source.copy()
             before_freeze()
             source.spool()
 
-    def record_pass(self, before_freeze):
-        """Returns what the source sends in a pass; ``rewind`` returns the target to its state before."""
+    def record_sync(self, before_freeze):
+        """Returns what the source sends in a sync; ``rewind`` returns the target to its state before."""
         subprocess.run(["cp", "-a", self.directory.path, self.path / "saved"], check=True)
-        self.run_pass(before_freeze)
+        self.run_sync(before_freeze)
         return bytes(self.sent)
 
     def rewind(self):
@@ -203,11 +203,11 @@ def settle(pair, monkeypatch):
     return run
 
 
-def awkward_pass(pair):
-    """Returns the old state and a pass whose first round cannot be replayed after its second."""
+def awkward_sync(pair):
+    """Returns the old state and a sync whose first round cannot be replayed after its second."""
     (pair.db / "large").write_bytes(os.urandom(40_000))
     (pair.db / "kind").mkdir()
-    pair.run_pass()
+    pair.run_sync()
     old = pair.original()
     overwrite(pair.db / "large", b"changed" * 100)
     (pair.db / "kind/link").hardlink_to(pair.db / "large")
@@ -218,19 +218,19 @@ def awkward_pass(pair):
         (pair.db / "kind").symlink_to("large")
         (pair.volumes["wal"] / "log").write_text("entry")
 
-    return old, pair.record_pass(second_round)
+    return old, pair.record_sync(second_round)
 
 
-def random_pass(pair, rng):
+def random_sync(pair, rng):
     def change():
         for _ in range(25):
             mutate(pair.volumes[rng.choice(NAMES)], rng)
 
     change()
-    pair.run_pass(change)
+    pair.run_sync(change)
     old = pair.original()
     change()
-    return old, pair.record_pass(change)
+    return old, pair.record_sync(change)
 
 
 @pytest.mark.parametrize("seed", range(20 if IS_EXHAUSTIVE else 1))
@@ -238,7 +238,7 @@ def random_pass(pair, rng):
     "error", [CrashedError(), OSError(errno.ENOSPC, "full")], ids=["crash", "full"]
 )
 def test_a_failure_at_any_step_of_the_target_leaves_one_generation(pair, error, seed):
-    old, sent = random_pass(pair, random.Random(seed)) if seed else awkward_pass(pair)
+    old, sent = random_sync(pair, random.Random(seed)) if seed else awkward_sync(pair)
     states, outcomes, is_done = {"old": old, "new": pair.original()}, [], False
     while not is_done:
         pair.rewind()
@@ -253,7 +253,7 @@ def test_a_failure_at_any_step_of_the_target_leaves_one_generation(pair, error, 
 
 
 def test_a_source_that_dies_at_any_point_changes_nothing(pair):
-    old, sent = awkward_pass(pair)
+    old, sent = awkward_sync(pair)
     pair.rewind()
     end = 0
     while end < len(sent):
@@ -264,7 +264,7 @@ def test_a_source_that_dies_at_any_point_changes_nothing(pair):
 
 
 def test_whatever_a_step_relies_on_is_synced_before_it(pair, monkeypatch):
-    _, sent = awkward_pass(pair)
+    _, sent = awkward_sync(pair)
     pair.rewind()
     directory, unsynced, synced, rounds = pair.directory, set(), set(), []
 
@@ -306,7 +306,7 @@ def test_whatever_a_step_relies_on_is_synced_before_it(pair, monkeypatch):
 
 
 @pytest.mark.parametrize("seed", range(200 if IS_EXHAUSTIVE else 3))
-def test_random_changes_survive_lost_indexes_and_failed_passes(pair, settle, seed):
+def test_random_changes_survive_lost_indexes_and_failed_syncs(pair, settle, seed):
     rng = random.Random(seed)
 
     def change():
@@ -321,19 +321,19 @@ def test_random_changes_survive_lost_indexes_and_failed_passes(pair, settle, see
                 raise CrashedError
         change()
         settle()
-        pair.run_pass(change)
+        pair.run_sync(change)
         assert pair.copy() == pair.original()
         if rng.random() < 0.5:
             shutil.rmtree(rng.choice((pair.path, pair.target)) / "index")
 
 
 def test_every_kind_of_file_passes_through_the_journal(pair):
-    pair.run_pass()
-    pair.run_pass(lambda: fill_with_every_kind(pair.db))
+    pair.run_sync()
+    pair.run_sync(lambda: fill_with_every_kind(pair.db))
     assert pair.copy() == pair.original()
 
 
-def test_a_first_pass_resumes_and_a_failed_one_keeps_the_index(pair):
+def test_a_first_sync_resumes_and_a_failed_one_keeps_the_index(pair):
     (pair.db / "large").write_bytes(os.urandom(2_000_000))
     for expected in (None, "old"):
         with suppress(CrashedError), pair.connected() as source:
@@ -341,18 +341,18 @@ def test_a_first_pass_resumes_and_a_failed_one_keeps_the_index(pair):
             raise CrashedError
         assert pair.recover() == expected
         overwrite(pair.db / "large", os.urandom(8))
-        pair.run_pass()
+        pair.run_sync()
         assert len(pair.sent) < 20_000
     assert b"IndexEnd" not in pair.answered
 
 
 def test_writes_are_compressed_on_the_network_and_in_the_journal(pair, monkeypatch):
     (pair.db / "table").write_bytes(b"first" * 400_000)
-    pair.run_pass()
+    pair.run_sync()
     assert (len(pair.sent) < 20_000, pair.copy()) == (True, pair.original())
     monkeypatch.setattr(receiving, "replay", lambda *_: None)
     overwrite(pair.db / "table", b"later" * 400_000)
-    pair.run_pass()
+    pair.run_sync()
     assert sum(one.stat().st_size for one in pair.directory.journal.glob("round-*")) < 20_000
     assert (pair.directory.journal / "reserve").stat().st_size > 2_000_000
     assert (pair.recover(), pair.copy()) == ("old", pair.original())
@@ -360,8 +360,8 @@ def test_writes_are_compressed_on_the_network_and_in_the_journal(pair, monkeypat
 
 @pytest.fixture
 def disk_waits(pair, monkeypatch):
-    """The target's waits for its disk. The next pass has eight times ``PACED_BYTES`` to write."""
-    pair.run_pass()
+    """The target's waits for its disk. The next sync has eight times ``PACED_BYTES`` to write."""
+    pair.run_sync()
     (pair.db / "table").write_bytes(b"x" * 8 * writer.PACED_BYTES)
     waits = []
     monkeypatch.setattr(writer, "write_back", waits.append)
@@ -372,7 +372,7 @@ def disk_waits(pair, monkeypatch):
 def test_a_replay_is_paced_for_a_limited_time(pair, disk_waits, monkeypatch, latency, expected):
     watch = SimpleNamespace(read=lambda: 5000 + latency * len(disk_waits))
     monkeypatch.setattr(journal, "Stopwatch", lambda: watch)
-    pair.run_pass()
+    pair.run_sync()
     assert (len(disk_waits), pair.copy()) == (expected, pair.original())
 
 
@@ -386,7 +386,7 @@ def test_the_replay_of_a_move_is_not_paced(pair, disk_waits):
 
 def test_the_replay_of_a_recovery_is_not_paced(pair, disk_waits, monkeypatch):
     monkeypatch.setattr(receiving, "replay", lambda *_: None)
-    pair.run_pass()
+    pair.run_sync()
     pair.recover()
     assert (disk_waits, pair.copy()) == ([], pair.original())
 
@@ -416,7 +416,7 @@ def test_a_write_to_a_dirty_page_of_a_mapping_is_not_missed(pair, settle):
     with (pair.db / "mapped").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapping:
         mapping[0] = 1
         settle()
-        pair.run_pass(lambda: mapping.write(b"\2"))
+        pair.run_sync(lambda: mapping.write(b"\2"))
     assert pair.copy() == pair.original()
 
 
@@ -436,9 +436,9 @@ def test_the_frozen_round_uses_no_network_and_keeps_a_reserve(pair, monkeypatch)
 
 @pytest.mark.parametrize("damage", [lambda path: path.write_bytes(b""), os.unlink])
 def test_a_damaged_journal_invalidates_the_standby(pair, monkeypatch, damage):
-    pair.run_pass()
+    pair.run_sync()
     monkeypatch.setattr(receiving, "replay", lambda *_: None)
-    pair.run_pass((pair.db / "file").touch)
+    pair.run_sync((pair.db / "file").touch)
     damage(max(pair.directory.journal.glob("round-*")))
     with pytest.raises(SwarmdError, match="is damaged"):
         pair.recover()
@@ -478,9 +478,9 @@ SOURCES = {
 
 
 @pytest.mark.parametrize("case", SOURCES)
-def test_an_invalid_pass_is_refused_before_the_commit(pair, case):
+def test_an_invalid_sync_is_refused_before_the_commit(pair, case):
     sent, message = SOURCES[case]
-    pair.run_pass()
+    pair.run_sync()
     with pytest.raises(SwarmdError, match=message):
         pair.receive(scripted(*OPENING, *sent))
     assert pair.recover() == "old"
@@ -488,7 +488,7 @@ def test_an_invalid_pass_is_refused_before_the_commit(pair, case):
 
 @pytest.mark.parametrize("case", hostile.CASES)
 def test_a_hostile_journal_changes_nothing_outside(pair, case):
-    pair.run_pass()
+    pair.run_sync()
     (outside := pair.directory.tree("db").with_name("outside")).mkdir()
     (outside / "file").write_text("host")
     before, changes = describe(outside), [wire.Enter(wire.ROOT), *hostile.CASES[case][0]]

@@ -22,11 +22,11 @@ def fill(pair, names):
     for name in names:
         (pair.db / name).write_bytes(os.urandom(SIZE))
     os.utime(pair.db, (1, 1))  # the next change must not fall into the same tick of the clock
-    pair.run_pass()
+    pair.run_sync()
 
 
 def check_crashes(pair, sent):
-    """The target crashes at each step of the pass."""
+    """The target crashes at each step of the sync."""
     pair.rewind()
     states = {"old": pair.copy(), "new": pair.original()}
     for step in count():
@@ -43,14 +43,14 @@ def check_crashes(pair, sent):
 def test_only_the_changes_of_a_renamed_file_are_sent(pair, name):
     fill(pair, "m")
     helper.overwrite((pair.db / "m").rename(pair.db / name), b"changed")
-    pair.run_pass()
+    pair.run_sync()
     assert (len(pair.sent) < SIZE / 2, pair.copy()) == (True, pair.original())
 
 
 def test_a_new_hard_link_is_no_rename(pair):
     fill(pair, "a")
     (pair.db / "b").hardlink_to(pair.db / "a")
-    pair.run_pass()
+    pair.run_sync()
     assert (len(pair.sent) < SIZE / 2, pair.copy()) == (True, pair.original())
 
 
@@ -59,7 +59,7 @@ def test_files_beyond_the_limit_are_sent_again(pair, monkeypatch):
     fill(pair, "ab")
     for name in "ab":
         (pair.db / name).rename(pair.db / f"{name}.1")
-    pair.run_pass()
+    pair.run_sync()
     assert (len(pair.sent) // SIZE, pair.copy()) == (1, pair.original())
 
 
@@ -78,7 +78,7 @@ def test_the_replay_of_a_rename_can_be_repeated(pair, monkeypatch, is_reused, is
         return found
 
     monkeypatch.setattr(sender, "find_renames", find)
-    sent = pair.record_pass(lambda: None)
+    sent = pair.record_sync(lambda: None)
     assert sent.count(b"Rename") == 1
     check_crashes(pair, sent)
 
@@ -99,9 +99,9 @@ def test_random_renames_and_links_survive_a_crash_at_any_step(pair, seed):
                 rng.choice(changes)(*(pair.db / name for name in rng.sample("abcdefgh", 2)))
 
     fill(pair, "bdf")
-    pair.run_pass(change)
+    pair.run_sync(change)
     change()
-    check_crashes(pair, pair.record_pass(change))
+    check_crashes(pair, pair.record_sync(change))
 
 
 @pytest.mark.parametrize("names", [(b"../out", b"a"), (b"in", b"../../wal"), (b"in", b"..")])

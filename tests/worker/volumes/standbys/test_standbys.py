@@ -15,7 +15,7 @@ from common.model.standby import StandbyProgress
 from common.model.volume import MovePhase, TransferStage
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import (
-    AssignedPromotion,
+    AssignedActivation,
     AssignedStandby,
     AssignedVolume,
     MoveImage,
@@ -61,19 +61,19 @@ class Leader:
         await eventually(lambda: node.standby("s1") and node.standby("s1").ended_id == work_id)
         return node.standby("s1")
 
-    async def run_pass(self, *others, **fields):
-        self.assign(*others, pass_id=f"p{next(self._numbers)}", **fields)
-        return await self.ended(self.standby.pass_id)
+    async def run_sync(self, *others, **fields):
+        self.assign(*others, sync_id=f"p{next(self._numbers)}", **fields)
+        return await self.ended(self.standby.sync_id)
 
-    async def promote(self, *others, **keeps_as):
-        promotion = AssignedPromotion(
+    async def activate(self, *others, **keeps_as):
+        activation = AssignedActivation(
             id=f"r{next(self._numbers)}", keeps_as=dict.fromkeys(NAMES, "") | keeps_as
         )
-        self.assign(*others, pass_id="", promotion=promotion)
-        return await self.ended(promotion.id)
+        self.assign(*others, sync_id="", activation=activation)
+        return await self.ended(activation.id)
 
     async def move_until_installed(self):
-        self.assign(move(MovePhase.COPYING), pass_id="")
+        self.assign(move(MovePhase.COPYING), sync_id="")
         await reaches(self.b, TransferStage.COPIED)
         self.write("final")
         self.assign(move(MovePhase.SYNCING))
@@ -93,13 +93,13 @@ async def swarm(directory, *, has_standby=True, rate=1):
         Path(a.volumes.path("db"), "large").write_bytes(os.urandom(LARGE_BYTES))
         leader = Leader(a, b, c)
         if has_standby:
-            assert (await leader.run_pass()).error == ""
+            assert (await leader.run_sync()).error == ""
         yield leader
 
 
 @pytest.fixture(autouse=True)
 def _nothing_settles(monkeypatch):
-    """On a slow machine the files would otherwise become old enough for a pass without a freeze."""
+    """On a slow machine the files would otherwise become old enough for a sync without a freeze."""
     run = SourceSession.run
 
     async def never_exact(session, step):
@@ -119,7 +119,7 @@ def sent(monkeypatch):
     return sizes
 
 
-async def test_a_pass_copies_the_instant_of_the_freeze_and_a_promotion_installs_it(tmp_path):
+async def test_a_sync_copies_the_instant_of_the_freeze_and_an_activation_installs_it(tmp_path):
     async with swarm(tmp_path) as leader:
         a, b = leader.a, leader.b
         for name in NAMES:
@@ -130,21 +130,21 @@ async def test_a_pass_copies_the_instant_of_the_freeze_and_a_promotion_installs_
             lambda: leader.write("late"),
         )
 
-        copied = await leader.run_pass(source_address="")
+        copied = await leader.run_sync(source_address="")
         assert copied == StandbyProgress(ended_id="p2", has_data=True, size_bytes=LARGE_BYTES + 6)
         assert await leader.ended("p2", a) == StandbyProgress(
             ended_id="p2", frozen_seconds=FakeFreezer.SECONDS
         )
         assert leader.directory.path.parent.stat().st_mode & 0o777 == 0o700
 
-        assert await leader.promote(db="db-old") == replace(copied, ended_id="r3")
+        assert await leader.activate(db="db-old") == replace(copied, ended_id="r3")
         assert [b.inventory()[name].restore_id for name in NAMES] == ["s1", "s1"]
         assert [b.read(name) for name in (*NAMES, "db-old")] == ["two", "two", "stale"]
         assert b.volumes.get("db").labels == LABELS
 
         b.write("wal", "in use")
         await b.restart()
-        assert await leader.promote(db="db-old") == replace(copied, ended_id="r4")
+        assert await leader.activate(db="db-old") == replace(copied, ended_id="r4")
         assert b.read("wal") == "in use"
 
 
@@ -158,12 +158,12 @@ async def test_neither_a_restart_nor_a_new_source_sends_everything_again(tmp_pat
         assert (await leader.ended("p1")).has_data
         assert sent == []
         leader.write("two")
-        assert (await leader.run_pass()).error == ""
+        assert (await leader.run_sync()).error == ""
 
         leader.write("three")
         for name in NAMES:
             shutil.copytree(tmp_path / "a/volumes" / name, tmp_path / "c/volumes" / name)
-        assert (await leader.run_pass(source_id="c", source_address="c")).error == ""
+        assert (await leader.run_sync(source_id="c", source_address="c")).error == ""
         assert leader.copied() == {"three"}
         assert sum(sent) < LARGE_BYTES / 20
 
@@ -176,7 +176,7 @@ async def test_a_broken_freeze_commits_nothing_and_is_not_repeated(tmp_path):
         leader.write("two")
         leader.a.freezer.after = interrupt
 
-        target, source = await leader.run_pass(), await leader.ended("p2", leader.a)
+        target, source = await leader.run_sync(), await leader.ended("p2", leader.a)
 
         assert (target.error, target.has_data) == (
             "on the source node: the freeze ended early",
@@ -190,60 +190,60 @@ async def test_a_broken_freeze_commits_nothing_and_is_not_repeated(tmp_path):
         await eventually(lambda: not leader.directory.incoming.exists())
 
 
-async def test_a_promotion_cancels_the_pass_and_checks_all_volumes_first(tmp_path):
+async def test_an_activation_cancels_the_sync_and_checks_all_volumes_first(tmp_path):
     async with swarm(tmp_path) as leader:
         a, b = leader.a, leader.b
         await b.run_container("standalone", "wal", is_task=False)
         leader.write("two")
         a.freezer.gate.clear()
-        leader.assign(pass_id="slow")
+        leader.assign(sync_id="slow")
         await eventually(lambda: a.freezer.count == 2)
 
-        refused = await leader.promote()
+        refused = await leader.activate()
         assert (refused.error, refused.has_data) == ("volume wal is in use - [standalone]", True)
         assert b.volumes.find("db") is None
         assert (await leader.ended("slow", a)).frozen_seconds == FakeFreezer.SECONDS
 
         await b.volumes.end("standalone")
-        assert (await leader.promote()).error == ""
+        assert (await leader.activate()).error == ""
         assert list(map(b.read, NAMES)) == ["one", "one"]
 
 
 async def test_the_source_refuses_other_data(tmp_path):
     async with swarm(tmp_path, has_standby=False) as leader:
         stale = AssignedVolume(name="db", stale="it was moved")
-        assert "is stale" in (await leader.run_pass(stale)).error
+        assert "is stale" in (await leader.run_sync(stale)).error
         await leader.a.volumes.remove("db")
-        assert "does not exist" in (await leader.run_pass()).error
+        assert "does not exist" in (await leader.run_sync()).error
         await leader.a.volumes.create("db")
-        assert "was replaced" in (await leader.run_pass()).error
+        assert "was replaced" in (await leader.run_sync()).error
         await leader.a.stop()
-        assert "not reachable" in (await leader.run_pass()).error
-        assert "no complete copy" in (await leader.promote()).error
+        assert "not reachable" in (await leader.run_sync()).error
+        assert "no complete copy" in (await leader.activate()).error
 
 
-async def test_only_the_target_gets_a_pass_and_only_the_requested_one(tmp_path):
+async def test_only_the_target_gets_a_sync_and_only_the_requested_one(tmp_path):
     async def ask(node, **fields):
         with closing(await node.direct("a", "a")) as stream:
             await send(stream, Request(move_id="s1", **fields))
             return (await receive(stream, SourceStatus)).error
 
     async with swarm(tmp_path, rate=50) as leader:
-        assert await ask(leader.b, pass_id="p1")
-        leader.a.assign(replace(leader.standby, pass_id="p2"))
-        assert "no active move" in await ask(leader.c, pass_id="p2")
+        assert await ask(leader.b, sync_id="p1")
+        leader.a.assign(replace(leader.standby, sync_id="p2"))
+        assert "no active move" in await ask(leader.c, sync_id="p2")
         assert "no active move" in await ask(leader.b, volume="db")
-        assert "not requested" in await ask(leader.b, pass_id="p3")
+        assert "not requested" in await ask(leader.b, sync_id="p3")
         assert leader.a.freezer.count == 1
 
 
 async def test_a_target_waits_for_a_busy_source(tmp_path, monkeypatch):
-    monkeypatch.setattr(slots, "FIRST_PASSES_MAX", 1)
+    monkeypatch.setattr(slots, "FIRST_SYNCS_MAX", 1)
     async with swarm(tmp_path, has_standby=False, rate=20) as leader:
         sending = leader.a.sync.standbys._sending
         with sending.taken(is_first=True):
             assert sending.has_room(is_first=False)
-            leader.assign(pass_id="p1")
+            leader.assign(sync_id="p1")
             await eventually(lambda: len(leader.b.streams) > 2)
         assert (await leader.ended("p1")).has_data
 
@@ -252,9 +252,9 @@ async def test_a_damaged_standby_is_reported_and_repaired(tmp_path, sent):
     async with swarm(tmp_path) as leader:
         sent.clear()
         (leader.directory.tree("db") / "file").write_text("bad")
-        damaged = await leader.run_pass()
+        damaged = await leader.run_sync()
         assert ("is damaged" in damaged.error, damaged.has_data) == (True, False)
-        assert (await leader.run_pass()).has_data
+        assert (await leader.run_sync()).has_data
         assert leader.copied() == {"one"}
         assert sum(sent) < LARGE_BYTES / 20
 
@@ -274,7 +274,7 @@ async def test_a_move_sends_the_difference_and_returns_the_standby_if_it_fails(
         assert (await leader.ended("")).has_data
 
         if outcome is MovePhase.FAILED:
-            assert (await leader.promote(move(outcome))).error == ""
+            assert (await leader.activate(move(outcome))).error == ""
             assert all(
                 one.has_data
                 for report in b.sent

@@ -1,1 +1,1 @@
-"""The helper process that does the file work of one pass of a standby."""
+"""The helper process that does the file work of one sync of a standby."""

@@ -1,4 +1,4 @@
-"""Compresses the writes of a pass for the network, the spool and the journal.
+"""Compresses the writes of a sync for the network, the spool and the journal.
 
 Database pages shrink to a fraction, and compressing a byte costs less than relaying it through both daemons.
 """

@@ -1,4 +1,4 @@
-"""The helper process of one pass: ``main.py send|receive|replay INDEX_DIRECTORY``.
+"""The helper process of one sync: ``main.py send|receive|replay INDEX_DIRECTORY``.
 
 The daemon sends the job as a line of JSON. It then sends the source one line for each step, which that answers. The
 other roles answer once they are done. See ``transfer.process`` for the sockets and errors.
@@ -21,8 +21,8 @@ from common.system.files import make_directory
 from worker.volumes.standby_directory import Generation, StandbyDirectory
 from worker.volumes.standbys.helper.journal import apply_journal, replay
 from worker.volumes.standbys.helper.messages import Peer
-from worker.volumes.standbys.helper.receiving import PassReceiver
-from worker.volumes.standbys.helper.sending import PassSender
+from worker.volumes.standbys.helper.receiving import SyncReceiver
+from worker.volumes.standbys.helper.sending import SyncSender
 from worker.volumes.standbys.helper.trees import Trees, open_indexes
 from worker.volumes.transfer.inodes import DIRECTORY
 from worker.volumes.transfer.process import CONTROL, run_helper, say
@@ -33,7 +33,7 @@ Lines = Iterator[dict[str, Any]]
 
 def _send(lines: Lines, scratch: Path, connection: socket.socket) -> None:
     with ExitStack() as cleanup:
-        sender = PassSender(Peer(connection, "target"), next(lines)["paths"], scratch, cleanup)
+        sender = SyncSender(Peer(connection, "target"), next(lines)["paths"], scratch, cleanup)
         for line in lines:
             say(result=getattr(sender, line["step"])())
 
@@ -45,7 +45,7 @@ def _receive(lines: Lines, scratch: Path, connection: socket.socket) -> None:
     for path in (directory.path.parent, directory.path):
         make_directory(path)
     with open_indexes(scratch, draft.trees) as indexes:
-        PassReceiver(
+        SyncReceiver(
             Peer(connection, "source"),
             Trees(directory, indexes),
             SpaceGuard(os.open(directory.path, DIRECTORY)),

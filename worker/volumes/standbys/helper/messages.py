@@ -1,4 +1,4 @@
-"""The wire format of a pass, in the frames of ``transfer.messages``.
+"""The wire format of a sync, in the frames of ``transfer.messages``.
 
 For each volume in the order of their names, the target sends its ``TreeDigest`` and the source answers with that of its
 index. If they differ, the target sends its own index and an ``IndexEnd``. Then the source sends rounds, each a

@@ -1,4 +1,4 @@
-"""The file work of the target: receives one pass from an untrusted source."""
+"""The file work of the target: receives one sync from an untrusted source."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -21,13 +21,13 @@ from worker.volumes.transfer.space import SpaceGuard
 from worker.volumes.transfer.writer import TreeWriter
 
 ROUNDS_MAX: Final = 16
-"""Of one volume in one pass."""
+"""Of one volume in one sync."""
 PACED_SECONDS_MAX: Final = 10.0
 """Of a replay. On a disk with high latency, pacing all of it would make the standby late."""
 
 
-class PassReceiver:
-    """One pass. Only that of a move has ``on_caught_up``."""
+class SyncReceiver:
+    """One sync. Only that of a move has ``on_caught_up``."""
 
     def __init__(
         self,
@@ -43,7 +43,7 @@ class PassReceiver:
         self._paced_seconds = 0.0 if on_caught_up else PACED_SECONDS_MAX
 
     def run(self, draft: Generation) -> None:
-        """Makes the pass the standby's generation, durably; ``draft`` lacks its digests and size.
+        """Makes the sync the standby's generation, durably; ``draft`` lacks its digests and size.
 
         Raises:
             SwarmdError: the source is faulty, the connection was lost, the disk is full, or the standby is damaged.
@@ -66,7 +66,7 @@ class PassReceiver:
         replay(self._trees, self._paced_seconds)
 
     def _build(self, draft: Generation) -> None:
-        """There is no generation to protect, so it writes in place, and continues where an earlier pass ended."""
+        """There is no generation to protect, so it writes in place, and continues where an earlier sync ended."""
         for name in draft.trees:
             self._directory.tree(name).mkdir(parents=True, exist_ok=True)
             self._trees.scan(name, self._heartbeat)

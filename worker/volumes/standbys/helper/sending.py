@@ -20,8 +20,8 @@ from worker.volumes.transfer.space import SpaceGuard
 _PIECE_BYTES: Final = 256 * 1024
 
 
-class PassSender:
-    """One pass over the volumes at ``paths``. Each step raises as ``Sender.run_pass`` does."""
+class SyncSender:
+    """One sync over the volumes at ``paths``. Each step raises as ``Sender.run_pass`` does."""
 
     def __init__(
         self, target: Peer, paths: Mapping[str, str], scratch: Path, cleanup: ExitStack
@@ -80,7 +80,7 @@ class PassSender:
         self._run_round(is_final=True)
 
     def commit(self) -> None:
-        """Sends the spool, and completes the pass. Until the target confirms it, the stored indexes are unchanged."""
+        """Sends the spool, and completes the sync. Until the target confirms it, the stored indexes are unchanged."""
         if self._spool is not None:
             self._spool.seek(0)
             while data := self._spool.read(_PIECE_BYTES):

@@ -1,4 +1,4 @@
-"""A promotion can be repeated after a crash at any step, and never installs the data that it has replaced."""
+"""An activation can be repeated after a crash at any step, and never installs the data that it has replaced."""
 
 from contextlib import suppress
 from itertools import count
@@ -23,7 +23,7 @@ async def standby_beside_old_volumes(root):
         directory.tree(name).mkdir(parents=True)
         write(directory.tree(name), "file", b"new")
     trees = dict.fromkeys(NAMES, TreeRecord(labels={}))
-    directory.record.write_bytes(encode(Generation(pass_id="p", started_at=0.0, trees=trees)))
+    directory.record.write_bytes(encode(Generation(sync_id="p", started_at=0.0, trees=trees)))
     return StandbyCopy("s1", volumes, SystemClock())
 
 
@@ -32,12 +32,12 @@ async def test_a_crash_at_any_step(tmp_path):
         root, is_done = tmp_path / str(step), False
         copy = await standby_beside_old_volumes(root)
         with suppress(CrashedError), failing_from(step, CrashedError()):
-            await copy.promote(KEEPS_AS)
+            await copy.activate(KEEPS_AS)
             is_done = True
 
         volumes = await volumes_in(root)
         copy = StandbyCopy("s1", volumes, SystemClock())
-        await copy.promote(KEEPS_AS)
+        await copy.activate(KEEPS_AS)
 
         found = {one.name: content(volumes.path(one.name)) for one in volumes.all()}
         assert found == {"db": ["new"], "wal": ["new"], "db-old": ["old"]}

@@ -1,4 +1,4 @@
-"""When a standby gets its next pass, and what the end of one changes."""
+"""When a standby gets its next sync, and what the end of one changes."""
 
 from dataclasses import replace
 from typing import Final
@@ -22,30 +22,30 @@ from manager.volumes.standbys import (
 )
 
 FROZEN_SHARE_MAX: Final = 0.01
-"""The share of the time for which passes may freeze a service."""
-PASS_SECONDS_MAX: Final = 12 * 3600.0
-"""Agents end a pass that stalls much earlier."""
+"""The share of the time for which syncs may freeze a service."""
+SYNC_SECONDS_MAX: Final = 12 * 3600.0
+"""Agents end a sync that stalls much earlier."""
 RETRY_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 60.0
 
 
 def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Decision:
-    """Ends the pass in progress, or requests the next one."""
+    """Ends the sync in progress, or requests the next one."""
     group = _copyable_group(state, standby)
     interval = None if group is None else wanted_interval(group)
-    if standby.pass_id:
+    if standby.sync_id:
         if (ended := _ended(state, standby, now)) is not None:
             return _write(ended)
         if interval is None:
-            return _write(replace(standby, pass_id="", ended_at=now))
-        return Decision(look_again_at=standby.started_at + PASS_SECONDS_MAX)
+            return _write(replace(standby, sync_id="", ended_at=now))
+        return Decision(look_again_at=standby.started_at + SYNC_SECONDS_MAX)
     if group is None or interval is None or not _are_connected(state, standby):
         return Decision()
     due = max(_due_at(standby, interval), standby.started_at + shortest_interval(state, group))
     # A start in the future means that the clock was set back.
     if standby.started_at <= now < due:
         return Decision(look_again_at=due)
-    return _write(replace(standby, pass_id=new_id(), started_at=now))
+    return _write(replace(standby, sync_id=new_id(), started_at=now))
 
 
 def usual_freeze_seconds(state: State, group: VolumeGroup) -> float:
@@ -57,7 +57,7 @@ def shortest_interval(state: State, group: VolumeGroup) -> float:
     """The interval that keeps freezes within ``FROZEN_SHARE_MAX``.
 
     Each freeze lengthens the next ``FREEZES_KEPT`` intervals equally. If it lengthened only one, a single slow freeze
-    would leave the standby without a pass for a hundred times as long.
+    would leave the standby without a sync for a hundred times as long.
     """
     return sum(map(sum, _freezes(state, group))) / FREEZES_KEPT / FROZEN_SHARE_MAX
 
@@ -95,18 +95,18 @@ def _due_at(standby: Standby, interval: float) -> float:
 
 
 def _ended(state: State, standby: Standby, now: float) -> Standby | None:
-    """The standby after its pass; None while that is in progress."""
+    """The standby after its sync; None while that is in progress."""
     source, target = standby.source, standby.target
-    after = replace(standby, pass_id="", ended_at=now)
-    if target.ended_id == standby.pass_id and target.has_data and not target.error:
+    after = replace(standby, sync_id="", ended_at=now)
+    if target.ended_id == standby.sync_id and target.has_data and not target.error:
         return replace(after, data_at=standby.started_at, failures=0, error="")
-    if source.ended_id == standby.pass_id and source.error:
+    if source.ended_id == standby.sync_id and source.error:
         error = f"{name_of_node(state, standby.source_id)}: {source.error}"
-    elif target.ended_id == standby.pass_id:
+    elif target.ended_id == standby.sync_id:
         error = f"{name_of_node(state, standby.target_id)}: {target.error or 'it has no data'}"
-    elif now >= standby.started_at + PASS_SECONDS_MAX:
+    elif now >= standby.started_at + SYNC_SECONDS_MAX:
         error = "it timed out"
     else:
         return None
-    failed_ids = (*standby.failed_ids, standby.pass_id)[-FAILURES_MAX:]
+    failed_ids = (*standby.failed_ids, standby.sync_id)[-FAILURES_MAX:]
     return replace(after, failures=standby.failures + 1, error=error, failed_ids=failed_ids)
