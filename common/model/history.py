@@ -8,7 +8,7 @@ from typing import Final
 from common.model.fields import Timestamp
 
 REPLACED_MAX: Final = 16
-"""Entries in ``Lineage.replaced``; the latest are kept."""
+"""Entries in ``HistoryNote.replaced``; the latest are kept."""
 
 
 class Origin(StrEnum):
@@ -40,7 +40,7 @@ class History:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Lineage:
+class HistoryNote:
     """What a node remembers about a copy, for managers whose state is rolled back."""
 
     created_at: Timestamp
@@ -50,9 +50,13 @@ class Lineage:
     """When other copies of the volume became stale, by an opaque key."""
 
 
-def merge_lineage(
-    remembered: Lineage | None, assigned: Lineage | None, created_at: Timestamp, *, is_stale: bool
-) -> Lineage | None:
+def merge_history_note(
+    remembered: HistoryNote | None,
+    assigned: HistoryNote | None,
+    created_at: Timestamp,
+    *,
+    is_stale: bool,
+) -> HistoryNote | None:
     """What a node remembers about its volume of that creation time after an assignment.
 
     ``is_stale``: a record that is not outdated calls the copy stale, so it no longer replaces any other.
@@ -63,7 +67,7 @@ def merge_lineage(
     entries = sorted((at, key) for one in known for key, at in one.replaced.items())
     times = {key: at for at, key in entries}
     latest = sorted(times, key=lambda key: (times[key], key))[-REPLACED_MAX:]
-    return Lineage(
+    return HistoryNote(
         created_at=created_at,
         history=max((one.history for one in known), key=lambda history: history.began_at),
         replaced={} if is_stale else {key: times[key] for key in latest},

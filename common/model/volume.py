@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from common.model.fields import Timestamp
-from common.model.history import History, Lineage
+from common.model.history import History, HistoryNote
 from common.model.meta import Stored
 
 
@@ -87,7 +87,7 @@ class VolumeFacts:
     restore_id: str = ""
     """The restore or standby that it came from. This and the next field become its history, and are not stored."""
     is_imported: bool = False
-    lineage: Lineage | None = None
+    history_note: HistoryNote | None = None
     """Stored only if it has something that the swarm's state has lost."""
 
 

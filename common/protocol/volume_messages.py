@@ -11,7 +11,7 @@ from typing import Final
 from common.encoding.codec import tagged
 from common.model.backup import PartDump, PartPhase, PartProgress
 from common.model.fields import Seconds, Timestamp
-from common.model.history import Lineage
+from common.model.history import HistoryNote
 from common.model.restore import AssignedRestore, RestoreProgress
 from common.model.standby import StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, VolumeFacts
@@ -68,12 +68,12 @@ class AssignedVolume:
     """``VolumeFacts.is_outdated`` of the record: it stays set until the user chooses a copy."""
     is_unconfirmed: bool = False
     """``VolumeFacts.is_unconfirmed`` of the record: unless the volume exists, it is missing."""
-    lineage: Lineage | None = None
+    history_note: HistoryNote | None = None
     """The agent merges it with what it remembers, and reports the result."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Sleeper:
+class SleepingService:
     """A sleeping service. What it uses on the node is in use, and so are the anonymous volumes of its slots."""
 
     service_id: str
@@ -165,7 +165,7 @@ class VolumeAssignments:
     parts: tuple[AssignedPart, ...] = ()
     restores: tuple[AssignedRestore, ...] = ()
     standbys: tuple[AssignedStandby, ...] = ()
-    sleepers: tuple[Sleeper, ...] = ()
+    sleeping_services: tuple[SleepingService, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -26,7 +26,7 @@ def at_terminal(host: Host, *words: str) -> Typist:
 
 
 @pytest.fixture
-def sleeper(shared_host: Host) -> Iterator[str]:
+def idle_container(shared_host: Host) -> Iterator[str]:
     """A container that runs, and is gone after the test."""
     words = ("run", "-d", "--name", "sleeper", "hello:1", "/bin/busybox", "sleep", "1000")
     shared_host.ctl(*words)
@@ -56,8 +56,8 @@ def test_a_shell_at_a_terminal(shared_host: Host) -> None:
     assert "shell" not in shared_host.ctl("ps", "-a").stdout
 
 
-def test_exec_at_a_terminal(shared_host: Host, sleeper: str) -> None:
-    with at_terminal(shared_host, "exec", "-it", sleeper, "/bin/busybox", "sh") as shell:
+def test_exec_at_a_terminal(shared_host: Host, idle_container: str) -> None:
+    with at_terminal(shared_host, "exec", "-it", idle_container, "/bin/busybox", "sh") as shell:
         shell.sees(b"# ")
         shell.type(SHOW_SIZE)
         shell.sees(b"<24 80>")
@@ -138,53 +138,57 @@ def test_an_image_that_cannot_be_had_is_told(shared_host: Host) -> None:
     assert f"No such image: {image}:latest" in done.stderr
 
 
-def test_pipes_carry_everything_both_ways(shared_host: Host, sleeper: str) -> None:
+def test_pipes_carry_everything_both_ways(shared_host: Host, idle_container: str) -> None:
     text = "x" * 79 + "\n"
-    for words in (("run", "-i", "--rm", "hello:1"), ("exec", "-i", sleeper)):
+    for words in (("run", "-i", "--rm", "hello:1"), ("exec", "-i", idle_container)):
         done = shared_host.ctl(*words, "/bin/busybox", "cat", text=text * 20_000)
         assert done.stdout == text * 20_000, words
     done = shared_host.ctl(
-        "exec", sleeper, *SHELL[1:], "-c", "echo out; echo err >&2; exit 7", check=False
+        "exec", idle_container, *SHELL[1:], "-c", "echo out; echo err >&2; exit 7", check=False
     )
     assert (done.stdout, done.stderr, done.returncode) == ("out\n", "err\n", 7)
 
 
-def test_copies_files_both_ways(shared_host: Host, sleeper: str, tmp_path: Path) -> None:
+def test_copies_files_both_ways(shared_host: Host, idle_container: str, tmp_path: Path) -> None:
     tree = tmp_path / "tree"
     (tree / "below").mkdir(parents=True)
     (tree / "below" / "file").write_bytes(os.urandom(300_000))
     (tree / "link").symlink_to("below/file")
     (tree / "below" / "file").chmod(0o640)
-    shared_host.ctl("cp", str(tree), f"{sleeper}:/tmp")
-    shared_host.ctl("cp", f"{tree}/.", f"{sleeper}:/tmp/other")
-    shared_host.ctl("cp", str(tree / "below" / "file"), f"{sleeper}:/tmp/renamed")
+    shared_host.ctl("cp", str(tree), f"{idle_container}:/tmp")
+    shared_host.ctl("cp", f"{tree}/.", f"{idle_container}:/tmp/other")
+    shared_host.ctl("cp", str(tree / "below" / "file"), f"{idle_container}:/tmp/renamed")
     for source, target in (("/tmp/tree", "one"), ("/tmp/other", "two")):
-        shared_host.ctl("cp", f"{sleeper}:{source}", str(tmp_path / target))
+        shared_host.ctl("cp", f"{idle_container}:{source}", str(tmp_path / target))
         got = tmp_path / target
         assert (got / "below" / "file").read_bytes() == (tree / "below" / "file").read_bytes()
         assert (got / "below" / "file").stat().st_mode & 0o7777 == 0o640
         assert (got / "link").readlink() == Path("below/file")
-    shared_host.ctl("cp", f"{sleeper}:/tmp/renamed", str(tmp_path))
+    shared_host.ctl("cp", f"{idle_container}:/tmp/renamed", str(tmp_path))
     assert (tmp_path / "renamed").stat().st_size == 300_000
     with (tmp_path / "all.tar").open("wb") as file:
         subprocess.run(
-            command(shared_host, "cp", f"{sleeper}:/tmp/tree", "-"),
+            command(shared_host, "cp", f"{idle_container}:/tmp/tree", "-"),
             cwd=REPOSITORY, stdout=file, check=True, env=environment(COMPILED),
         )  # fmt: skip
     with tarfile.open(tmp_path / "all.tar") as archive:
         assert "tree/below/file" in archive.getnames()
-    done = shared_host.ctl("cp", f"{sleeper}:/nowhere", str(tmp_path), check=False)
+    done = shared_host.ctl("cp", f"{idle_container}:/nowhere", str(tmp_path), check=False)
     assert (done.returncode, "/nowhere" in done.stderr) == (1, True)
 
 
-def test_what_containers_use(shared_host: Host, sleeper: str) -> None:
-    shown = shared_host.ctl("stats", "--no-stream", "--format", "{{.Name}} {{.PIDs}}", sleeper)
+def test_what_containers_use(shared_host: Host, idle_container: str) -> None:
+    shown = shared_host.ctl(
+        "stats", "--no-stream", "--format", "{{.Name}} {{.PIDs}}", idle_container
+    )
     assert shown.stdout in ("sleeper 1\n", "sleeper 2\n")  # the second one is of its healthcheck
-    assert "/bin/busybox sleep 1000" in shared_host.ctl("top", sleeper).stdout
+    assert "/bin/busybox sleep 1000" in shared_host.ctl("top", idle_container).stdout
 
 
-def test_stats_streams_to_a_terminal_until_interrupted(shared_host: Host, sleeper: str) -> None:
-    with at_terminal(shared_host, "stats", "--format", "table {{.Name}}", sleeper) as stats:
+def test_stats_streams_to_a_terminal_until_interrupted(
+    shared_host: Host, idle_container: str
+) -> None:
+    with at_terminal(shared_host, "stats", "--format", "table {{.Name}}", idle_container) as stats:
         stats.sees(b"sleeper")
         stats.type(b"\x03")
         assert stats.ended() == 130

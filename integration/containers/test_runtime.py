@@ -396,10 +396,8 @@ async def test_kill_takes_every_process_in_any_session(world: World) -> None:
 @under("", "crun")
 async def test_a_cgroup_parent_holds_the_group(world: World) -> None:
     """Below the daemon's own; a client that comes later finds it, too."""
-    sleeper = world.bundle(
-        "a", "sleep", "77", cgroup_parent="/ci/linux", limits=CgroupLimits(pids=9)
-    )
-    pid = await world.client.start(sleeper)
+    idle = world.bundle("a", "sleep", "77", cgroup_parent="/ci/linux", limits=CgroupLimits(pids=9))
+    pid = await world.client.start(idle)
     assert f"{world.parent}/ci/linux/a\n" in Path(f"/proc/{pid}/cgroup").read_text()
     assert (await world.client.usage("a")).pids_limit == 9
     result = await world.client.exec(

@@ -78,9 +78,9 @@ def route_warnings(service: Service) -> Iterator[str]:
     if not plain_routes(service.spec.labels):
         return
     mode = service.spec.mode
-    is_single = isinstance(mode, Replicated) and awake_replicas(service) == 1
+    has_one_replica = isinstance(mode, Replicated) and awake_replicas(service) == 1
     queues_requests = sleep_after_seconds(service.spec) is not None
-    if is_single and not queues_requests and update_order(service) is UpdateOrder.STOP_FIRST:
+    if has_one_replica and not queues_requests and update_order(service) is UpdateOrder.STOP_FIRST:
         yield (
             f"service {service.spec.name} has one replica and the update order stop-first, so its routes "
             "answer with 503 during an update: if two tasks can run at once, use start-first or two replicas"

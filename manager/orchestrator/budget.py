@@ -285,8 +285,8 @@ class _Budget:
         """Cancels a successor, or stops the task that it replaces."""
         old, new, view = slot_rollout.incumbent, slot_rollout.successor, self._view
         if new is None:
-            is_void = old.move_to and slot_rollout.slot.wanted and not _can_move(old, view)
-            return Decision(changes=clear_move(old)) if is_void else _NOTHING
+            is_obsolete = old.move_to and slot_rollout.slot.wanted and not _can_move(old, view)
+            return Decision(changes=clear_move(old)) if is_obsolete else _NOTHING
         is_canary = self._is_canary_phase and reason_beside(new, old, view) is UPDATE
         if is_canary and self._takes_room(new):
             return Decision(changes=stop((new,), view))

@@ -212,7 +212,7 @@ def split_steady(
 
     Tasks that are being removed belong to no slot.
     """
-    single: dict[Key, Task] = {}
+    alone: dict[Key, Task] = {}
     several: dict[Key, list[Task]] = {}
     for task in tasks:
         if task.desired_state >= REMOVE:
@@ -220,15 +220,15 @@ def split_steady(
         key = key_of(task)
         if key in several:
             several[key].append(task)
-        elif key in single:
-            several[key] = [single.pop(key), task]
+        elif key in alone:
+            several[key] = [alone.pop(key), task]
         else:
-            single[key] = task
+            alone[key] = task
     version = current_revision(view.service).version
-    unsteady = [key for key, task in single.items() if not _is_steady(task, view, version)]
+    unsteady = [key for key, task in alone.items() if not _is_steady(task, view, version)]
     for key in unsteady:
-        several[key] = [single.pop(key)]
-    return single, several
+        several[key] = [alone.pop(key)]
+    return alone, several
 
 
 def _is_steady(task: Task, view: ServiceView, version: int) -> bool:

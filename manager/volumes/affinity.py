@@ -22,13 +22,13 @@ from manager.volumes.claims import (
     is_missing,
     is_node_lost,
     is_replaced_while_down,
-    is_single,
-    is_void,
     live_users,
     mounted_volume,
     single_writers,
     suits,
     tasks_of_users,
+    wants_one_copy,
+    was_never_created,
     why_unusable,
 )
 from manager.volumes.groups import can_meet
@@ -75,12 +75,12 @@ def affinity_of_claim(
         host = host_of(state, claimed)
         waits = f"volume {volume.name} is on node {host}, which was given up: run `swarmctl node recover {host}`"
         return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=waits)
-    if has_options(claimed) or is_abandoned(state, claimed) or is_void(state, claimed):
+    if has_options(claimed) or is_abandoned(state, claimed) or was_never_created(state, claimed):
         return None
     unusable = why_unusable(state.nodes[claimed.node_id])
     if unusable == DOWN and is_replaced_while_down(service) and not must_wait:
         return None
-    if not is_single(service, volume) and _is_crowded_out(state, task, claimed):
+    if not wants_one_copy(service, volume) and _is_crowded_out(state, task, claimed):
         return None
     if unusable and not volume.writes and (others := _other_copies(state, service, claimed)):
         return Affinity(name=volume.name, bond=Bond.FOUND, copies=others)
@@ -123,8 +123,8 @@ def affinity_without_claim(
     current = [copy for copy in copies if not copy.stale and not is_abandoned(state, copy)]
     if is_replaced_while_down(service):
         current = [copy for copy in current if why_unusable(state.nodes[copy.node_id]) != DOWN]
-    if is_single(service, volume):
-        return _SingleSlot(state, service, spec, volume, free).affinity(current)
+    if wants_one_copy(service, volume):
+        return _OneCopySlot(state, service, spec, volume, free).affinity(current)
     # Replicas spread, but fill the nodes that already have data first.
     own = (copy for copy in state.volumes.of_service(service.spec.name) if copy.name == name)
     external = _nodes(filter(has_options, current))
@@ -132,7 +132,7 @@ def affinity_without_claim(
 
 
 @dataclass(frozen=True, slots=True)
-class _SingleSlot:
+class _OneCopySlot:
     """A slot without a claim that wants the one right copy of a volume."""
 
     state: State
@@ -145,7 +145,7 @@ class _SingleSlot:
         """Its own data from another slot comes first, then data that it shares, then any other."""
         state = self.state
         local = [copy for copy in current if not has_options(copy)]
-        claimed = [copy for copy in local if copy.users and not is_void(state, copy)]
+        claimed = [copy for copy in local if copy.users and not was_never_created(state, copy)]
         own = [copy for copy in claimed if _is_used_by(copy, self.service)]
         if len(own) == 1:
             return replace(self.free, bond=Bond.CLAIMED, copies=(own[0],))
@@ -161,14 +161,16 @@ class _SingleSlot:
     def _shared(
         self, claimed: Sequence[VolumeCopy], filled: Sequence[VolumeCopy]
     ) -> list[VolumeCopy]:
-        """The copies of other single services. A reader has taken any copy, so a writer does not rely on it."""
+        """The copies of other one-copy services. A reader has taken any copy, so a writer does not rely on it."""
         found = [
-            copy for copy in claimed if any(one.is_single for one in live_users(self.state, copy))
+            copy
+            for copy in claimed
+            if any(one.wants_one_copy for one in live_users(self.state, copy))
         ]
         written = [
             copy
             for copy in found
-            if any(one.is_single and one.volume.writes for one in live_users(self.state, copy))
+            if any(one.wants_one_copy and one.volume.writes for one in live_users(self.state, copy))
         ]
         is_in_doubt = any(copy not in found for copy in filled) and self._has_single_writer()
         return written or ([] if is_in_doubt else found)
@@ -230,14 +232,14 @@ def _is_spread(state: State, service: Service, name: str) -> bool:
     """Whether another service gives each of its nodes a copy, so that no copy is the only right one."""
     for other in state.volumes.services_mounting(name):
         volume = mounted_volume(other, name)
-        if other.id != service.id and (volume is None or not is_single(other, volume)):
+        if other.id != service.id and (volume is None or not wants_one_copy(other, volume)):
             return True
     return False
 
 
 def _other_copies(state: State, service: Service, claimed: VolumeCopy) -> tuple[VolumeCopy, ...]:
     """The copies that a reader can use while its own is unavailable; none if a writer shares its own."""
-    if any(user.volume.writes and user.is_single for user in live_users(state, claimed)):
+    if any(user.volume.writes and user.wants_one_copy for user in live_users(state, claimed)):
         return ()
     return tuple(
         copy

@@ -29,9 +29,12 @@ from manager.volumes.claims import (
     live_users,
     tasks_mounting,
 )
-from manager.volumes.lineage import assigned_lineage
+from manager.volumes.history_notes import assigned_history_note
 from manager.volumes.needs import copies_with_changed_needs, needs_of
-from manager.volumes.sleepers import nodes_of_changed_sleeper, sleepers_on
+from manager.volumes.sleeping_services import (
+    nodes_of_changed_sleeping_service,
+    sleeping_services_on,
+)
 from manager.volumes.standbys import source_copies
 
 SERVICES_MAX = 8
@@ -39,7 +42,7 @@ SERVICES_MAX = 8
 
 
 def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
-    """The volumes of a node that services or rollbacks need or that are stale, its moves and its sleepers."""
+    """The volumes of a node that services or rollbacks need or that are stale, its moves and its sleeping services."""
     volumes = (_volume(state, copy) for copy in state.volumes.on_node(node_id))
     moves = state.volumes.moves_of_node(node_id)
     return VolumeAssignments(
@@ -49,7 +52,7 @@ def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
             for move in moves
             if move.is_active or move.target_id == node_id
         ),
-        sleepers=sleepers_on(state, node_id),
+        sleeping_services=sleeping_services_on(state, node_id),
     )
 
 
@@ -103,7 +106,7 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
             return () if is_progress else (move.source_id, move.target_id)
         case Service() | Release():
             copies = copies_with_changed_needs(state, changed)
-            return {copy.node_id for copy in copies} | nodes_of_changed_sleeper(changed)
+            return {copy.node_id for copy in copies} | nodes_of_changed_sleeping_service(changed)
         case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
             return list(state.nodes)
         case _:
@@ -161,7 +164,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         restated_at=copy.restated_at or copy.created_at,
         is_outdated=is_outdated(copy),
         is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,
-        lineage=assigned_lineage(state, copy) if services or stale else None,
+        history_note=assigned_history_note(state, copy) if services or stale else None,
     )
 
 

@@ -38,7 +38,7 @@ class LiveUser:
     service: Service
     slot: int
     volume: NamedVolume
-    is_dormant: bool
+    is_scaled_away: bool
     """The service was scaled down to one replica, and a lower slot has the copy that it uses."""
 
     @property
@@ -47,9 +47,9 @@ class LiveUser:
         return VolumeUser(service=self.service.spec.name, slot=self.slot)
 
     @property
-    def is_single(self) -> bool:
+    def wants_one_copy(self) -> bool:
         """Whether this is the one copy that the service wants."""
-        return is_single(self.service, self.volume) and not self.is_dormant
+        return wants_one_copy(self.service, self.volume) and not self.is_scaled_away
 
 
 def tracks_volumes(state: State) -> bool:
@@ -62,7 +62,7 @@ def follows_volumes(service: Service) -> bool:
     return not is_per_node(service.spec.mode) and is_pinned(service.spec.labels)
 
 
-def is_single(service: Service, volume: NamedVolume) -> bool:
+def wants_one_copy(service: Service, volume: NamedVolume) -> bool:
     """Whether the service wants one copy of the volume, and not one on each node of its replicas."""
     mode = service.spec.mode
     count = most_replicas(service.spec)
@@ -114,11 +114,13 @@ def live_users(state: State, copy: VolumeCopy) -> Iterator[LiveUser]:
         service = state.service_named(user.service)
         volume = None if service is None else _followed(service, user.slot, copy.name)
         if service is not None and volume is not None:
-            may_be_dormant = user.slot > 1 and not volume.is_per_slot and is_single(service, volume)
-            if may_be_dormant and service.id not in first_slots:
+            may_be_scaled_away = (
+                user.slot > 1 and not volume.is_per_slot and wants_one_copy(service, volume)
+            )
+            if may_be_scaled_away and service.id not in first_slots:
                 first_slots[service.id] = min(claimed_slots(state, service, copy.name))
-            is_dormant = may_be_dormant and user.slot > first_slots[service.id]
-            yield LiveUser(service, user.slot, volume, is_dormant)
+            is_scaled_away = may_be_scaled_away and user.slot > first_slots[service.id]
+            yield LiveUser(service, user.slot, volume, is_scaled_away)
 
 
 def _followed(service: Service, slot: int, name: str) -> NamedVolume | None:
@@ -141,15 +143,15 @@ def single_writers(state: State, name: str) -> Iterator[Service]:
     """The services that write to a volume and want one copy of it."""
     for service in state.volumes.services_mounting(name):
         volume = mounted_volume(service, name)
-        if volume is not None and volume.writes and is_single(service, volume):
+        if volume is not None and volume.writes and wants_one_copy(service, volume):
             yield service
 
 
-def single_slots(state: State, name: str) -> Iterator[tuple[Service, VolumeUser]]:
+def one_copy_slots(state: State, name: str) -> Iterator[tuple[Service, VolumeUser]]:
     """The slots that want one copy of the volume, with or without a claim."""
     for service in state.volumes.services_mounting(name):
         own_slot, volume = slot_of_volume(service, name), mounted_volume(service, name)
-        if volume and is_single(service, volume):
+        if volume and wants_one_copy(service, volume):
             tasks = () if own_slot else state.tasks_of_service(service.id)
             for number in sorted({user_of(task, volume).slot for task in tasks} or {own_slot or 1}):
                 yield service, VolumeUser(service=service.spec.name, slot=number)
@@ -184,7 +186,7 @@ def has_had_container(task: Task) -> bool:
     return is_prepared or bool(task.running_at) or status.container_status is not None
 
 
-def is_void(state: State, copy: VolumeCopy) -> bool:
+def was_never_created(state: State, copy: VolumeCopy) -> bool:
     """Whether the volume was claimed but never created, and no task is about to create it."""
     if copy.is_created:
         return False

@@ -168,8 +168,8 @@ def _chosen_history(copy: VolumeCopy, replaced: VolumeCopy | None, now: float) -
     own = history_of(copy)
     if own is None:
         return branched(copy, replaced, 0.0, now)
-    lineage = copy.facts.lineage if copy.facts else None
-    if copy.stale and lineage and max(lineage.replaced.values()) > copy.stale.since:
+    history_note = copy.facts.history_note if copy.facts else None
+    if copy.stale and history_note and max(history_note.replaced.values()) > copy.stale.since:
         return own  # it became current again, in a change that a rollback has lost
     if copy.stale or is_outdated(copy):
         # Without the time at which it became stale, only its start is certain.

@@ -34,7 +34,7 @@ from manager.volumes.histories import (
     saved_at,
     stale_data_at,
 )
-from manager.volumes.lineage import rolled_back_at
+from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
 from manager.volumes.node_volumes import node_volumes
 

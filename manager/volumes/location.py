@@ -24,16 +24,16 @@ from manager.volumes.claims import (
     is_missing,
     is_outdated,
     is_replaced_while_down,
-    is_single,
-    is_void,
     pinned_volumes,
     shares_claim,
     suits,
     user_of,
+    wants_one_copy,
+    was_never_created,
     why_unusable,
 )
 from manager.volumes.groups import can_meet, group_of, services_of_groups, suits_all
-from manager.volumes.lineage import successor_of
+from manager.volumes.history_notes import successor_of
 from manager.volumes.locks import lock_of_move, moving_text
 from manager.volumes.move_checks import unsuitable_target, why_cannot_leave, why_cannot_take_volumes
 from manager.volumes.needed_features import features_to_store
@@ -157,7 +157,7 @@ def _claim(state: State, service: Service, task: Task, volume: NamedVolume) -> C
     abandons = (
         previous is not None
         and is_abandoned(state, previous)
-        and not is_void(state, previous)
+        and not was_never_created(state, previous)
         and not is_replaced_while_down(service)
     )
     return ClaimVolume(
@@ -380,10 +380,14 @@ def _neighbours(state: State, service: Service, slot: int) -> Iterator[Service]:
     while queue and len(seen) < NEIGHBOURS_MAX:
         present = queue.pop()
         for volume in volumes_of_service(present, slot):
-            if not (volume.is_pinned and is_single(present, volume)) or volume.options_digest:
+            if not (volume.is_pinned and wants_one_copy(present, volume)) or volume.options_digest:
                 continue
             for other in state.volumes.services_mounting(volume.name):
-                if other.id not in seen and follows_volumes(other) and is_single(other, volume):
+                if (
+                    other.id not in seen
+                    and follows_volumes(other)
+                    and wants_one_copy(other, volume)
+                ):
                     seen.add(other.id)
                     queue.append(other)
                     yield other

@@ -83,7 +83,7 @@ class CopyLoop:
                 copies = (state.volumes.copy(one.name, node_id) for one in volumes_of_task(task))
                 return [copy.id for copy in copies if copy is not None and not copy.is_created]
             case VolumeCopy() as copy if changed.new is not None:
-                remembers = copy.facts is not None and copy.facts.lineage is not None
+                remembers = copy.facts is not None and copy.facts.history_note is not None
                 volumes = state.volumes
                 others = volumes.named(copy.name) if remembers else volumes.on_same_host(copy)
                 return [copy.id, *(other.id for other in others)]

@@ -16,7 +16,7 @@ from manager.volumes.claims import (
     is_outdated,
     live_users,
     name_of_node,
-    single_slots,
+    one_copy_slots,
 )
 from manager.volumes.histories import history_id
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
@@ -48,7 +48,7 @@ def loss_of(state: State, inventory: Inventory, copy: VolumeCopy) -> Loss | None
         return None
     users = slots_of(state, copy)
     live = tuple(live_users(state, replace(copy, users=users)))
-    if all(user.is_dormant for user in live):
+    if all(user.is_scaled_away for user in live):
         return None
     sources = inventory.of(copy.name).sources(history_id(copy))
     # Readers, and services that have asked to run on whichever copy is there, lack nothing without a source.
@@ -67,12 +67,12 @@ def unrecovered(state: State, inventory: Inventory, node_id: str) -> list[Loss]:
 def slots_of(state: State, copy: VolumeCopy) -> tuple[VolumeUser, ...]:
     """The slots that have claimed the copy, have had to leave it, or would share it with those."""
     known = (*copy.users, *copy.former_users)
-    single = [slot for _, slot in single_slots(state, copy.name)]
+    one_copy = [slot for _, slot in one_copy_slots(state, copy.name)]
     if not known and copy.stale:  # release 0.2.0 did not record who abandoned it
-        return tuple(single)
+        return tuple(one_copy)
     if not known and not (has_data(copy) and needs_of_copy(state, copy)):
         return ()
-    claims = {slot: state.volumes.claimed(copy.name, slot) for slot in (*known, *single)}
+    claims = {slot: state.volumes.claimed(copy.name, slot) for slot in (*known, *one_copy)}
     shared = [None, *(claims[slot] for slot in known)]
     return tuple(slot for slot, claimed in claims.items() if claimed in shared)
 

@@ -177,7 +177,7 @@ def _successor_of_unused(state: State, copy: VolumeCopy) -> str:
         return ""
     for other in state.volumes.named(copy.name):
         history = history_of(other)
-        writers = (one.is_single and one.volume.writes for one in live_users(state, other))
+        writers = (one.wants_one_copy and one.volume.writes for one in live_users(state, other))
         if history and history.parent_id == key and any(writers):
             return host_of(state, other)
     return ""

@@ -4,10 +4,10 @@ from common.model.history import History
 from common.model.node import Node
 from common.model.volume import VolumeFacts
 from manager.store.state import State
-from manager.volumes.claims import is_single
+from manager.volumes.claims import wants_one_copy
 from manager.volumes.histories import history_of
+from manager.volumes.history_notes import remembered_history, rolled_back_at
 from manager.volumes.inventory import Inventory
-from manager.volumes.lineage import remembered_history, rolled_back_at
 from manager.volumes.needs import NeedKind, needs_of
 
 
@@ -43,5 +43,5 @@ def _replaces(state: State, name: str, current: History, old: History) -> bool:
         return True
     needs = (need for need in needs_of(state, name) if need.kind is NeedKind.SERVICE)
     return old.began_at < current.began_at and all(
-        need.follows and is_single(need.service, need.mount) for need in needs
+        need.follows and wants_one_copy(need.service, need.mount) for need in needs
     )

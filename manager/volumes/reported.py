@@ -8,7 +8,7 @@ from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts,
 from manager.store.state import State
 from manager.volumes.claims import is_left_by_move
 from manager.volumes.histories import history_of, records_histories, reported_history
-from manager.volumes.lineage import believed_lineage, later_history, with_outdated_mark
+from manager.volumes.history_notes import believed_history_note, later_history, with_outdated_mark
 from manager.volumes.rejoined import ended_history
 from manager.volumes.set_aside import is_standby_name, set_aside_at
 
@@ -29,7 +29,7 @@ def reported_copy(
         move_id="",
         restore_id="",
         is_imported=False,
-        lineage=believed_lineage(state, facts),
+        history_note=believed_history_note(state, facts),
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
     if copy.facts is not None and copy.facts.created_at != stored.created_at:

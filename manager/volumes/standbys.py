@@ -15,7 +15,7 @@ from manager.volumes.histories import history_id
 
 def wanted_interval(group: VolumeGroup) -> float | None:
     """The shortest interval that a user of the volumes has asked for; None if they need no standby."""
-    labels = (user.service.spec.labels for user in group.users if not user.is_dormant)
+    labels = (user.service.spec.labels for user in group.users if not user.is_scaled_away)
     return min(filter(None, map(standby_seconds, labels)), default=None)
 
 

@@ -13,13 +13,13 @@ from manager.volumes.claims import (
     is_missing,
     is_node_lost,
     is_outdated,
-    is_void,
     same_directory,
     tasks_of_users,
+    was_never_created,
 )
 from manager.volumes.histories import records_histories
+from manager.volumes.history_notes import with_outdated_mark
 from manager.volumes.inventory import Inventory
-from manager.volumes.lineage import with_outdated_mark
 from manager.volumes.locks import is_being_recovered
 from manager.volumes.losses import slots_of
 from manager.volumes.migrations import undone_marks
@@ -87,7 +87,7 @@ def _delete(copy: VolumeCopy) -> Delete:
 
 
 def _confirm_or_release(state: State, copy: VolumeCopy) -> Decision:
-    if is_void(state, copy):
+    if was_never_created(state, copy):
         return Decision(changes=(_delete(copy),))
     if any(map(has_had_container, tasks_of_users(state, copy))):
         return Decision(changes=(Update(object=changed(copy, is_created=True)),))

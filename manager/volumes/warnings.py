@@ -32,12 +32,12 @@ from manager.volumes.claims import (
     is_abandoned,
     is_node_lost,
     is_replaced_while_down,
-    is_single,
     live_users,
     pinned_volume,
     same_directory,
     single_writers,
     tracks_volumes,
+    wants_one_copy,
 )
 from manager.volumes.groups import suits_all
 from manager.volumes.histories import records_histories
@@ -165,7 +165,7 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
     is_local = not volume.options_digest and not any(map(has_options, copies))
     if not (is_local and follows_volumes(service) and volume.is_pinned):
         return
-    if is_single(service, volume):
+    if wants_one_copy(service, volume):
         yield from _about_lease(state, service, volume)
         yield from _about_sharing(state, service, volume)
         filled = sorted(host_of(state, copy) for copy in copies if has_data(copy))
@@ -180,7 +180,7 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
             f"has its own copy of volume {volume.name}: use shared storage, put {{{{.Task.Slot}}}} in "
             f"its name, or set the label {PIN}=false if it is a cache"
         )
-    if not is_single(service, volume) and (hosts := _excluded_hosts(state, service, copies)):
+    if not wants_one_copy(service, volume) and (hosts := _excluded_hosts(state, service, copies)):
         yield (
             f"volume {volume.name} has data on {and_more(hosts)}, which the constraints exclude: it "
             "stays there unless a replica takes it to a node without a copy"
@@ -229,7 +229,7 @@ def _about_sharing(state: State, service: Service, volume: NamedVolume) -> Itera
         if other.id == service.id:
             continue
         shared = pinned_volume(other, 1, volume.name)
-        if shared is None or not is_single(other, shared):
+        if shared is None or not wants_one_copy(other, shared):
             continue
         first, second = sorted((service.spec.name, other.spec.name))
         both = f"services {first} and {second} mount volume {volume.name}"

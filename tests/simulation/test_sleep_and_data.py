@@ -13,7 +13,7 @@ from common.model.placement import Placement
 from common.model.service import Replicated
 from common.model.task import TaskSpec, TaskState
 from common.protocol.load_messages import RequestsHeld
-from common.protocol.volume_messages import Sleeper
+from common.protocol.volume_messages import SleepingService
 from common.services.scaling import is_asleep
 from manager.api.events import events_of
 from manager.cluster.control_loop import run_together
@@ -53,13 +53,13 @@ async def database(
         yield web
 
 
-def sleepers(web: Traffic) -> dict[str, tuple[Sleeper, ...]]:
-    found = {one: volume_assignments(web.world.state, one).sleepers for one in NODES}
+def sleeping_services(web: Traffic) -> dict[str, tuple[SleepingService, ...]]:
+    found = {one: volume_assignments(web.world.state, one).sleeping_services for one in NODES}
     return {node_id: some for node_id, some in found.items() if some}
 
 
-def sleeper(*volumes: str, image: str = "db") -> tuple[Sleeper]:
-    return (Sleeper(service_id="web", name="web", image=image, volumes=volumes),)
+def sleeping_service(*volumes: str, image: str = "db") -> tuple[SleepingService]:
+    return (SleepingService(service_id="web", name="web", image=image, volumes=volumes),)
 
 
 async def wake(web: Traffic, router: str = "n2") -> list[str]:
@@ -73,13 +73,16 @@ async def wake(web: Traffic, router: str = "n2") -> list[str]:
 async def test_only_its_node_keeps_its_volume_and_image_until_it_has_a_container(mount):
     async with database(mount) as web:
         await web.run(4)
-        assert (web.world.state.tasks, sleepers(web)) == ({}, {"n1": sleeper("data")})
+        assert (web.world.state.tasks, sleeping_services(web)) == (
+            {},
+            {"n1": sleeping_service("data")},
+        )
         asleep = web.service
         await web.send("n2", RequestsHeld(service_ids=("web",)))
         woken = web.service
-        assert sleepers(web) == {"n1": sleeper("data")}
+        assert sleeping_services(web) == {"n1": sleeping_service("data")}
         assert await wake(web) == ["n1"]
-        assert sleepers(web) == {}
+        assert sleeping_services(web) == {}
         assert not [*events_of(Changed(old=woken, new=web.service), web.world.state)]
         for old, new, nodes in ((asleep, woken, set()), (woken, web.service, {"n1"})):
             assert set(affected_nodes(web.world.state, Changed(old=old, new=new))) == nodes
@@ -92,14 +95,14 @@ async def test_scaling_to_0_or_removing_the_label_ends_that(change):
     async with database() as web:
         await web.world.change_spec("web", **change)
         await web.run(6)
-        assert sleepers(web) == {}
+        assert sleeping_services(web) == {}
 
 
 @pytest.mark.parametrize("is_turned_off", [False, True])
 async def test_it_wakes_where_its_image_is(is_turned_off):
     async with database(ANONYMOUS, options={"backup": "false"}) as web:
         await web.run(4)
-        assert sleepers(web) == {"n1": sleeper()}
+        assert sleeping_services(web) == {"n1": sleeping_service()}
         await web.world.change_node("n2", availability=Availability.PAUSE)
         await web.world.create("other", service(3, name="other").spec)
         await web.run(2)
@@ -168,7 +171,10 @@ async def test_its_volume_moves_while_it_sleeps(is_drained, wakes_at_once):
         await web.run(30)
         if not wakes_at_once:
             assert is_asleep(web.service)
-            assert sleepers(web) == {"n1": sleeper(), "n2": sleeper("data", image="")}
+            assert sleeping_services(web) == {
+                "n1": sleeping_service(),
+                "n2": sleeping_service("data", image=""),
+            }
         assert await wake(web) == ["n2"]
         assert web.world.disks.of("n2")["data"].rows == ["row"]
 

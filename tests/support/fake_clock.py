@@ -15,7 +15,7 @@ async def settle(turns: int = TURNS) -> None:
 
 
 async def _settle_until_idle() -> None:
-    """Like ``settle``, but stops when nothing else is ready: simulations do this for every sleeper that wakes."""
+    """Like ``settle``, but stops when nothing else is ready: simulations do this for every sleeping task that wakes."""
     ready = asyncio.get_running_loop()._ready
     was_idle = False
     for _ in range(TURNS):
@@ -33,7 +33,7 @@ class FakeClock:
     def __init__(self, now: float = 1_000.0) -> None:
         self._now = now
         self._order = count()
-        self._sleepers: list[tuple[float, int, asyncio.Future[None]]] = []
+        self._timers: list[tuple[float, int, asyncio.Future[None]]] = []
 
     def now(self) -> float:
         return self._now
@@ -46,27 +46,27 @@ class FakeClock:
             await asyncio.sleep(0)
             return
         woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        heapq.heappush(self._sleepers, (self._now + seconds, next(self._order), woken))
+        heapq.heappush(self._timers, (self._now + seconds, next(self._order), woken))
         await woken
 
     @property
     def next_at(self) -> float | None:
-        """When the next sleeper wakes."""
-        while self._sleepers and self._sleepers[0][2].done():
-            heapq.heappop(self._sleepers)
-        return self._sleepers[0][0] if self._sleepers else None
+        """When the next sleeping task wakes."""
+        while self._timers and self._timers[0][2].done():
+            heapq.heappop(self._timers)
+        return self._timers[0][0] if self._timers else None
 
     def skip(self, seconds: float) -> None:
         """Time passes while nothing of this process runs: who should have woken meanwhile does so too late."""
         self._now += seconds
 
     async def advance(self, seconds: float) -> None:
-        """Lets time pass, waking each sleeper at its moment and letting its consequences settle."""
+        """Lets time pass, waking each sleeping task at its moment and letting its consequences settle."""
         await settle()
         until = self._now + seconds
         while (next_at := self.next_at) is not None and next_at <= until:
             self._now = max(self._now, next_at)
-            heapq.heappop(self._sleepers)[2].set_result(None)
+            heapq.heappop(self._timers)[2].set_result(None)
             await _settle_until_idle()
         self._now = until
         await settle()

@@ -57,7 +57,7 @@ class FakeDisks:
         self.errors: dict[str, tuple[MovePhase, str]] = {}
         """By target: its moves fail in this phase."""
         self.assigned = defaultdict[str, AssignedVolumes](AssignedVolumes)
-        """By node: the agent's real memory of stale marks and lineages."""
+        """By node: the agent's real memory of stale marks and history notes."""
         self.creates_volumes = True
         """For each task that has a container by its status, which a rollback makes untrue."""
         self._nodes: dict[str, Node] = {}
@@ -144,7 +144,7 @@ class FakeDisks:
                     is_outdated=volume.is_outdated or assigned.is_outdated(name),
                     move_id=volume.move_id,
                     restore_id=volume.restore_id,
-                    lineage=assigned.lineage(name, volume.created_at),
+                    history_note=assigned.history_note(name, volume.created_at),
                 )
                 for name, volume in (self.of(node_id) | missing).items()
             )

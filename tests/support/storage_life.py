@@ -48,7 +48,7 @@ class StorageLife:
         self.snapshot = 0
         self.term = 1
         self.commit = 0
-        self.void_after: int | None = None
+        self.invalid_after: int | None = None
         """While a snapshot is installed: entries behind that may be other ones than the leader's."""
         self._open()
 
@@ -145,7 +145,7 @@ class StorageLife:
     def install_snapshot(self) -> None:
         """The leader has a snapshot only: of what comes behind this log, or in the place of its end."""
         index = self.rng.randint(self.commit + 1, self.journal.last_index + 5)
-        self.void_after = self.commit
+        self.invalid_after = self.commit
         self._take_back(self.commit + 1)
         self._new_term("")
         parts = self._new_parts()
@@ -161,7 +161,7 @@ class StorageLife:
         self.acknowledged.clear()
         if not self.ways.installs_early:
             self.journal.restart_after(index, self.term)
-        self.void_after = None
+        self.invalid_after = None
 
     def kill(self) -> None:
         self.disk.kill()
@@ -186,7 +186,7 @@ class StorageLife:
     def _acknowledge(self) -> None:
         """Whoever hears of it may count on what is durable from now on."""
         durable = self.journal.durable
-        through = durable if self.void_after is None else min(durable, self.void_after)
+        through = durable if self.invalid_after is None else min(durable, self.invalid_after)
         for index in range(self.journal.first_index, through + 1):
             self.acknowledged[index] = self.journal.entry(index)
 
@@ -253,7 +253,7 @@ class StorageLife:
         self._check_entries()
         self._check_hard_state()
         state = self.journal.hard_state
-        self.void_after = None
+        self.invalid_after = None
         self.promised, self.snapshot = state, self.snapshots.position.index
         self.term, self.commit = max(self.term, state.term), state.commit
         self._acknowledge()

@@ -32,7 +32,7 @@ from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State
 from manager.store.store import Store, memory_store
 from manager.store.watch import Changed
-from manager.volumes.lineage import rolled_back
+from manager.volumes.history_notes import rolled_back
 from tests.support.builders import node
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_disks import FakeDisks

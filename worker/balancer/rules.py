@@ -30,8 +30,8 @@ MESH_LINK = "ing0"
 PORTS = "ports"
 PORTS_AT = {"ip": "ports-at-ipv4", "ip6": "ports-at-ipv6"}
 """Maps of the ports that are published on one address only, by its family."""
-SINGLE = {"ip": "single-ipv4", "ip6": "single-ipv6"}
-SINGLE_AT = {"ip": "single-at-ipv4", "ip6": "single-at-ipv6"}
+ONE_BACKEND = {"ip": "single-ipv4", "ip6": "single-ipv6"}
+ONE_BACKEND_AT = {"ip": "single-at-ipv4", "ip6": "single-at-ipv6"}
 """Maps of the ports with one backend of that family: on all addresses, and on one."""
 REFUSED = "refused"
 KEPT = {protocol: f"kept-{protocol.value}" for protocol in Protocol}
@@ -49,8 +49,8 @@ _PUBLISHED_RULES = (
     "ip daddr 127.0.0.0/8 return",
     "ip6 daddr ::1 return",
     "ip6 saddr fe80::/10 return",
-    *(f"dnat {ip} to {ip} daddr . {_PORT} map @{name}" for ip, name in SINGLE_AT.items()),
-    *(f"dnat {ip} to {_PORT} map @{name}" for ip, name in SINGLE.items()),
+    *(f"dnat {ip} to {ip} daddr . {_PORT} map @{name}" for ip, name in ONE_BACKEND_AT.items()),
+    *(f"dnat {ip} to {_PORT} map @{name}" for ip, name in ONE_BACKEND.items()),
     *(f"{ip} daddr . {_PORT} vmap @{name}" for ip, name in PORTS_AT.items()),
     f"{_PORT} vmap @{PORTS}",
 )
@@ -115,7 +115,7 @@ def _rule_port(port: PublishedPort) -> PublishedPort | None:
 def base_rules(table: str, stale_chains: Iterable[str]) -> str:
     """Commands that create the base chains, maps and sets, and remove all chains of ports of an earlier swarmd."""
     refused = f"ct state new {_PORT} @{REFUSED}"
-    maps = (PORTS, *PORTS_AT.values(), *SINGLE.values(), *SINGLE_AT.values())
+    maps = (PORTS, *PORTS_AT.values(), *ONE_BACKEND.values(), *ONE_BACKEND_AT.values())
     return "\n".join(
         [
             f"add table {table}",
@@ -127,7 +127,7 @@ def base_rules(table: str, stale_chains: Iterable[str]) -> str:
             *(
                 f"add map {table} {name} {{ type {place}inet_proto . inet_service : {_KINDS[ip]} . inet_service; }}"
                 for ip in _KINDS
-                for name, place in ((SINGLE[ip], ""), (SINGLE_AT[ip], f"{_KINDS[ip]} . "))
+                for name, place in ((ONE_BACKEND[ip], ""), (ONE_BACKEND_AT[ip], f"{_KINDS[ip]} . "))
             ),
             f"add set {table} {REFUSED} {{ type inet_proto . inet_service; }}",
             *(f"add set {table} {kept} {{ type inet_service; }}" for kept in KEPT.values()),
@@ -210,7 +210,10 @@ def contents(table: Table) -> Mapping[str, int]:
             for protocol, kept in KEPT.items()
         },
         **{name: maps[name] for name in (PORTS, *PORTS_AT.values())},
-        **{name: simple[name] for name in (REFUSED, *SINGLE.values(), *SINGLE_AT.values())},
+        **{
+            name: simple[name]
+            for name in (REFUSED, *ONE_BACKEND.values(), *ONE_BACKEND_AT.values())
+        },
     }
     return {**frame, **{chain_name(key): len(_spread(table[key])) for key in spread}}
 
@@ -279,7 +282,7 @@ def _elements(key: Key, port: PublishedPort | None) -> Sequence[Element]:
     if not port.backends:
         return (Element(REFUSED, number),)
     place = (elements.address(key[2]), *number) if key[2] else number
-    maps = SINGLE_AT if key[2] else SINGLE
+    maps = ONE_BACKEND_AT if key[2] else ONE_BACKEND
     return [
         Element(
             maps["ip6" if backend.is_ipv6 else "ip"],

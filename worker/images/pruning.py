@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.events import EventLog
 from common.images.reference import id_prefix, parse_reference, reference_or_none
-from common.protocol.volume_messages import Sleeper
+from common.protocol.volume_messages import SleepingService
 from common.system.clock import Clock
 from worker.images.catalog import Image, ImageCatalog
 from worker.images.content_store import Index, StoredImage
@@ -45,12 +45,12 @@ class ImagePruner:
         self._tagger, self._clock, self._events = tagger, clock, events
         self.find_needed: Callable[[Sequence[Image]], Awaitable[Collection[str]]] | None = None
         """The ids of those images that services need: a prune leaves them."""
-        self.sleepers: Callable[[], Sequence[Sleeper]] = tuple
+        self.sleeping_services: Callable[[], Sequence[SleepingService]] = tuple
         """Nothing removes the image of one, or the name that it wakes with."""
 
     def sleeping_ids(self) -> set[str]:
         """The ids of the images that sleeping services use."""
-        return {self._id_of(one.image) for one in self.sleepers()} - {""}
+        return {self._id_of(one.image) for one in self.sleeping_services()} - {""}
 
     def _id_of(self, image: str) -> str:
         try:
@@ -131,7 +131,7 @@ class ImagePruner:
         )
         if isinstance(removal, str):
             raise ConflictError(removal)
-        for one in self.sleepers():
+        for one in self.sleeping_services():
             if self._id_of(one.image) == stored.id and takes_image(removal, one.image):
                 raise ConflictError(
                     f"conflict: unable to remove {reference} (cannot be forced) - image is being "

@@ -99,7 +99,7 @@ class EngineParts:
             networks=networks.local.networks,
             size_max=lambda: cache_size(options.build_cache_size, disk_bytes(options.data_root)),
         )
-        self.images.store.pruner.sleepers = lambda: self.volumes.assigned.sleepers
+        self.images.store.pruner.sleeping_services = lambda: self.volumes.assigned.sleeping_services
         self.volumes.remove_container = partial(self.containers.remove, force=False)
         self.sampler = Sampler(self.containers.all, self.runtime.cgroups, options.data_root, clock)
 

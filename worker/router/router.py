@@ -198,7 +198,7 @@ class Router:
         """Until this has opened the socket, HAProxy keeps trying to connect."""
         if self._queue is not None:
             self._queue.release()
-        elif table.sleepers:
+        elif table.may_sleep:
             from worker.router.request_queue import RequestQueue  # noqa: PLC0415 - only with a service that may sleep
 
             def must_wait(service_id: str) -> bool:

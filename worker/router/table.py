@@ -46,7 +46,7 @@ class RouteTable:
         """By service, the port of each host and path."""
         self._canaries: dict[str, frozenset[str]] = {}
         """By service, the ids of its tasks that have a weight."""
-        self.sleepers: set[str] = set()
+        self.may_sleep: set[str] = set()
         """The services that may sleep."""
         self.tasks: dict[str, EndpointRecord] = {}
         """By the address at which the router reaches them."""
@@ -65,7 +65,7 @@ class RouteTable:
                 services.update(self._put_endpoint(key, record, touched))
         for service_id in services:
             touched.upstreams.update(self._upstreams_of(service_id))
-            if service_id in self.sleepers or service_id in self._canaries:
+            if service_id in self.may_sleep or service_id in self._canaries:
                 touched.hosts.update(host for host, _ in self._routes[service_id])
         return touched
 
@@ -77,7 +77,7 @@ class RouteTable:
             if not self._routes[served.service_id]:
                 del self._routes[served.service_id]
                 self._canaries.pop(served.service_id, None)
-                self.sleepers.discard(served.service_id)
+                self.may_sleep.discard(served.service_id)
         if record is not None:
             self.hosts[name] = record
             for served in record.routes:
@@ -88,11 +88,11 @@ class RouteTable:
 
     def _put_service(self, served: ServedRoute) -> None:
         self._canaries.pop(served.service_id, None)
-        self.sleepers.discard(served.service_id)
+        self.may_sleep.discard(served.service_id)
         if served.canaries is not None:
             self._canaries[served.service_id] = frozenset(served.canaries.task_ids)
         if served.sleep is not None:
-            self.sleepers.add(served.service_id)
+            self.may_sleep.add(served.service_id)
 
     def _put_certificate(self, name: str, record: Record | None, touched: Touched) -> None:
         before = self.certificates.pop(name, None)
@@ -131,7 +131,7 @@ class RouteTable:
 
     def is_queued(self, service_id: str) -> bool:
         """Whether the requests of a service have to wait for a task."""
-        return service_id in self.sleepers and service_id not in self._serving
+        return service_id in self.may_sleep and service_id not in self._serving
 
     def upstreams(self) -> list[Upstream]:
         """All ports of services that routes lead to."""

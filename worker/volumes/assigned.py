@@ -11,9 +11,14 @@ from pathlib import Path
 
 from common.aio.isolated_task import run_whole
 from common.encoding.codec import CodecError, decode, encode
-from common.model.history import Lineage, merge_lineage
+from common.model.history import HistoryNote, merge_history_note
 from common.model.volume import MovePhase
-from common.protocol.volume_messages import AssignedMove, AssignedVolume, Sleeper, VolumeAssignments
+from common.protocol.volume_messages import (
+    AssignedMove,
+    AssignedVolume,
+    SleepingService,
+    VolumeAssignments,
+)
 from common.system.files import replace_durably, sync_directory
 from common.system.quarantine import Quarantine
 from worker.volumes.volume import Volume
@@ -24,7 +29,7 @@ SET_ASIDE = "a restore replaced its data"
 REPLACED_MAX = 1000
 """How many stale copies are remembered beyond their assignment."""
 VANISHED_MAX = 1000
-"""How many lineages are remembered for volumes whose directories have disappeared."""
+"""How many history notes are remembered for volumes whose directories have disappeared."""
 _FROZEN = ".frozen"
 """The suffix that the file gets when a full disk has no room to record a freeze: a rename needs none. After a restart
 all volumes that such a file lists are frozen, until a manager sends assignments."""
@@ -37,7 +42,7 @@ class _State:
 
     node_id: str = ""
     volumes: Mapping[str, AssignedVolume] = field(default_factory=dict)
-    """Without their lineages."""
+    """Without their history notes."""
     moves: Mapping[str, AssignedMove] = field(default_factory=dict)
     """Without their images, which have registry credentials."""
     held: Mapping[str, float] = field(default_factory=dict)
@@ -48,9 +53,9 @@ class _State:
     """Stale copies of an earlier membership, and data that a restore set aside, until a manager assigns them."""
     replaced: Mapping[str, float] = field(default_factory=dict)
     """``restated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
-    lineages: Mapping[str, Lineage] = field(default_factory=dict)
+    history_notes: Mapping[str, HistoryNote] = field(default_factory=dict)
     """They outlast assignments and memberships."""
-    sleepers: tuple[Sleeper, ...] = ()
+    sleeping_services: tuple[SleepingService, ...] = ()
 
 
 class AssignedVolumes:
@@ -60,8 +65,8 @@ class AssignedVolumes:
         self._path: Path | None = None
         self._state = self._saved = _State()
         self._moving: dict[str, AssignedMove] = {}
-        self._sleeper_of: dict[str, str] = {}  # by the name of a volume
-        self._sleeper_names: dict[str, str] = {}  # by service id
+        self._sleeping_service_of: dict[str, str] = {}  # by the name of a volume
+        self._sleeping_service_names: dict[str, str] = {}  # by service id
         self._saving = asyncio.Lock()
         self._is_all_frozen = False
         self._needs_write = False
@@ -137,13 +142,15 @@ class AssignedVolumes:
         return self._state.held
 
     @property
-    def sleepers(self) -> Sequence[Sleeper]:
+    def sleeping_services(self) -> Sequence[SleepingService]:
         """The sleeping services that use an image or volumes of this node."""
-        return self._state.sleepers
+        return self._state.sleeping_services
 
-    def sleeper_of(self, volume: Volume) -> str:
+    def sleeping_service_of(self, volume: Volume) -> str:
         """The name of a sleeping service that uses the volume; "" if none does."""
-        return self._sleeper_of.get(volume.name) or self._sleeper_names.get(volume.service_id, "")
+        return self._sleeping_service_of.get(volume.name) or self._sleeping_service_names.get(
+            volume.service_id, ""
+        )
 
     def get(self, name: str) -> AssignedVolume | None:
         """The assignment of a volume."""
@@ -157,9 +164,9 @@ class AssignedVolumes:
         found = self.get(name)
         return found.stale if found else ""
 
-    def lineage(self, name: str, created_at: float) -> Lineage | None:
+    def history_note(self, name: str, created_at: float) -> HistoryNote | None:
         """What this node remembers about the volume with this name and creation time."""
-        found = self._state.lineages.get(name)
+        found = self._state.history_notes.get(name)
         return found if found is not None and found.created_at == created_at else None
 
     def was_stale(self, name: str) -> bool:
@@ -209,7 +216,7 @@ class AssignedVolumes:
     ) -> None:
         """Replaces the assignments."""
         before, self._is_all_frozen = self._state, False
-        volumes = {one.name: replace(one, lineage=None) for one in assignments.volumes}
+        volumes = {one.name: replace(one, history_note=None) for one in assignments.volumes}
         replaced = _replaced(before.replaced, volumes.values())
         held = {
             name: existing[name].created_at if name in existing else before.held[name]
@@ -238,8 +245,10 @@ class AssignedVolumes:
                     name: one for name, one in before.left_behind.items() if name not in volumes
                 },
                 replaced=replaced,
-                lineages=_lineages(before.lineages, assignments.volumes, existing, recreated),
-                sleepers=assignments.sleepers,
+                history_notes=_history_notes(
+                    before.history_notes, assignments.volumes, existing, recreated
+                ),
+                sleeping_services=assignments.sleeping_services,
             )
         )
 
@@ -256,12 +265,12 @@ class AssignedVolumes:
     def note_removed(self, name: str) -> None:
         """Records that a volume was removed on purpose."""
         state = self._state
-        if name in state.held or name in state.left_behind or name in state.lineages:
+        if name in state.held or name in state.left_behind or name in state.history_notes:
             self._state = replace(
                 state,
                 held={key: one for key, one in state.held.items() if key != name},
                 left_behind={key: one for key, one in state.left_behind.items() if key != name},
-                lineages={key: one for key, one in state.lineages.items() if key != name},
+                history_notes={key: one for key, one in state.history_notes.items() if key != name},
             )
 
     def note_set_aside(self, name: str) -> None:
@@ -270,7 +279,7 @@ class AssignedVolumes:
         self._state = replace(self._state, left_behind={**self._state.left_behind, name: mark})
 
     def leave(self, existing: Mapping[str, Volume], *, is_removed: bool) -> None:
-        """Ends the membership; stale marks and lineages stay. The claimed volumes of a removed node become stale."""
+        """Ends the membership; stale marks and history notes stay. A removed node's claimed volumes become stale."""
         reasons = {
             name: self.stale(name)
             or (NODE_REMOVED if is_removed and name in self._state.held else "")
@@ -278,7 +287,7 @@ class AssignedVolumes:
             if name in existing or name in self._state.left_behind
         }
         stale = {name: AssignedVolume(name=name, stale=why) for name, why in reasons.items() if why}
-        self._set(_State(left_behind=stale, lineages=self._state.lineages))
+        self._set(_State(left_behind=stale, history_notes=self._state.history_notes))
         self._is_all_frozen = False
 
     def _set(self, state: _State) -> None:
@@ -289,8 +298,10 @@ class AssignedVolumes:
             if move.phase.is_active
             for name in move.volumes
         }
-        self._sleeper_of = {name: one.name for one in state.sleepers for name in one.volumes}
-        self._sleeper_names = {one.service_id: one.name for one in state.sleepers}
+        self._sleeping_service_of = {
+            name: one.name for one in state.sleeping_services for name in one.volumes
+        }
+        self._sleeping_service_names = {one.service_id: one.name for one in state.sleeping_services}
 
 
 def _is_outdated(assigned: AssignedVolume, replaced: Mapping[str, float]) -> bool:
@@ -315,12 +326,12 @@ def _replaced(before: Mapping[str, float], assigned: Iterable[AssignedVolume]) -
     return dict(sorted(times.items(), key=lambda item: item[1])[-REPLACED_MAX:])
 
 
-def _lineages(
-    before: Mapping[str, Lineage],
+def _history_notes(
+    before: Mapping[str, HistoryNote],
     assigned: Iterable[AssignedVolume],
     existing: Mapping[str, Volume],
     recreated: tuple[str, ...],
-) -> dict[str, Lineage]:
+) -> dict[str, HistoryNote]:
     found = dict(before)
     for name in [name for name in before if name not in existing][:-VANISHED_MAX]:
         del found[name]
@@ -329,7 +340,9 @@ def _lineages(
             continue
         is_stale = bool(one.stale) and one.name not in recreated
         remembered = found.pop(one.name, None)
-        if merged := merge_lineage(remembered, one.lineage, volume.created_at, is_stale=is_stale):
+        if merged := merge_history_note(
+            remembered, one.history_note, volume.created_at, is_stale=is_stale
+        ):
             found[one.name] = merged
     return found
 

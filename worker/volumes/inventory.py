@@ -88,15 +88,15 @@ class Inventory:
             stack=volume.labels.get(STACK_LABEL, ""),
             restore_id=volume.restore_id,
             is_imported=volume.is_imported,
-            lineage=self._volumes.assigned.lineage(volume.name, volume.created_at),
+            history_note=self._volumes.assigned.history_note(volume.name, volume.created_at),
         )
 
     def _missing(self) -> Iterator[VolumeFacts]:
         for name, created_at in self._volumes.assigned.held.items():
             if self._volumes.is_missing(name):
-                lineage = self._volumes.assigned.lineage(name, created_at)
+                history_note = self._volumes.assigned.history_note(name, created_at)
                 yield VolumeFacts(
-                    name=name, created_at=created_at, is_missing=True, lineage=lineage
+                    name=name, created_at=created_at, is_missing=True, history_note=history_note
                 )
 
     def _is_needed(self, name: str) -> bool:

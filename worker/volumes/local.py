@@ -142,7 +142,7 @@ class LocalVolumes:
             self._held.get(name)
             or self.assigned.get(name)
             or self.assigned.move_of(name)
-            or self.assigned.sleeper_of(volume)
+            or self.assigned.sleeping_service_of(volume)
             or volume.move_id
             or (volume.service_id and self.has_service(volume.service_id))
         )
@@ -241,9 +241,9 @@ class LocalVolumes:
         async with self._records.lock(name):
             volume = Volume(name=name, created_at=0.0) if self.is_missing(name) else self.get(name)
             self._records.refuse_moving(name, "remove")
-            if not is_obsolete and (sleeper := self.assigned.sleeper_of(volume)):
+            if not is_obsolete and (sleeping_service := self.assigned.sleeping_service_of(volume)):
                 raise ConflictError(
-                    f"remove {name}: volume is in use by the sleeping service {sleeper}",
+                    f"remove {name}: volume is in use by the sleeping service {sleeping_service}",
                     hint="remove the service, or scale it to 0",
                 )
             users = sorted(self.users(name))

@@ -39,7 +39,7 @@ from manager.node import Manager
 from manager.raft.replicated_log import ReplicatedLog
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
-from manager.volumes.lineage import rolled_back
+from manager.volumes.history_notes import rolled_back
 
 FIRST_ATTEMPTS_MAX = 10
 NODES_PER_ENTRY_MAX = 100

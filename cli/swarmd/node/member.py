@@ -200,7 +200,7 @@ class Member:
         except Exception as error:
             if self.started.done():
                 raise
-            self.started.set_exception(_single(error))  # the caller of start() handles it
+            self.started.set_exception(_unwrapped(error))  # the caller of start() handles it
         finally:
             self.started.cancel()
 
@@ -443,7 +443,7 @@ def _no_local_stream() -> ByteStream:
     raise UnavailableError("this manager became the leader and needs no tunnel to its own node")
 
 
-def _single(error: Exception) -> Exception:
+def _unwrapped(error: Exception) -> Exception:
     """The error itself, without the task groups' wrapping."""
     while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]

@@ -20,7 +20,7 @@ from manager.data.restores.rolled_back_state import rolled_back_objects
 from manager.raft.replicated_log import ReplicatedLog
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State
-from manager.volumes.lineage import rolled_back
+from manager.volumes.history_notes import rolled_back
 
 INTERRUPTED = "a snapshot rollback was interrupted: run `swarmctl swarm snapshot rollback` again"
 """Stored as ``Membership.removed`` until the new log is complete, so that a restart does not use half of it."""

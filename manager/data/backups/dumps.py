@@ -36,7 +36,7 @@ def planned_dumps(state: State) -> list[DumpBackup]:
         for service in state.services.values()
         if dump_command(service.spec.labels) and service.job_status is None
     ]
-    errors = dict.fromkeys(_unsaved_sleepers(state, services), _UNSAVED)
+    errors = dict.fromkeys(_unsaved_sleeping_services(state, services), _UNSAVED)
     wanted = sorted(
         (rank, service.spec.name, slot)
         for service in services
@@ -56,7 +56,7 @@ def planned_dumps(state: State) -> list[DumpBackup]:
     return sorted(found, key=lambda one: one.service)
 
 
-def _unsaved_sleepers(state: State, services: Iterable[Service]) -> set[str]:
+def _unsaved_sleeping_services(state: State, services: Iterable[Service]) -> set[str]:
     """The names of those that sleep, and whose dump would be all that a backup has of their data."""
     names = {service.spec.name for service in services if is_asleep(service)}
     volumes = covered_volumes(state) if names else ()

@@ -76,7 +76,9 @@ def _arriving(
 def _with_tasks(group: VolumeGroup, staying: Collection[str]) -> Iterator[Service]:
     left: dict[str, int] = {}
     active = {
-        (user.service.id, user.slot): user.service for user in group.users if not user.is_dormant
+        (user.service.id, user.slot): user.service
+        for user in group.users
+        if not user.is_scaled_away
     }
     for service in active.values():
         count = left.get(service.id, awake_replicas(service))

@@ -42,11 +42,11 @@ def drain_warnings(state: State, old: Node, new: Node, now: float) -> list[str]:
     was_drained = old.spec.availability is Availability.DRAIN
     begins = new.spec.availability is Availability.DRAIN and not was_drained
     anonymous = departure_warnings(state, state.tasks_of_node(new.id)) if begins else []
-    sleepers = _about_sleepers(state, new) if begins else []
-    return [*_about_named_volumes(state, old, new, now), *anonymous, *sleepers]
+    sleeping_services = _about_sleeping_services(state, new) if begins else []
+    return [*_about_named_volumes(state, old, new, now), *anonymous, *sleeping_services]
 
 
-def _about_sleepers(state: State, node: Node) -> list[str]:
+def _about_sleeping_services(state: State, node: Node) -> list[str]:
     names = sorted(
         service.spec.name
         for service in state.services_by_sleeping_node.of(node.id)

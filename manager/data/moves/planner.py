@@ -219,19 +219,19 @@ def _carry_out(
 
 def can_use_other_copies(group: VolumeGroup) -> bool:
     """Whether the users are replicas with one copy per node, or readers."""
-    return not any(user.is_single and user.volume.writes for user in group.users)
+    return not any(user.wants_one_copy and user.volume.writes for user in group.users)
 
 
 def _has_usable_copies(state: State, group: VolumeGroup, node: Node) -> bool:
-    """Whether the users could run on the node without their own copies: single readers need data there."""
+    """Whether the users could run on the node without their own copies: readers that want one copy need data there."""
     for user in group.users:
         copy = state.volumes.copy(user.volume.name, node.id)
         is_usable = copy is not None and not copy.stale and not is_missing(copy)
-        if user.is_single and (
+        if user.wants_one_copy and (
             copy is None or not has_data(copy) or any(single_writers(state, copy.name))
         ):
             return False
-        if copy is not None and not is_usable and not user.is_dormant:
+        if copy is not None and not is_usable and not user.is_scaled_away:
             return False
     return True
 

@@ -20,7 +20,7 @@ from manager.volumes.claims import (
     host_of,
     is_outdated,
     live_users,
-    single_slots,
+    one_copy_slots,
     suits,
     tasks_mounting,
 )
@@ -118,7 +118,7 @@ def _used_together(state: State, name: str, node: Node) -> list[str]:
     """The volume, and the unused copies on the node that its services mount too: they are of the same age."""
     names = [name]
     for known in names:
-        for slot in _single_slots(state, known, node):
+        for slot in _one_copy_slots(state, known, node):
             service = state.service_named(slot.service)
             for volume in volumes_of_service(service, slot.slot) if service else ():
                 copy = state.volumes.copy(volume.name, node.id)
@@ -136,7 +136,7 @@ def _replaces_outdated(state: State, copy: VolumeCopy) -> bool:
 def _choose(state: State, name: str, node: Node, now: float) -> tuple[list[Change], list[str]]:
     host, copies = node_name(node), state.volumes.named(name)
     chosen = state.volumes.copy(name, node.id)
-    slots = list(_single_slots(state, name, node))
+    slots = list(_one_copy_slots(state, name, node))
     services = {slot.service for slot in slots}
     stale = Staleness(reason=StaleReason.REPLACED, since=now, successor=host)
     changes: list[Change] = []
@@ -182,9 +182,9 @@ def _check_usable(state: State, name: str, node: Node, *, may_be_empty: bool) ->
         )
 
 
-def _single_slots(state: State, name: str, node: Node) -> Iterator[VolumeUser]:
+def _one_copy_slots(state: State, name: str, node: Node) -> Iterator[VolumeUser]:
     """The slots that want one copy of the volume, and may run on the node."""
-    slots = single_slots(state, name)
+    slots = one_copy_slots(state, name)
     return (slot for service, slot in slots if suits(service.spec.task_template, node))
 
 

@@ -4,8 +4,8 @@ from common.model.standby import ReplacedData, Standby
 from manager.store.state import State
 from manager.volumes.claims import is_decided_against, is_left_by_move
 from manager.volumes.histories import history_id, history_of, stale_data_at
+from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import Inventory
-from manager.volumes.lineage import rolled_back_at
 from manager.volumes.set_aside import set_aside_name
 
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 from common.model.standby import Standby
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
+from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import Inventory
-from manager.volumes.lineage import rolled_back_at
 
 
 def retire(state: State, standby: Standby) -> Change:

@@ -68,7 +68,7 @@ def awaited_services(state: State, recovery: Recovery) -> list[Service]:
         for copy in state.volumes.on_node(recovery.node_id)
         if is_node_lost(state, recovery.node_id)
         for user in live_users(state, copy)
-        if not user.is_dormant
+        if not user.is_scaled_away
     }
     lacking.update(
         name for one in recovery.groups if not one.switched_at for name in services_of(one)

@@ -24,7 +24,7 @@ from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import name_of_node
 from manager.volumes.groups import VolumeGroup, groups_on
-from manager.volumes.lineage import rolled_back_at
+from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.locks import running_writers
 from manager.volumes.standbys import complete_standby, is_available, unprepared_writer
 

@@ -83,8 +83,8 @@ def _is_ready(state: State, node_id: str) -> bool:
 
 def _relocated(state: State, standby: Standby) -> Change | None:
     """Follows volumes that have moved, or whose host has joined as a new node."""
-    is_void = not standby.is_complete and standby.source_id not in state.nodes
-    if is_void or standby.target_id not in state.nodes:
+    cannot_complete = not standby.is_complete and standby.source_id not in state.nodes
+    if cannot_complete or standby.target_id not in state.nodes:
         return detach(standby)
     holders = {
         copy.node_id

@@ -4,7 +4,7 @@
     header  = "swarmdL2"  number (8)  bytes of the segment before (8)  salt (16)  proof (8)  crc32 of all before (4)
     batch   = mark (8)  length (4)  crc32 of the body (4)  crc32 of all before (4)  body
     body    = item*, sealed under the batch's number in the segment
-    item    = "B" index (8) term (8)                     the log begins behind this position: what was before is void
+    item    = "B" index (8) term (8)                     the log begins behind this position: earlier items are obsolete
             | "F" index (8) term (8)                     the log so far goes on behind this position
             | "E" index (8) term (8) length (4) command  an entry; it takes the place of any of its index and later
             | "H" term (8) commit (8) length (2) vote    the hard state

@@ -51,7 +51,7 @@ class Replay:
         """Reconciles the log with the snapshot (``NOWHERE``: there is none); returns how it continues.
 
         Entries before the snapshot are kept for lagging members. A log that ends before the snapshot or
-        contradicts it is void: it was to be dropped when the snapshot was received.
+        contradicts it is obsolete: it was to be dropped when the snapshot was received.
 
         Raises:
             JournalDamagedError: something is missing between them.

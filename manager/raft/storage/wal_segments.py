@@ -62,7 +62,7 @@ class Batch:
     state: HardState
     """The hard state once they are written."""
     begins: Position | None = None
-    """If set, the log restarts after this position, and the items are void."""
+    """If set, the log restarts after this position, and the items are obsolete."""
 
 
 @dataclass(frozen=True, slots=True)

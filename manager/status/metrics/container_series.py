@@ -131,7 +131,7 @@ def _families(
         ),
     )
     disk = report.filesystem
-    root = partial(_single, label_text({"id": "/", "device": disk.device}))
+    root = partial(_one_sample, label_text({"id": "/", "device": disk.device}))
     yield "fs_usage_bytes", "Used space on the file system of the data root.", root(disk.used)
     yield "fs_limit_bytes", "Size of the file system of the data root.", root(disk.size)
     if disk.inodes > 0:  # btrfs has no limit
@@ -139,7 +139,7 @@ def _families(
         yield "fs_inodes_free", "Free inodes of that file system.", root(disk.inodes_free)
 
 
-def _single(labels: str, value: float) -> Samples:
+def _one_sample(labels: str, value: float) -> Samples:
     return [(labels, value)]
 
 

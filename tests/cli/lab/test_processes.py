@@ -51,7 +51,7 @@ def test_knows_a_process_by_its_command_line(
 
 
 @pytest.fixture
-def sleeper() -> Iterator["subprocess.Popen[bytes]"]:
+def idle_process() -> Iterator["subprocess.Popen[bytes]"]:
     command = [sys.executable, "-c", "import sys; print(flush=True); sys.stdin.read()"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
@@ -60,28 +60,28 @@ def sleeper() -> Iterator["subprocess.Popen[bytes]"]:
         process.kill()
 
 
-def test_kills_what_it_looked_for(sleeper: "subprocess.Popen[bytes]") -> None:
-    processes.kill(sleeper.pid, lambda pid: sys.executable in processes.arguments_of(pid))
-    assert sleeper.wait(10) == -signal.SIGKILL
+def test_kills_what_it_looked_for(idle_process: "subprocess.Popen[bytes]") -> None:
+    processes.kill(idle_process.pid, lambda pid: sys.executable in processes.arguments_of(pid))
+    assert idle_process.wait(10) == -signal.SIGKILL
 
 
-def test_leaves_alone_what_is_something_else(sleeper: "subprocess.Popen[bytes]") -> None:
-    processes.kill(sleeper.pid, lambda _pid: False)
-    with processes.opened(sleeper.pid, lambda _pid: True) as handle:
+def test_leaves_alone_what_is_something_else(idle_process: "subprocess.Popen[bytes]") -> None:
+    processes.kill(idle_process.pid, lambda _pid: False)
+    with processes.opened(idle_process.pid, lambda _pid: True) as handle:
         assert handle is not None
         assert not handle.ends_within(0)
 
 
-def test_a_process_that_is_gone_is_fine(sleeper: "subprocess.Popen[bytes]") -> None:
-    with processes.opened(sleeper.pid, lambda _pid: True) as handle:
+def test_a_process_that_is_gone_is_fine(idle_process: "subprocess.Popen[bytes]") -> None:
+    with processes.opened(idle_process.pid, lambda _pid: True) as handle:
         assert handle is not None
         handle.send(signal.SIGKILL)
         assert handle.ends_within(10)
-        sleeper.wait(10)
+        idle_process.wait(10)
         handle.send(signal.SIGKILL)
-    processes.kill(sleeper.pid, lambda _pid: True)
-    assert processes.arguments_of(sleeper.pid) == ()
-    assert not processes.is_stopped(sleeper.pid)
+    processes.kill(idle_process.pid, lambda _pid: True)
+    assert processes.arguments_of(idle_process.pid) == ()
+    assert not processes.is_stopped(idle_process.pid)
 
 
 def test_spares_itself_and_its_parents() -> None:

@@ -32,10 +32,10 @@ class Rollout:
 
     async def poll(self, **query):
         """A request that waits for news."""
-        first, sleeping = await self.get(**query), len(self.root.clock._sleepers)
+        first, sleeping = await self.get(**query), len(self.root.clock._timers)
         query |= {"after": first["Tag"], "since": str(first["Since"])}
         request = asyncio.ensure_future(self.get(**{"wait": "20", **query}))
-        while len(self.root.clock._sleepers) == sleeping and not request.done():
+        while len(self.root.clock._timers) == sleeping and not request.done():
             await asyncio.sleep(0.001)
         await self.root.clock.advance(0.1)
         return request

@@ -35,7 +35,12 @@ VOTES: dict[str, tuple[str, AskVote, Vote, tuple[int, str]]] = {
     "in this term, nobody had the vote": ("", ask(3), Vote(term=3, granted=True), (3, "b")),
     "who has the vote already": ("b", ask(3), Vote(term=3, granted=True), (3, "b")),
     "another one has it": ("c", ask(3), Vote(term=3, granted=False), (3, "c")),
-    "the vote of an earlier term is void": ("c", ask(4), Vote(term=4, granted=True), (4, "b")),
+    "the vote of an earlier term does not count": (
+        "c",
+        ask(4),
+        Vote(term=4, granted=True),
+        (4, "b"),
+    ),
     "an earlier term": ("", ask(2), Vote(term=3, granted=False), (3, "")),
     "who knows less: only its term counts": (
         "",

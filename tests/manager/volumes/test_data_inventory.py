@@ -13,7 +13,7 @@ from common.model.backup import (
     Retention,
     VolumeBackup,
 )
-from common.model.history import History, Lineage, Origin
+from common.model.history import History, HistoryNote, Origin
 from common.model.node import NodeState
 from common.model.service import Outcome, Revision
 from common.model.stack import STACK_LABEL, Member, Release, Stack
@@ -25,8 +25,8 @@ from manager.data.recovery.giving_up import give_up
 from manager.volumes import adoption, upkeep
 from manager.volumes.assignments import volume_assignments
 from manager.volumes.histories import history_id
+from manager.volumes.history_notes import assigned_history_note, rolled_back
 from manager.volumes.inventory import Inventory
-from manager.volumes.lineage import assigned_lineage, rolled_back
 from manager.volumes.reported import reported_copy
 from tests.support.builders import state_of
 from tests.support.volume_builders import DB, TRACKING, copy, mounting, new_node, tracking
@@ -156,7 +156,8 @@ def test_a_recreated_volume_begins_a_history():
 def test_a_worker_cannot_pass_its_volume_off_as_another_history():
     real = copy("n1", DB)
     forged = replace(
-        real.facts, lineage=Lineage(created_at=1.0, history=replace(FIRST, id=history_id(real)))
+        real.facts,
+        history_note=HistoryNote(created_at=1.0, history=replace(FIRST, id=history_id(real))),
     )
     assert history_id(reported_copy(tracking(real), new_node("n2"), None, forged)) != history_id(
         real
@@ -172,7 +173,7 @@ def test_another_node_is_believed_only_about_the_time_before_a_rollback(
     rolled_back_at, chosen_at, is_outdated
 ):
     newer = copy("n2", DB, history=FIRST)
-    lineage = assigned_lineage(tracking(copy("n1", stale=MOVED), newer), newer)
+    history_note = assigned_history_note(tracking(copy("n1", stale=MOVED), newer), newer)
     old = copy("n1", DB, chosen_at=chosen_at)
     objects = [
         replace(TRACKING, rolled_back_at=rolled_back_at),
@@ -182,7 +183,7 @@ def test_another_node_is_believed_only_about_the_time_before_a_rollback(
         old,
     ]
     reported = reported_copy(
-        state_of(objects), new_node("n2"), None, replace(newer.facts, lineage=lineage)
+        state_of(objects), new_node("n2"), None, replace(newer.facts, history_note=history_note)
     )
     state = state_of([*objects, reported])
     assert bool(upkeep.decide(state, old, 300.0).changes) is is_outdated
@@ -216,8 +217,10 @@ def test_data_that_was_set_aside_is_not_pruned_even_if_its_recovery_is_forgotten
 
 @pytest.mark.parametrize(("replaced_at", "continues"), [(20.0, True), (10.0, False)])
 def test_a_copy_continues_its_history_if_a_rollback_has_lost_the_move_back(replaced_at, continues):
-    lineage = Lineage(created_at=50.0, history=FIRST, replaced={"c" * 12: replaced_at})
-    back = copy("n1", history=FIRST, stale=MOVED, facts=replace(RECREATED, lineage=lineage))
+    history_note = HistoryNote(created_at=50.0, history=FIRST, replaced={"c" * 12: replaced_at})
+    back = copy(
+        "n1", history=FIRST, stale=MOVED, facts=replace(RECREATED, history_note=history_note)
+    )
     state = tracking(mounting("data"), back, copy("n2", DB, history=FIRST))
     changes, _ = moves.use(state, "data", new_node("n1"), 300.0, may_be_empty=False)
     assert (changes[-1].object.history == FIRST) is continues

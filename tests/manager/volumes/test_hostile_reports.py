@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from common.model.backup import BackupSpec, Retention
-from common.model.history import History, Lineage, Origin
+from common.model.history import History, HistoryNote, Origin
 from common.model.volume import VolumeFacts
 from common.protocol.volume_messages import VolumeInventory
 from manager.data.backups.retention import expiring
@@ -37,8 +37,8 @@ def report(state, *volumes):
 
 
 def claiming(history, created_at=5.0):
-    lineage = Lineage(created_at=created_at, history=history)
-    return replace(DATA, created_at=created_at, lineage=lineage)
+    history_note = HistoryNote(created_at=created_at, history=history)
+    return replace(DATA, created_at=created_at, history_note=history_note)
 
 
 def expired(state):

@@ -129,16 +129,16 @@ def a_leader_alone(stage: Stage) -> None:
 
 def a_read_from_a_leader_that_slept(stage: Stage) -> None:
     """A leader sleeps, another is elected and writes; the first wakes, cut off, and is asked."""
-    sleeper = stage.leader()
-    others = [host for host in stage.hosts if host is not sleeper]
-    stage.written(sleeper)
+    paused = stage.leader()
+    others = [host for host in stage.hosts if host is not paused]
+    stage.written(paused)
     wakes_at = stage.world.loop.time() + 5.0
-    if sleeper.process is not None:
-        sleeper.process.stop_for(5.0)
-    stage.part([sleeper], others)
+    if paused.process is not None:
+        paused.process.stop_for(5.0)
+    stage.part([paused], others)
     stage.written(stage.leader(others))
     stage.until("it is about to wake", lambda: stage.world.loop.time() > wakes_at - 0.1)
-    read = stage.world.background(stage.play.clients.read(through=sleeper))
+    read = stage.world.background(stage.play.clients.read(through=paused))
     stage.run(8.0)
     if read.done() and read.result():
         raise SimulationError("a leader that reaches nobody answered a read")

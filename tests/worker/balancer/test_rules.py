@@ -68,15 +68,15 @@ SHUT = [
     "delete chain t port-tcp-80",
 ]
 
-SINGLE = "add element t single-ipv4 { tcp . 80 : 10.0.0.2 . 80 }"
-NO_SINGLE = "delete element t single-ipv4 { tcp . 80 }"
+ONE_BACKEND = "add element t single-ipv4 { tcp . 80 : 10.0.0.2 . 80 }"
+NO_ONE_BACKEND = "delete element t single-ipv4 { tcp . 80 }"
 RULE6 = "meta l4proto tcp dnat ip6 to numgen inc mod 1 map { 0 : fd00::2 . 80 }"
 STICKY = {key: replace(each, is_sticky=True) for key, each in port(80, 2, 3).items()}
 
 CASES: Mapping[str, tuple[Table, Table, list[str]]] = {
     "nothing changes": (port(80, 2), port(80, 2), []),
     "a port opens": ({}, port(80, 2, 3), OPEN),
-    "a port with one backend opens": ({}, port(80, 2), [SINGLE]),
+    "a port with one backend opens": ({}, port(80, 2), [ONE_BACKEND]),
     "a backend leaves": (
         port(80, 2, 3, 4),
         port(80, 3, 4),
@@ -87,12 +87,12 @@ CASES: Mapping[str, tuple[Table, Table, list[str]]] = {
         port(80, 2, 3, 4),
         ["flush chain t port-tcp-80", rule(80, 2, 3, 4)],
     ),
-    "all backends but one leave": (port(80, 2, 3), port(80, 2), [*SHUT, SINGLE]),
-    "a second backend comes": (port(80, 2), port(80, 2, 3), [NO_SINGLE, *OPEN]),
+    "all backends but one leave": (port(80, 2, 3), port(80, 2), [*SHUT, ONE_BACKEND]),
+    "a second backend comes": (port(80, 2), port(80, 2, 3), [NO_ONE_BACKEND, *OPEN]),
     "the only backend is replaced": (
         port(80, 3),
         port(80, 2),
-        [NO_SINGLE, SINGLE],
+        [NO_ONE_BACKEND, ONE_BACKEND],
     ),
     "clients stay with their backends from now on": (
         port(80, 2, 3),
@@ -105,7 +105,7 @@ CASES: Mapping[str, tuple[Table, Table, list[str]]] = {
     "the last backend leaves": (
         port(80, 2),
         port(80),
-        [NO_SINGLE, "add element t refused { tcp . 80 }"],
+        [NO_ONE_BACKEND, "add element t refused { tcp . 80 }"],
     ),
     "the first backend comes": (
         port(80),
@@ -113,9 +113,9 @@ CASES: Mapping[str, tuple[Table, Table, list[str]]] = {
         ["delete element t refused { tcp . 80 }", *OPEN],
     ),
     "a port closes": (port(80, 2, 3), {}, SHUT),
-    "a port with one backend closes": (port(80, 2), {}, [NO_SINGLE]),
+    "a port with one backend closes": (port(80, 2), {}, [NO_ONE_BACKEND]),
     "a refused port closes": (port(80), {}, ["delete element t refused { tcp . 80 }"]),
-    "other ports are not touched": (port(80, 2) | port(81, 2), port(81, 2), [NO_SINGLE]),
+    "other ports are not touched": (port(80, 2) | port(81, 2), port(81, 2), [NO_ONE_BACKEND]),
     "the clients' addresses are to be kept": (
         port(80, 2, 3),
         kept(port(80, 2, 3)),
@@ -145,8 +145,8 @@ CASES: Mapping[str, tuple[Table, Table, list[str]]] = {
         port(80, 2),
         at("", *four(2), *six(2)),
         [
-            NO_SINGLE,
-            SINGLE,
+            NO_ONE_BACKEND,
+            ONE_BACKEND,
             "add element t single-ipv6 { tcp . 80 : fd00::2 . 80 }",
         ],
     ),

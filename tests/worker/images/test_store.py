@@ -17,7 +17,7 @@ from common.error_codes import ErrorCode
 from common.errors import ConflictError, InvalidInputError, NotFoundError, SystemFailureError
 from common.events import EventLog
 from common.images.reference import parse_reference
-from common.protocol.volume_messages import Sleeper
+from common.protocol.volume_messages import SleepingService
 from common.system.clock import SystemClock
 from tests.support.archives import (
     chunks,
@@ -302,8 +302,11 @@ async def test_an_image_in_use_stays(store: ImageStore) -> None:
 async def test_the_image_of_a_sleeping_service_stays(store: ImageStore, is_pinned: bool) -> None:
     (image,) = await store.load(chunks(docker_archive([LAYER], tags=["hello:1", "hello:2"])))
     name = f"hello:1@{image.id}" if is_pinned else "hello:1"
-    elsewhere = Sleeper(service_id="s2", name="moved")
-    store.pruner.sleepers = lambda: (elsewhere, Sleeper(service_id="s1", name="web", image=name))
+    elsewhere = SleepingService(service_id="s2", name="moved")
+    store.pruner.sleeping_services = lambda: (
+        elsewhere,
+        SleepingService(service_id="s1", name="web", image=name),
+    )
 
     async def remove(reference: str) -> None:
         await store.pruner.remove(reference, force=True, is_running=lambda _id: False)
@@ -313,7 +316,7 @@ async def test_the_image_of_a_sleeping_service_stays(store: ImageStore, is_pinne
         with pytest.raises(ConflictError, match="used by the sleeping service web"):
             await remove(reference)
     assert store.pruner.sleeping_ids() == {image.id}
-    store.pruner.sleepers = lambda: (elsewhere,)
+    store.pruner.sleeping_services = lambda: (elsewhere,)
     await remove("hello:1")
 
 

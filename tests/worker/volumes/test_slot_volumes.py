@@ -10,7 +10,7 @@ from common.model.node import NodeDescription
 from common.model.policies import UpdateOrder
 from common.model.task import Task, TaskSpec
 from common.model.volume import VolumeGuard
-from common.protocol.volume_messages import AssignedVolume, Sleeper, VolumeAssignments
+from common.protocol.volume_messages import AssignedVolume, SleepingService, VolumeAssignments
 from common.services.volume_labels import KEEP_ANONYMOUS
 from tests.worker.volumes.test_local import TMPFS, mount, names_in, volumes_in
 from worker.agent.container_config import container_of, with_slot_volumes
@@ -70,8 +70,8 @@ async def test_the_volumes_of_a_sleeping_service_are_in_use_also_after_a_restart
     await volumes.open(file)
     anonymous = (await volumes.acquire(mount(), "c1", layers=(), slot=SLOT)).name
     await volumes.acquire(mount("data"), "c1", layers=())
-    sleeper = Sleeper(service_id="s1", name="db", volumes=("data",))
-    volumes.membership.assign("n1", VolumeAssignments(sleepers=(sleeper,)))
+    sleeping_service = SleepingService(service_id="s1", name="db", volumes=("data",))
+    volumes.membership.assign("n1", VolumeAssignments(sleeping_services=(sleeping_service,)))
     await volumes.membership.save()
     await volumes.release("c1")
     volumes = await volumes_in(tmp_path / "volumes")
@@ -82,7 +82,9 @@ async def test_the_volumes_of_a_sleeping_service_are_in_use_also_after_a_restart
         with pytest.raises(ConflictError, match="in use by the sleeping service db"):
             await volumes.remove(name)
     stale = AssignedVolume(name="data", stale="it was moved")
-    volumes.membership.assign("n1", VolumeAssignments(volumes=(stale,), sleepers=(sleeper,)))
+    volumes.membership.assign(
+        "n1", VolumeAssignments(volumes=(stale,), sleeping_services=(sleeping_service,))
+    )
     await volumes.remove("data")
     volumes.membership.assign("n1", VolumeAssignments())
     assert (await volumes.prune(lambda _: True)).names == (anonymous,)

@@ -3,7 +3,7 @@
 import random
 
 from common.events import EventLog
-from common.protocol.volume_messages import Sleeper
+from common.protocol.volume_messages import SleepingService
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_clock import FakeClock
 from tests.worker.volumes.standbys.test_images import nothing
@@ -24,6 +24,8 @@ async def test_neither_a_prune_nor_the_collector_takes_it(tmp_path):
     await images.store.open()
     [image] = await images.store.load(chunks(docker_archive([tar(file("a"))], tags=["db:1"])))
 
-    images.store.pruner.sleepers = lambda: [Sleeper(service_id="s1", name="db", image="db:1")]
+    images.store.pruner.sleeping_services = lambda: [
+        SleepingService(service_id="s1", name="db", image="db:1")
+    ]
     assert await images.collector._deps.find_needed([]) == {image.id}
     assert not (await images.store.pruner.prune(lambda _: True)).removed

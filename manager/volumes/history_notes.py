@@ -10,7 +10,7 @@ from heapq import nlargest
 
 from common.features import RECOVERY, is_enabled
 from common.model.cluster import Cluster
-from common.model.history import REPLACED_MAX, History, Lineage
+from common.model.history import REPLACED_MAX, History, HistoryNote
 from common.model.volume import VolumeCopy, VolumeFacts
 from manager.store.state import State
 from manager.volumes.histories import ID_LENGTH, derived_id, history_of, records_histories
@@ -27,7 +27,7 @@ def rolled_back(cluster: Cluster, now: float) -> Cluster:
     return replace(cluster, rolled_back_at=now, has_adopted_volumes=False)
 
 
-def assigned_lineage(state: State, copy: VolumeCopy) -> Lineage | None:
+def assigned_history_note(state: State, copy: VolumeCopy) -> HistoryNote | None:
     """What its node is to remember. The node of a stale copy may be down, so that of the current one knows too."""
     history = history_of(copy)
     if history is None or copy.facts is None or not records_histories(state):
@@ -35,19 +35,21 @@ def assigned_lineage(state: State, copy: VolumeCopy) -> Lineage | None:
     others = state.volumes.named(copy.name) if copy.users else ()
     stale = nlargest(REPLACED_MAX, ((one.stale.since, _key(one)) for one in others if one.stale))
     replaced = {key: since for since, key in stale}
-    return Lineage(created_at=copy.facts.created_at, history=history, replaced=replaced)
+    return HistoryNote(created_at=copy.facts.created_at, history=history, replaced=replaced)
 
 
-def believed_lineage(state: State, facts: VolumeFacts) -> Lineage | None:
+def believed_history_note(state: State, facts: VolumeFacts) -> HistoryNote | None:
     """The reported stale marks that the state may have lost; None if there are none."""
-    lineage, until = facts.lineage, rolled_back_at(state)
-    if lineage is None or remembered_history(facts, until) is None:
+    history_note, until = facts.history_note, rolled_back_at(state)
+    if history_note is None or remembered_history(facts, until) is None:
         return None
     marks = (
-        one for one in lineage.replaced.items() if len(one[0]) == ID_LENGTH and 0 < one[1] <= until
+        one
+        for one in history_note.replaced.items()
+        if len(one[0]) == ID_LENGTH and 0 < one[1] <= until
     )
     replaced = dict(nlargest(REPLACED_MAX, marks, key=lambda one: one[1]))
-    return replace(lineage, replaced=replaced) if replaced else None
+    return replace(history_note, replaced=replaced) if replaced else None
 
 
 def later_history(
@@ -66,9 +68,9 @@ def later_history(
 
 def remembered_history(facts: VolumeFacts, until: float) -> History | None:
     """The history that a node reports, if it is valid and began by that time."""
-    if facts.lineage is None or facts.lineage.created_at != facts.created_at:
+    if facts.history_note is None or facts.history_note.created_at != facts.created_at:
         return None
-    history = facts.lineage.history
+    history = facts.history_note.history
     ids = (history.id, history.parent_id or history.id)
     is_valid = (
         all(len(key) == ID_LENGTH and key.isascii() and key.isalnum() for key in ids)
@@ -82,11 +84,11 @@ def successor_of(state: State, copy: VolumeCopy) -> VolumeCopy | None:
     """Another copy whose node remembers that this claimed one became stale, which the state has lost."""
     if not copy.users or not rolled_back_at(state):
         return None
-    key, own = _key(copy), copy.facts and copy.facts.lineage
+    key, own = _key(copy), copy.facts and copy.facts.history_note
     current_at = max((copy.chosen_at, *(own.replaced.values() if own else ())))
     for other in state.volumes.named(copy.name):
-        lineage = other.facts and other.facts.lineage
-        if lineage and lineage.replaced.get(key, 0.0) > current_at:
+        history_note = other.facts and other.facts.history_note
+        if history_note and history_note.replaced.get(key, 0.0) > current_at:
             return other
     return None
 
@@ -94,10 +96,10 @@ def successor_of(state: State, copy: VolumeCopy) -> VolumeCopy | None:
 def with_outdated_mark(state: State, copy: VolumeCopy) -> VolumeCopy:
     """The record, marked as outdated if the copy has a successor."""
     successor = successor_of(state, copy)
-    lineage = successor.facts.lineage if successor and successor.facts else None
-    if copy.facts is None or lineage is None:
+    history_note = successor.facts.history_note if successor and successor.facts else None
+    if copy.facts is None or history_note is None:
         return copy
-    lost_at = min(copy.lost_at or math.inf, lineage.replaced[_key(copy)])
+    lost_at = min(copy.lost_at or math.inf, history_note.replaced[_key(copy)])
     if copy.facts.is_outdated and lost_at == copy.lost_at:
         return copy
     return replace(copy, facts=replace(copy.facts, is_outdated=True), lost_at=lost_at)

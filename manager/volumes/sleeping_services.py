@@ -2,14 +2,14 @@
 
 from common.model.service import Service, SleepingSlot
 from common.model.volume import VolumeCopy
-from common.protocol.volume_messages import Sleeper
+from common.protocol.volume_messages import SleepingService
 from common.services.scaling import sleeping_nodes, sleeping_slots
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.needs import NeedKind, needs_of_copy
 
 
-def sleepers_on(state: State, node_id: str) -> tuple[Sleeper, ...]:
+def sleeping_services_on(state: State, node_id: str) -> tuple[SleepingService, ...]:
     """The services that fell asleep on the node, and those whose volumes have come to it since."""
     if not state.services_by_sleeping_node.keys():
         return ()
@@ -21,11 +21,12 @@ def sleepers_on(state: State, node_id: str) -> tuple[Sleeper, ...]:
             if need.kind is NeedKind.SERVICE and _wakes_with(need.service, copy):
                 volumes.setdefault(need.service.id, []).append(copy.name)
     return tuple(
-        _sleeper(state.services[key], node_id, names) for key, names in sorted(volumes.items())
+        _sleeping_service(state.services[key], node_id, names)
+        for key, names in sorted(volumes.items())
     )
 
 
-def nodes_of_changed_sleeper(changed: Changed) -> set[str]:
+def nodes_of_changed_sleeping_service(changed: Changed) -> set[str]:
     """Where a service has fallen asleep, or has its containers again. Not the wake itself, which must be fast."""
     before, after = (_slots(one) for one in (changed.old, changed.new))
     return set() if before == after else {slot.node_id for slot in (*before, *after)}
@@ -43,9 +44,9 @@ def _wakes_with(service: Service, copy: VolumeCopy) -> bool:
     return copy.node_id in sleeping_nodes(service)
 
 
-def _sleeper(service: Service, node_id: str, volumes: list[str]) -> Sleeper:
+def _sleeping_service(service: Service, node_id: str, volumes: list[str]) -> SleepingService:
     images = (slot.image for slot in sleeping_slots(service) if slot.node_id == node_id)
-    return Sleeper(
+    return SleepingService(
         service_id=service.id,
         name=service.spec.name,
         image=next(images, ""),
