@@ -1,1 +1,1 @@
-"""The load of services: measurements, and the decisions on error rates, autoscaling and sleep."""
+"""Measures the load of services, and decides on autoscaling and sleep."""

@@ -1,1 +1,1 @@
-"""Users' data: volumes, their moves between nodes, backups and restores."""
+"""Operations on the data in volumes: moves, backups, restores, recoveries and standbys."""
