@@ -48,11 +48,11 @@ def begin(
     if part.attempt > 1 and now < part.phase_at + parts.RETRY_SECONDS:
         return part.phase_at + parts.RETRY_SECONDS
     tasks = [one for one in state.tasks_of_service(service.id) if slot_name(one) == dump.slot]
-    task = max(tasks, key=lambda one: (parts.is_serving(one), one.created_at), default=None)
+    task = max(tasks, key=lambda one: (parts.can_run_dump(one), one.created_at), default=None)
     node = state.nodes.get(task.node_id) if task else None
     if node is not None and (error := _why_cannot_dump(node) or outages.get(node.id)):
         return parts.failed(part, error, now)
-    if not (task and node and parts.is_serving(task) and node.status.state is NodeState.READY):
+    if not (task and node and parts.can_run_dump(task) and node.status.state is NodeState.READY):
         deadline = part.phase_at + parts.TASK_WAIT_SECONDS
         error = "the replica is not running on a connected node"
         return deadline if now < deadline else parts.failed(part, error, now)

@@ -19,7 +19,7 @@ from common.model.backup import (
     PartVolume,
     VolumeBackup,
 )
-from common.model.node import Node, NodeState, node_name
+from common.model.node import Node, NodeState, is_down, node_name
 from common.model.service import Service
 from common.model.task import Task, TaskState, may_run, slot_name
 from common.restic.node_support import why_no_restic
@@ -71,7 +71,7 @@ def plan_parts(
 def why_cannot_save(node: Node) -> str:
     """Why a node cannot save volumes, however long one waits; "" if it can."""
     name = node_name(node)
-    if node.status.state is NodeState.DOWN:
+    if is_down(node):
         return f"node {name} is down"
     if not supports(node, BACKUPS):
         return f"node {name} runs a release without backups: upgrade swarmd there"
@@ -229,7 +229,7 @@ def _reason_to_wait(
     if node.status.state is not NodeState.READY:
         return f"node {node_name(node)} is not connected", TASK_WAIT_SECONDS
     dumping = [(service, task) for service, task in users if _mode(service) is Consistency.DUMP]
-    running = {(task.service_id, task.slot) for _, task in dumping if is_serving(task)}
+    running = {(task.service_id, task.slot) for _, task in dumping if can_run_dump(task)}
     for service, task in dumping:
         if task.desired_state <= TaskState.RUNNING and (service.id, task.slot) not in running:
             return (
@@ -239,7 +239,7 @@ def _reason_to_wait(
     return "", 0.0
 
 
-def is_serving(task: Task) -> bool:
+def can_run_dump(task: Task) -> bool:
     """Whether a dump command can run in the task."""
     return task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.COMPLETE
 
@@ -261,7 +261,7 @@ def _dumps(
     """
     free, node = set(_names(part)), state.nodes.get(part.node_id)
     for service, task in sorted(users, key=lambda user: (user[0].spec.name, user[1].slot)):
-        if _mode(service) is not Consistency.DUMP or not is_serving(task):
+        if _mode(service) is not Consistency.DUMP or not can_run_dump(task):
             continue
         mounted = [volume for volume in volumes_on_node(task, node) if volume.name in free]
         if mounted and (command := command_of(state, service, task)):
