@@ -21,10 +21,10 @@ from cli.swarmctl.flags.declaration import (
 from cli.swarmctl.flags.flag_tables import Spec, add_and_remove_options, given_flags, option_of
 from cli.swarmctl.flags.key_value_files import read_env_files
 from cli.swarmctl.flags.list_flags import query
-from cli.swarmctl.flags.list_updates import removal_warnings
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.flags.service_flags import with_network_ids
 from cli.swarmctl.flags.shared_flags import WAITING
+from cli.swarmctl.flags.update_warnings import update_warnings
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, show_warnings
 from cli.swarmctl.service_images import Insistence, RegistryError, pin, warn_if_unpinned, with_tag
@@ -219,7 +219,7 @@ def _update(
     def prepare(present: Spec) -> tuple[Client, Spec]:
         nonlocal spec, unpinned, warnings
         spec = _with_ids(_spec(lambda: service_flags.updated(present, given)))
-        warnings = removal_warnings(present, spec, given)
+        warnings = update_warnings(present, spec, given)
         registry = asked if "image" in given else asked._replace(pinned=False)
         client, unpinned = _with_registry(spec, registry)
         if (

@@ -1,12 +1,10 @@
 """Docker's rules for the flags of ``service update`` that do more than add or remove one item. Pure."""
 
-import posixpath
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from cli.swarmctl.flags import arguments, ports
-from cli.swarmctl.flags.route_flags import missed_routes
 
 _ALL: Final = "ALL"
 _RESET: Final = "CAP_RESET"
@@ -33,6 +31,11 @@ def capabilities(
     return new_added, new_dropped
 
 
+def is_in_effect(capability: str, listed: Sequence[str]) -> bool:
+    """Whether the list of added or dropped capabilities has what a flag asked for."""
+    return capability == _RESET or capability in listed or _ALL in listed
+
+
 def port_key(port: dict[str, Any]) -> tuple[int, str, str, int]:
     """Identifies a published port; ``--publish-rm`` ignores the last part."""
     return (
@@ -49,63 +52,45 @@ def without_ports(present: Sequence[dict[str, Any]], text: str) -> list[dict[str
     return [port for port in present if port_key(port)[:-1] not in removed]
 
 
-def ports_left(present: Sequence[dict[str, Any]], texts: Iterable[str]) -> list[str]:
-    """Warnings about values of ``--publish-rm`` that match a port only by one of its numbers, and so remove nothing."""
-    keys = [port_key(port) for port in present]
-    given = {port_key(port)[:-1] for text in texts for port in ports.publish_service(text)}
-    missed = {key[0] for key in given.difference(key[:-1] for key in keys)}
-    warnings = (
-        f"port {target if target in missed else published}/{protocol} is still published: "
-        f"use --publish-rm target={target},protocol={protocol},mode={mode}"
-        for target, protocol, mode, published in keys
-        if missed & {target, published} and (target, protocol, mode) not in given
+def port_selector(port: dict[str, Any]) -> str:
+    """The value of ``--publish-rm`` that matches a port exactly."""
+    target, protocol, mode, _ = port_key(port)
+    return f"target={target},protocol={protocol},mode={mode}"
+
+
+def ports_meant(present: Sequence[dict[str, Any]], text: str) -> list[dict[str, Any]]:
+    """The ports that a value of ``--publish-rm`` matches if a protocol or mode that it omits matches any."""
+    spelled = ports.spelled_fields(text)
+    asked = [port_key(port) for port in ports.publish_service(text)]
+
+    def matches(port: dict[str, Any]) -> bool:
+        target, protocol, mode, _ = port_key(port)
+        return any(
+            target == key[0]
+            and ("protocol" not in spelled or protocol == key[1])
+            and ("mode" not in spelled or mode == key[2])
+            for key in asked
+        )
+
+    return [*filter(matches, present)]
+
+
+def implied_ports(present: Sequence[dict[str, Any]], texts: Iterable[str]) -> list[dict[str, Any]]:
+    """The ports that ``--publish-rm`` also removes: no other can be meant where the defaults match none."""
+    found = []
+    for text in texts:
+        kept = without_ports(present, text)
+        matched = {port_key(port)[0] for port in present if port not in kept}
+        found += [one for one in ports_meant(present, text) if port_key(one)[0] not in matched]
+    return found
+
+
+def removal_wins(flag: str, text: str) -> str:
+    """The warning about a value of ``--FLAG-add`` that ``--FLAG-rm`` has removed in the same command."""
+    return (
+        f"{text} is not set, because --{flag}-rm wins over --{flag}-add: "
+        f"to set it, use only --{flag}-add {shlex.quote(text)}"
     )
-    return list(dict.fromkeys(warnings))
-
-
-def constraints_left(remaining: Iterable[str], texts: Sequence[str]) -> list[str]:
-    """Warnings about values of ``--constraint-rm`` that differ from a constraint only in their spaces."""
-    given = {"".join(text.split()) for text in texts}
-    return [
-        f"constraint {constraint} is still set: use --constraint-rm {shlex.quote(constraint)}"
-        for constraint in remaining
-        if "".join(constraint.split()) in given
-    ]
-
-
-def mounts_left(
-    present: Sequence[dict[str, Any]], remaining: Sequence[dict[str, Any]], texts: Iterable[str]
-) -> list[str]:
-    """Warnings about values of ``--mount-rm`` that are a mount's source, or its target spelled differently."""
-    targets = {mount["Target"] for mount in present}
-    missed = {posixpath.normpath(text) for text in texts if text not in targets}
-    sources = missed.difference(map(posixpath.normpath, targets))
-    return [
-        f"{mount['Target']} is still mounted: use --mount-rm {shlex.quote(mount['Target'])}"
-        for mount in present
-        if mount in remaining
-        and (posixpath.normpath(mount["Target"]) in missed or mount.get("Source") in sources)
-    ]
-
-
-def removal_warnings(
-    present: dict[str, Any], updated: dict[str, Any], given: Mapping[str, Any]
-) -> list[str]:
-    """Warnings about ``-rm`` flags that have narrowly missed an item, which Docker ignores silently."""
-
-    def at(spec: Any, *path: str) -> Any:  # noqa: ANN401 - JSON
-        for key in path:
-            spec = (spec or {}).get(key)
-        return spec or []
-
-    mounts = ("TaskTemplate", "ContainerSpec", "Mounts")
-    constraints = at(updated, "TaskTemplate", "Placement", "Constraints")
-    return [
-        *ports_left(at(present, "EndpointSpec", "Ports"), given.get("publish-rm", ())),
-        *constraints_left(constraints, given.get("constraint-rm", ())),
-        *mounts_left(at(present, *mounts), at(updated, *mounts), given.get("mount-rm", ())),
-        *missed_routes(present.get("Labels") or {}, given),
-    ]
 
 
 def without_sysctl(present: Mapping[str, str], text: str) -> dict[str, str]:

@@ -60,6 +60,13 @@ def publish_service(text: str) -> list[dict[str, Any]]:
     ]
 
 
+def spelled_fields(text: str) -> set[str]:
+    """Which of ``protocol`` and ``mode`` a service's port does not leave to their defaults."""
+    if "=" in text:
+        return _fields(text).keys() & {"protocol", "mode"}
+    return {"protocol"} if "/" in text else set()
+
+
 def expose(text: str) -> list[tuple[str, dict[str, str]]]:
     """``80[-90][/protocol]``: ports that the container has, as a map's items."""
     numbers, _, name = text.partition("/")

@@ -515,6 +515,7 @@ def updated(spec: Spec, given: Mapping[str, Any]) -> Spec:
         spec["Mode"]["ReplicatedJob"]["MaxConcurrent"] = given["max-concurrent"]
     _drop_superseded(spec["TaskTemplate"], given)
     _apply_settings(spec, given)
+    given = _with_implied_ports(spec, given)
     for collection in COLLECTIONS:
         add_and_remove(spec, collection, given)
     apply_routes(spec, given)
@@ -525,6 +526,17 @@ def updated(spec: Spec, given: Mapping[str, Any]) -> Spec:
             *(items(row, given.get(row.flag, ())) for row in _CAPABILITIES),
         )
     return spec
+
+
+def _with_implied_ports(spec: Spec, given: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Decided before any port is removed, so that the order of the flags does not matter."""
+    texts = given.get("publish-rm", ())
+    present = (spec.get("EndpointSpec") or {}).get("Ports") or []
+    try:
+        implied = list_updates.implied_ports(present, texts)
+    except ValueError as error:
+        raise ValueError(f"--publish-rm: {error}") from None
+    return {**given, "publish-rm": (*texts, *map(list_updates.port_selector, implied))}
 
 
 def _drop_superseded(task: Spec, given: Mapping[str, Any]) -> None:

@@ -635,6 +635,10 @@ def test_node_update_and_rm(api: UnixApi, run: Run) -> None:
         "Role": "manager",
         "Labels": {"a": "b"},
     }
+    code, _, err = run("node", "update", "--label-rm", "rack", "--label-add", "rack=2", "host1")
+    assert (code, api.requests[-1].json["Labels"]) == (0, {})
+    assert err.startswith("WARNING: rack=2 is not set")
+    assert err.endswith("use only --label-add rack=2\n")
     assert run("node", "update", "--label-rm", "x", "host1") == (
         1,
         "",

@@ -2,8 +2,8 @@ from typing import Any
 
 import pytest
 
-from cli.swarmctl.flags.list_updates import removal_warnings
 from cli.swarmctl.flags.service_flags import created, updated
+from cli.swarmctl.flags.update_warnings import update_warnings
 from common.model.policies import UpdateOrder
 from manager.api.parse.service_spec import parse_service_spec
 
@@ -77,6 +77,6 @@ def test_refuses_invalid_routes(given: dict[str, Any], message: str) -> None:
 
 def test_warns_of_a_route_that_was_not_removed() -> None:
     present, given = {"Labels": BOTH}, {"route-rm": ("a.test:443", "a.test/api")}
-    assert removal_warnings(present, updated(present, given), given) == [
+    assert update_warnings(present, updated(present, given), given) == [
         "the service has no route a.test:443: its routes are a.test:80, a.test/api:81"
     ]

@@ -2,8 +2,8 @@ from typing import Any
 
 import pytest
 
-from cli.swarmctl.flags.list_updates import ports_left, removal_warnings
-from cli.swarmctl.flags.service_flags import created, updated
+from cli.swarmctl.flags.service_flags import COLLECTIONS, created, updated
+from cli.swarmctl.flags.update_warnings import update_warnings
 from common.model.engine_json import parse
 from common.model.service import ServiceSpec
 
@@ -147,14 +147,69 @@ def test_an_update_gives_the_spec_of_a_new_service(
     assert parse(ServiceSpec, spec) == parse(ServiceSpec, created("web", "hello:1", (), after))
 
 
-def test_a_port_of_another_protocol_is_reported_as_still_published() -> None:
-    present = at(
-        created("", "x", (), {"publish": ("53:53/udp", "80:80", "80:80/udp")}), "EndpointSpec"
-    )
-    assert isinstance(present, dict)
-    assert ports_left(present["Ports"], ("53", "80", "81")) == [
-        "port 53/udp is still published: use --publish-rm target=53,protocol=udp,mode=ingress"
-    ]
+UDP, HOST = "53:53/udp", "mode=host,published=82,target=82"
+RM_UDP = "--publish-rm target=53,protocol=udp,mode=ingress"
+RM_HOST = "--publish-rm target=82,protocol=tcp,mode=host"
+PORT_CHANGES = [
+    ([UDP, HOST], {"publish-rm": ["53", "82"]}, [], [f"to be exact, use {RM_UDP}", RM_HOST]),
+    ([UDP, HOST], {"publish-rm": ["target=53", "82/tcp"]}, [], [RM_UDP, RM_HOST]),
+    ([UDP, "54:54"], {"publish-rm": ["53-54"]}, [], ["53/udp in mode ingress was removed"]),
+    ([UDP], {"publish-rm": ["53/tcp"]}, [UDP], [f"port 53/udp is still published: use {RM_UDP}"]),
+    ([HOST], {"publish-rm": ["target=82,mode=ingress"]}, [HOST], [f"published: use {RM_HOST}"]),
+    ([UDP, "53:53"], {"publish-rm": ["53", "53"]}, [UDP], [f"still published: use {RM_UDP}"]),
+    ([UDP, "53:53"], {"publish-rm": ["53/udp"]}, ["53:53"], []),
+    ([UDP, "53:53"], {"publish-rm": ["53", "53/udp"]}, [], []),
+    ([UDP], {"publish-rm": ["53"], "publish-add": [UDP]}, [UDP], []),
+    (["81:80"], {"publish-add": ["91:80"]}, ["81:80", "91:80"], ["81/tcp is still published for"]),
+    ([UDP], {"publish-add": ["53:53"]}, [UDP, "53:53"], [f"repeat the command with {RM_UDP}"]),
+    (["81:80"], {"publish-add": ["91:80"], "publish-rm": ["80"]}, ["91:80"], []),
+    (["81:80"], {"publish-add": ["81:80", "91:80", UDP]}, ["81:80", "91:80", UDP], []),
+]
+
+
+def assert_warnings(present, flags, parts):
+    warnings = update_warnings(present, updated(present, flags), flags)
+    assert len(warnings) == len(parts), warnings
+    assert all(part in text for part, text in zip(parts, warnings, strict=True)), warnings
+
+
+@pytest.mark.parametrize(("before", "flags", "after", "warnings"), PORT_CHANGES, ids=str)
+def test_no_port_stays_open_or_closes_unexpectedly_without_a_warning(
+    before, flags, after, warnings
+):
+    present, expected = (created("web", "x", (), {"publish": one}) for one in (before, after))
+    ports = expected.get("EndpointSpec", {}).get("Ports", [])
+    assert updated(present, flags)["EndpointSpec"]["Ports"] == ports
+    assert_warnings(present, flags, warnings)
+
+
+@pytest.mark.parametrize(
+    "row", [one for one in COLLECTIONS if one.removes_last], ids=lambda one: one.flag
+)
+def test_a_removal_that_wins_over_an_addition_gets_a_warning(row):
+    added, removed = ("gpu=2", "gpu") if row.flag == "generic-resource" else ("a", "a")
+    present = created("web", "x", (), {row.flag: [added]})
+    flags = {f"{row.flag}-add": [added], f"{row.flag}-rm": [removed]}
+    assert at(updated(present, flags), *row.path) == []
+    assert_warnings(present, flags, [f"use only --{row.flag}-add {added}"])
+    assert_warnings(present, flags | {f"{row.flag}-rm": ["other"]}, [])
+
+
+SIDE_EFFECTS = [
+    ({"cap-drop": ["net_admin"]}, {"cap-add": ["net_admin"]}, ["repeat --cap-add CAP_NET_ADMIN"]),
+    ({"cap-add": ["chown"]}, {"cap-drop": ["chown"]}, ["repeat --cap-drop CAP_CHOWN"]),
+    ({}, {"cap-add": ["chown"], "cap-drop": ["chown"]}, ["use only --cap-drop CAP_CHOWN"]),
+    ({"cap-drop": ["ALL"]}, {"cap-add": ["chown", "RESET"], "cap-drop": ["kill"]}, []),
+    ({"log-driver": "local", "log-opt": ["a=1"]}, {"log-driver": "journald"}, ["removed (a)"]),
+    ({"log-driver": "local", "log-opt": ["a=1"]}, {"log-driver": "none", "log-opt": ["a=2"]}, []),
+    ({"no-healthcheck": True}, {"health-retries": "1"}, ["--health-retries has enabled"]),
+    ({"no-healthcheck": True}, {"health-cmd": "true"}, []),
+]
+
+
+@pytest.mark.parametrize(("before", "flags", "warnings"), SIDE_EFFECTS, ids=str)
+def test_a_flag_that_does_less_or_more_than_it_says_gets_a_warning(before, flags, warnings):
+    assert_warnings(created("web", "x", (), before), flags, warnings)
 
 
 NEAR_MISSES: dict[str, tuple[dict[str, Any], list[str]]] = {
@@ -185,7 +240,7 @@ def test_a_removal_that_narrowly_misses_gets_a_warning(
         "mount": ("src=data,dst=/d", "type=bind,src=/d,dst=/e"),
     }
     present = created("web", "hello:1", (), before)
-    assert removal_warnings(present, updated(present, flags), flags) == expected
+    assert update_warnings(present, updated(present, flags), flags) == expected
 
 
 def test_an_update_leaves_the_former_spec_alone() -> None:

@@ -11,6 +11,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from cli.swarmctl.flags.list_updates import implied_ports
+from cli.swarmctl.flags.ports import publish_service
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.flags.service_flags import created
 from common.model.engine_json import parse, render
@@ -60,12 +62,17 @@ def some(rng: random.Random, values: str, most: int = 2) -> list[str]:
 
 
 def without_documented_differences(before: Flags, flags: Flags) -> None:
-    """docker refuses the first two. It removes a mount or an existing port that is both removed and added."""
+    """docker refuses the first two. It removes a mount or an existing port that is both removed and added.
+
+    It keeps a port that ``--publish-rm`` names only by its target, unless that is a TCP ingress port.
+    """
+    ports = [port for text in before["publish"] for port in publish_service(text)]
     resources = str(before["generic-resource"])
     excluded: dict[str, Callable[[str], bool]] = {
         "network-add": lambda text: text in before["network"],
         "generic-resource-rm": lambda text: text not in resources,
         "mount-rm": lambda text: text in str(flags["mount-add"]),
+        "publish-rm": lambda text: bool(implied_ports(ports, [text])),
         "publish-add": lambda text: text in before["publish"] and bool(flags["publish-rm"]),
     }
     for name, is_excluded in excluded.items():
