@@ -37,6 +37,8 @@ class BackupSpec:
     """A cron expression; "": only ``backup now`` starts a backup."""
     timezone: str = ""
     retention: Retention = field(default_factory=Retention)
+    env_has_comments: bool = True
+    """False once the storage has accepted the secret only as release 0.2.0 read it, with `` #`` as part of a value."""
 
     @property
     def secret_ids(self) -> tuple[str, ...]:

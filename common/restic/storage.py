@@ -43,6 +43,8 @@ _FORMS: Final = {
 }
 _URL_PASSWORD: Final = re.compile(r"(://[^/\s:@\[]*:)((?!\d+/)\S*)@")
 """Also matches a password with an unescaped slash, as base64 has them, but not a port and a path."""
+QUOTING_HINT: Final = 'quote the value: NAME="a #b" keeps the #, and NAME="a" #b has a comment'
+_QUOTED: Final = re.compile(r"""(['"])(.*?)\1(?:\s+#.*)?""")
 _NEEDS_ESCAPE: Final = re.compile(r"[/?#]|%(?![0-9A-Fa-f]{2})")
 
 
@@ -87,39 +89,68 @@ def with_credentials(location: str, environment: Mapping[str, str]) -> str:
     return location.replace("://", f"://{quote(user, safe='')}:{quote(password, safe='')}@", 1)
 
 
-def parse_environment(data: bytes) -> dict[str, str]:
+def parse_environment(data: bytes, *, has_comments: bool = True) -> dict[str, str]:
     """The variables in a file or secret with lines of ``NAME=value``, or with the key file of a Google service account.
 
-    Errors never quote its content.
+    Without ``has_comments``, a value ends at the end of its line, as in release 0.2.0. Errors never quote the content.
     """
-    if len(data) > ENVIRONMENT_BYTES_MAX:
-        raise InvalidInputError(f"the storage environment exceeds {ENVIRONMENT_BYTES_MAX} bytes")
-    try:
-        text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
-    except UnicodeDecodeError:
-        raise InvalidInputError("the storage environment is not text") from None
+    text = _decoded(data)
     if text.lstrip().startswith("{"):
         _check_google_key(text)
         return {GOOGLE_KEY: text}
-    variables = {}
-    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
-        if not line or line.startswith("#"):
-            continue
-        match = re.fullmatch(r"(?:export\s+)?([A-Z][A-Z0-9_]*|[a-z]+_proxy)\s*=([^\0]*)", line)
-        if match is None:
-            raise InvalidInputError(f"line {number} of the storage environment is not NAME=value")
-        variables[match[1]] = _value(match[2])
+    read = _value if has_comments else _whole_value
+    variables = {name: read(value) for _, name, value in _assignments(text)}
     if variables.get(_GOOGLE_KEY_PATH, "").startswith("{"):
         variables[GOOGLE_KEY] = variables.pop(_GOOGLE_KEY_PATH)
     _check_variables(variables)
     return variables
 
 
+def ambiguous_lines(data: bytes) -> list[int]:
+    """The numbers of the lines in which a ``#`` may be part of the value. After the closing quote, it cannot be."""
+    text = _decoded(data)
+    return [
+        number
+        for number, _, value in (() if text.lstrip().startswith("{") else _assignments(text))
+        if _value(value) != _whole_value(value)
+        and (_is_quoted(value.lstrip()) or not _QUOTED.fullmatch(value.lstrip()))
+    ]
+
+
+def _decoded(data: bytes) -> str:
+    if len(data) > ENVIRONMENT_BYTES_MAX:
+        raise InvalidInputError(f"the storage environment exceeds {ENVIRONMENT_BYTES_MAX} bytes")
+    try:
+        return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+    except UnicodeDecodeError:
+        raise InvalidInputError("the storage environment is not text") from None
+
+
+def _assignments(text: str) -> Iterator[tuple[int, str, str]]:
+    """The number of each line that sets a variable, the name, and the text after the equals sign."""
+    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
+        if not line or line.startswith("#"):
+            continue
+        match = re.fullmatch(r"(?:export\s+)?([A-Z][A-Z0-9_]*|[a-z]+_proxy)\s*=([^\0]*)", line)
+        if match is None:
+            raise InvalidInputError(f"line {number} of the storage environment is not NAME=value")
+        yield number, match[1], match[2]
+
+
 def _value(text: str) -> str:
     """The value without its quotes and its comment. As in a shell, ``#`` within a word starts no comment."""
-    if quoted := re.fullmatch(r"""(['"])(.*?)\1(?:\s+#.*)?""", text.lstrip()):
+    if quoted := _QUOTED.fullmatch(text.lstrip()):
         return quoted[2]
     return re.split(r"\s#", text, maxsplit=1)[0].strip()
+
+
+def _whole_value(text: str) -> str:
+    value = text.lstrip()
+    return value[1:-1] if _is_quoted(value) else value
+
+
+def _is_quoted(value: str) -> bool:
+    return len(value) > 1 and value[0] == value[-1] and value[0] in "'\""
 
 
 def check_storage(location: str, environment: Mapping[str, str]) -> None:

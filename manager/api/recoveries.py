@@ -79,7 +79,9 @@ class Recoveries:
         audit_detail(request, " ".join(words)[:NAME_CHARS_MAX])
         node_id = find_lost_node(state, request.match_info["id"])
         warnings, free = await self._find_later_backups(store), await self._free_bytes(state)
-        keys = await backup_keys(state) if state.backup.config() and not body.dry_run else None
+        keys = None
+        if state.backup.config() and not body.dry_run:
+            keys = await backup_keys(state, manager_of(self._node).open_storage)
         planned, is_started = Plan(node_id=node_id, node_name="", groups=()), False
 
         def decide() -> Sequence[Change]:

@@ -1,11 +1,9 @@
 """``/swarmd/restores``: restores volumes from a backup, and steers the restore of a swarm."""
 
-import asyncio
 import math
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Final
 
 from aiohttp import web
@@ -16,8 +14,7 @@ from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
 from common.model.engine_json import parse
 from common.model.restore import Restore
-from common.restic.layout import derive_root_key, parse_password, volume_key
-from common.restic.storage import check_storage, parse_environment
+from common.restic.storage import check_storage
 from common.system.clock import Clock
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
@@ -26,6 +23,7 @@ from manager.api.parse.raw import body_object
 from manager.api.render.restores import render_restore
 from manager.api.version_check import update_in_sequence
 from manager.data.backups.catalog import later_backups
+from manager.data.backups.interfaces import OpenStorage
 from manager.data.backups.records import LATEST, find_backup
 from manager.data.restores import requests
 from manager.store.changes import Change, Create, Update
@@ -99,9 +97,9 @@ class Restores:
         names = ",".join(body.volumes)[:NAME_CHARS_MAX]
         audit_object(request, names)
         audit_detail(request, "replace" if body.replace else "")
-        key_of, environment = await backup_keys(store.state)
-        started = requests.Started(restore_id="")
         open_storage = manager_of(self._node).open_storage
+        key_of, environment = await backup_keys(store.state, open_storage)
+        started = requests.Started(restore_id="")
         async for found in later_backups(store.state, body.backup or LATEST, open_storage):
             await store.propose([Create(object=found)])
 
@@ -171,7 +169,9 @@ def _find(state: State, restore_id: str) -> Restore:
     return restore
 
 
-async def backup_keys(state: State) -> tuple[Callable[[str], str], Mapping[str, str]]:
+async def backup_keys(
+    state: State, open_storage: OpenStorage
+) -> tuple[Callable[[str], str], Mapping[str, str]]:
     """The key of each series, and the environment of the storage.
 
     Raises:
@@ -183,8 +183,5 @@ async def backup_keys(state: State) -> tuple[Callable[[str], str], Mapping[str, 
             "backups are not configured",
             hint="`swarmctl backup configure` finds the backups in an existing repository",
         )
-    spec = config.spec
-    password = parse_password(state.secrets[spec.password_secret_id].spec.data)
-    secret = state.secrets.get(spec.env_secret_id)
-    key_of = partial(volume_key, await asyncio.to_thread(derive_root_key, password))
-    return key_of, parse_environment(secret.spec.data) if secret else {}
+    storage = await open_storage(state, config.spec)
+    return storage.key, storage.environment

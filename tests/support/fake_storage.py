@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from common.model.backup import BackupSpec
 from common.restic.client import Lock, Snapshot, Summary
 from common.restic.errors import Failure, ResticError
+from manager.data.backups.environment import environment_of
 from manager.store.state import State
 
 
@@ -101,11 +102,15 @@ class FakeStorage:
         self.repositories: dict[str, FakeRepository] = {}
         self.failure: Failure | None = None
         self.is_append_only = False
+        self.environment: dict[str, str] = {}
+        self.accepted: dict[str, str] | None = None
+        """The reading of the storage environment that works; by default that of the settings."""
         self.written, self.hostname = 0, "n1"
         self.now: Callable[[], float] = lambda: 0.0
         self.delay: Callable[[], Awaitable[None]] = _at_once
 
     async def open(self, state: State, spec: BackupSpec) -> "FakeStorage":
+        self.environment = self.accepted or environment_of(state, spec)
         return self
 
     def repository(self, series: str = "") -> FakeRepository:

@@ -32,6 +32,8 @@ from common.restic.layout import PASSWORD_BYTES_MAX, parse_password
 from common.restic.storage import (
     ALLOWED_VARIABLES,
     ENVIRONMENT_BYTES_MAX,
+    QUOTING_HINT,
+    ambiguous_lines,
     parse_environment,
     parse_location,
     public_location,
@@ -207,7 +209,11 @@ class _RestoreCommand:
     def _decisions(self, environment: dict[str, str]) -> dict[str, Any]:
         given = self._given
         if given.env_file:
-            environment = parse_environment(_read(given.env_file, ENVIRONMENT_BYTES_MAX))
+            data = _read(given.env_file, ENVIRONMENT_BYTES_MAX)
+            environment = parse_environment(data)
+            for line in ambiguous_lines(data):
+                cut = f"the value in line {line} of {given.env_file} ends before its #"
+                echo(f"WARNING: {cut}; {QUOTING_HINT}", err=True)
         wait = given.wait_for_nodes
         return {
             "Skip": given.skip,

@@ -1,6 +1,14 @@
 """What backups need from outside: the restic repositories, and the state and images of the swarm."""
 
-from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    Awaitable,
+    Callable,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from typing import TYPE_CHECKING, Protocol
 
 from common.model.backup import BackupSpec, ImageBackup
@@ -54,6 +62,11 @@ class Repository(Protocol):
 
 class Storage(Protocol):
     """The repositories below a backup location."""
+
+    @property
+    def environment(self) -> Mapping[str, str]:
+        """The variables with which restic reaches them."""
+        ...
 
     def repository(self, series: str = "") -> Repository:
         """The repository of a series; for "" that of the state."""

@@ -43,6 +43,7 @@ from manager.data.backups.cleanup import Cleanup
 from manager.data.backups.coverage import VOLUMES_MAX, covered_volumes
 from manager.data.backups.dump_parts import dump_results
 from manager.data.backups.dumps import planned_dumps
+from manager.data.backups.environment import environment_of
 from manager.data.backups.exclusions import recorded_exclusions
 from manager.data.backups.interfaces import ImageUnavailableError, OpenStorage, Sources, Storage
 from manager.data.backups.parts import plan_parts
@@ -71,7 +72,8 @@ class Runner:
         self._store, self._sources, self._open_storage = store, sources, open_storage
         self._clock, self._new_id = clock, new_id
         self._state = store.state
-        self._opened: tuple[BackupSpec, Storage] | None = None
+        self._opened: tuple[tuple[str, BackupSpec], Storage] | None = None
+        """For one backup only: a storage that was unreachable could not say which environment it accepts."""
         self._own = ""
         """The backup whose phase RETENTION this leader has begun."""
         self._listed: tuple[str, Mapping[str, Sequence[Snapshot]]] = "", {}
@@ -91,7 +93,7 @@ class Runner:
         }
         try:
             async with asyncio.timeout(PHASE_SECONDS_MAX):
-                await steps[backup.phase](backup, await self._storage())
+                await steps[backup.phase](backup, await self._storage(backup))
         except (UnavailableError, StaleVersionError):
             raise
         except (SwarmdError, TimeoutError) as error:
@@ -102,11 +104,17 @@ class Runner:
             log.exception("unexpected error in a backup", extra={"backup": backup.id})
             await self._fail(backup, "unexpected internal error: see the leader's log")
 
-    async def _storage(self) -> Storage:
-        spec = require_config(self._state).spec
-        if self._opened is None or self._opened[0] != spec:
-            self._opened = spec, await self._open_storage(self._state, spec)
-        return self._opened[1]
+    async def _storage(self, backup: Backup) -> Storage:
+        config = require_config(self._state)
+        spec = config.spec
+        if self._opened is None or self._opened[0] != (backup.id, spec):
+            self._opened = (backup.id, spec), await self._open_storage(self._state, spec)
+        storage = self._opened[1]
+        if storage.environment != environment_of(self._state, spec):  # which the nodes would get
+            spec = replace(spec, env_has_comments=not spec.env_has_comments)
+            await self._store.propose([Update(object=replace(config, spec=spec))])
+            self._opened = (backup.id, spec), storage
+        return storage
 
     async def _fail(self, backup: Backup, error: str, *, cleans_up: bool = False) -> None:
         now = self._clock.now()

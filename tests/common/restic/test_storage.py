@@ -5,7 +5,13 @@ import json
 import pytest
 
 from common.errors import InvalidInputError
-from common.restic.storage import check_storage, parse_environment, parse_location, public_location
+from common.restic.storage import (
+    ambiguous_lines,
+    check_storage,
+    parse_environment,
+    parse_location,
+    public_location,
+)
 
 
 @pytest.mark.parametrize(
@@ -70,6 +76,23 @@ VALUES = {
 def test_a_comment_is_not_part_of_a_value(text: str) -> None:
     found = parse_environment(f"RESTIC_REST_PASSWORD={text}".encode())
     assert found == {"RESTIC_REST_PASSWORD": VALUES[text]}
+
+
+@pytest.mark.parametrize(
+    ("text", "whole", "is_ambiguous"),
+    [
+        ("our #1 shop", "our #1 shop", True),
+        (" #1", "#1", True),
+        ('"a" #b"', 'a" #b', True),
+        ('"our #1 shop"', "our #1 shop", False),
+        ('"a" # since May', '"a" # since May', False),
+        ("a#b", "a#b", False),
+    ],
+)
+def test_release_0_2_0_read_a_value_to_the_end_of_its_line(text, whole, is_ambiguous) -> None:
+    data = f"# keys\nRESTIC_REST_PASSWORD={text}\r\n".encode()
+    assert parse_environment(data, has_comments=False) == {"RESTIC_REST_PASSWORD": whole}
+    assert ambiguous_lines(data) == [2] * is_ambiguous
 
 
 @pytest.mark.parametrize(

@@ -295,3 +295,20 @@ async def test_a_google_key_needs_nodes_that_understand_it(
     await add_environment(swarm, '{"type": "service_account", "private_key": "k"}')
     await add_node(swarm, Role.MANAGER, has_restic=True, restic=facts)
     assert (await configure(swarm, Repository="gs:swarm", EnvSecret="env"))[0] == expected
+
+
+async def test_only_a_new_storage_secret_is_refused_for_an_ambiguous_line(swarm: ApiSwarm) -> None:
+    await prepare(swarm)
+    data = base64.b64encode(b"RESTIC_REST_USERNAME=shop\nRESTIC_REST_PASSWORD=our #1 shop").decode()
+    _, secret = await swarm.call("POST", "/secrets/create", json={"Name": "env", "Data": data})
+    status, refusal = await configure(swarm, EnvSecret="env")
+    assert (status, "line 2 " in str(refusal), "#1" in str(refusal)) == (400, True, False)
+
+    await configure(swarm)
+    config = swarm.store.state.backup.config()
+    stored = replace(config.spec, env_secret_id=secret["ID"], env_has_comments=False)
+    await swarm.store.propose([Update(object=replace(config, spec=stored))])
+    assert (await configure(swarm, EnvSecret="env"))[0] == 200
+    assert swarm.store.state.backup.config().spec == stored
+    assert (await configure(swarm, EnvSecret=""))[0] == 200
+    assert swarm.store.state.backup.config().spec.env_has_comments

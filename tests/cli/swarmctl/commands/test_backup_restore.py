@@ -194,3 +194,13 @@ def test_repeating_a_finished_swarm_restore_succeeds_only_soon_after(
     api.answer(RESUME, ended)
     found, _, err = run(*swarm_command)
     assert (found, "already restored from backup b1" in err) == (code, bool(code))
+
+
+def test_an_env_file_whose_value_is_cut_at_a_comment_gets_a_warning(
+    api: UnixApi, run: Run, tmp_path: Path
+) -> None:
+    (tmp_path / "env").write_text("RESTIC_REST_USERNAME=shop\nRESTIC_REST_PASSWORD=our #1 shop\n")
+    api.answer(LIST, [])
+    err = run("backup", "restore", "--resume", "--env-file", str(tmp_path / "env"))[2]
+    assert f"WARNING: the value in line 2 of {tmp_path}/env ends before its #" in err
+    assert "#1" not in err
