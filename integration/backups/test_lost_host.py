@@ -52,7 +52,7 @@ def test_the_page_brings_back_the_rows_and_the_schema(tmp_path: Path) -> None:
         swarm.query("insert into inserts (id) values (-1)")
         manager.ctl("node", "update", "--label-add", "disk=ssd", "w1")
         swarm.lose("w2")
-        assert " node recover " in manager.ctl("status", check=False).stdout
+        assert " node recover " in manager.ctl("status", check=False).stderr
 
         output = confirmed(manager, recover)
 

@@ -41,7 +41,8 @@ class Problems:
             if count % STEPS_PER_TURN == 0:
                 await asyncio.sleep(0)
         problems = [render_problem(_explained(problem, error)) for problem in survey.problems()]
-        return json_response({"Problems": problems, "Summary": _summary(survey)})
+        notes = [*map(render_problem, survey.notes)]
+        return json_response({"Problems": problems, "Notes": notes, "Summary": _summary(survey)})
 
 
 async def _catch_up(manager: RunningManager) -> NoLeaderError | None:

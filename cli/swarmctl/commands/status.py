@@ -46,6 +46,8 @@ def status(services: tuple[str, ...], format_: str | None) -> None:
         )
     if summary["Problems"] > len(problems):
         echo(f"{summary['Problems'] - len(problems)} more problems are not shown", err=True)
+    for note in answer.get("Notes", ()):
+        echo(f"NOTE: {note['Type']} {note['Name']}: {'; '.join(note['Reasons'])}", err=True)
     if problems:
         raise CommandError(exit_code=1)
 
@@ -69,11 +71,10 @@ def _show_commands(problems: Sequence[Mapping[str, Any]], services: Sequence[str
         return
     words = sys.argv[1 : len(sys.argv) - len(services)]  # a service may be called status
     program = shlex.join(program_words(words, "status"))
-    echo("\nNext:")
-    for line in commands[:_COMMANDS_MAX]:
-        echo(f"  {program} {line.removeprefix('swarmctl ')}")
-    if len(commands) > _COMMANDS_MAX:
-        echo(f"  # {len(commands) - _COMMANDS_MAX} more: add --format '{{{{.Command}}}}' to status")
+    lines = [f"{program} {line.removeprefix('swarmctl ')}" for line in commands[:_COMMANDS_MAX]]
+    if (more := len(commands) - _COMMANDS_MAX) > 0:
+        lines.append(f"# {more} more: add --format '{{{{.Command}}}}' to status")
+    echo("\n  ".join(["\nNext:", *lines]), err=True)
 
 
 def _rows(problem: Mapping[str, Any]) -> Iterator[dict[str, str]]:

@@ -50,6 +50,8 @@ class Problem:
     """What to run next, from ``swarmctl()``. It has no placeholder, and deletes no data."""
     reasons: tuple[str, ...] = ()
     """For people. The tasks of a service can have different reasons."""
+    is_note: bool = False
+    """Nothing is wrong: ``status`` mentions it, but it is not counted, and causes no alert or exit code."""
 
 
 def swarmctl(words: str, *names: str) -> str:

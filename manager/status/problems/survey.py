@@ -39,6 +39,7 @@ class Survey:
         self._listed: dict[ObjectType, list[Problem]] = {kind: [] for kind in ObjectType}
         self.counts: Counter[tuple[ObjectType, str]] = Counter()
         """All problems by type and kind."""
+        self.notes: list[Problem] = []
         self.nodes = self.services = self.running_tasks = 0
         """What was checked."""
         self.replicas: dict[str, tuple[int, int]] = {}
@@ -155,6 +156,8 @@ class Survey:
 
     def _add(self, problems: Iterable[Problem]) -> None:
         for problem in problems:
-            self.counts[problem.type, problem.kind] += 1
-            if len(self._listed[problem.type]) < LISTED_PER_TYPE_MAX:
-                self._listed[problem.type].append(problem)
+            listed = self.notes if problem.is_note else self._listed[problem.type]
+            if not problem.is_note:
+                self.counts[problem.type, problem.kind] += 1
+            if len(listed) < LISTED_PER_TYPE_MAX:
+                listed.append(problem)

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from common.model.engine_json import rfc3339_seconds
+from common.model.history import Origin
 from common.model.volume import StaleReason, copy_id
 from common.text.spans import exact_span
 from manager.data.restores.problems import restore_problems
@@ -97,7 +98,17 @@ def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
                     severity=Severity.WARNING,
                     command=swarmctl("volume history", volume.name),
                     reasons=(reason,),
+                    is_note=_has_ended_on_purpose(volume, data),
                 )
+
+
+def _has_ended_on_purpose(volume: VolumeData, data: HistoryData) -> bool:
+    """Only backups are left, as after ``volume rm`` or a restore, and no service went on with an empty volume."""
+    successors = (one.history for one in volume.histories.values())
+    is_lost = any(
+        one.parent_id == data.history.id and one.origin is Origin.EMPTY for one in successors
+    )
+    return not (data.copies or data.standbys or is_lost)
 
 
 def _is_recoverable(state: State, inventory: Inventory, data: HistoryData) -> bool:

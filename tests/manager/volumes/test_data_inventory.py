@@ -6,7 +6,9 @@ import pytest
 
 from common.errors import ConflictError
 from common.model.backup import (
+    CONFIG_ID,
     Backup,
+    BackupConfig,
     BackupOutcome,
     BackupPhase,
     BackupSpec,
@@ -22,6 +24,8 @@ from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.retention import expiring
 from manager.data.moves import requests as moves
 from manager.data.recovery.giving_up import give_up
+from manager.status.problems.problem import ObjectType
+from manager.status.problems.survey import Survey
 from manager.volumes import adoption, upkeep
 from manager.volumes.assignments import volume_assignments
 from manager.volumes.histories import history_id
@@ -76,6 +80,32 @@ def test_backups_that_outlast_the_policy(objects, expected):
     state = tracking(*objects)
     gone = {one.id for one in expiring(state, BackupSpec(retention=Retention(last=1)))}
     assert sorted(state.backups.keys() - gone) == expected.split()
+
+
+LAST_BACKUPS = {
+    "after volume rm": ([], True),
+    "after volume rm and a new volume": (
+        [copy("n2", DB, history=replace(EMPTY, parent_id=""))],
+        True,
+    ),
+    "after a restore": ([copy("n2", DB, history=RESTORED)], True),
+    "after an empty start": ([copy("n2", DB, history=EMPTY)], False),
+    "beside a stale copy": ([copy("n1", history=FIRST, stale=MOVED)], False),
+}
+
+
+@pytest.mark.parametrize(("objects", "is_note"), LAST_BACKUPS.values(), ids=LAST_BACKUPS)
+def test_the_last_backup_of_data_that_was_removed_on_purpose_is_only_a_note(objects, is_note):
+    config = BackupConfig(id=CONFIG_ID, version=1, spec=BackupSpec(retention=Retention(last=1)))
+    later = replace(backup(60, None), volumes=())
+    survey = Survey(tracking(config, backup(20, FIRST), later, *objects), {}, 70.0, has_quorum=True)
+    list(survey.steps())
+    notes, problems = (
+        [one.kind for one in found].count("volume-last-copy")
+        for found in (survey.notes, survey.problems())
+    )
+    assert (notes, problems) == (is_note, not is_note)
+    assert survey.counts[ObjectType.VOLUME, "volume-last-copy"] == problems
 
 
 @pytest.mark.parametrize(

@@ -40,6 +40,12 @@ def test_status_without_problems(api: UnixApi, run: Run) -> None:
     assert json.loads(api.requests[-1].query["filters"]) == {"service": {"web": True}}
 
 
+def test_a_note_goes_to_stderr_and_does_not_fail_status(api: UnixApi, run: Run) -> None:
+    notes = [{"Type": "volume", "Name": "db", "Reasons": ["a backup is kept"]}]
+    api.answer("GET /swarmd/problems", {"Problems": [], "Notes": notes, "Summary": {"Problems": 0}})
+    assert run("status", "--format", "json") == (0, "", "NOTE: volume db: a backup is kept\n")
+
+
 def test_status_has_a_line_for_each_reason_and_exits_with_1(api: UnixApi, run: Run) -> None:
     node = {"Type": "node", "ID": "n", "Name": "m1", "Kind": "unreachable", "State": "lost"}
     service = {"Type": "service", "ID": "s", "Name": "web", "Kind": "pending", "State": "0/2"}
@@ -65,8 +71,7 @@ def test_status_lists_each_next_command_once_with_the_flags_of_its_connection(
     warning = base | {"Severity": "warning", "Command": "swarmctl node ps n"}
     critical = base | {"Severity": "critical", "Command": "swarmctl service ps web"}
     problems(api, warning, critical, warning)
-    code, out, _ = run("status", "status")
-    table, commands = out.split("\nNext:\n")
+    code, table, commands = run("status", "status")
     assert [line.split()[2] for line in table.splitlines()] == [
         "SEVERITY",
         "warning",
@@ -75,7 +80,7 @@ def test_status_lists_each_next_command_once_with_the_flags_of_its_connection(
     ]
     assert (code, commands) == (
         1,
-        "  swarmctl -H ssh://m1 service ps web\n  swarmctl -H ssh://m1 node ps n\n",
+        "\nNext:\n  swarmctl -H ssh://m1 service ps web\n  swarmctl -H ssh://m1 node ps n\n",
     )
     assert run("status", "--format", "{{.Command}}")[1].splitlines() == [
         one["Command"] for one in (warning, critical, warning)
