@@ -21,7 +21,7 @@ _HISTORY_COLUMNS = {
     "Label": "RELEASE",
     "Created": "CREATED",
     "Outcome": "OUTCOME",
-    "Revisions": "REVISIONS",
+    "_Revisions": "REVISIONS",
     "Images": "IMAGES",
     "Author": "AUTHOR",
     "_Commit": "COMMIT",
@@ -96,13 +96,11 @@ def history(stack: str, format_: str | None, *, quiet: bool) -> None:
 
 
 def _release_row(release: dict[str, Any], earlier: set[tuple[str, int]]) -> dict[str, Any]:
-    """Few services fit in a row, so those whose revisions are not ``earlier`` come first."""
+    """Few services fit in a row, so the table begins with those whose revisions are not ``earlier``."""
     services = sorted(
         release["Services"],
         key=lambda one: ((one["Name"], one["Revision"]) in earlier, one["Name"]),
     )
-    prefix = f"{release['Stack']}_"
-    revisions = [f"{one['Name'].removeprefix(prefix)}={one['Revision']}" for one in services]
     images = dict.fromkeys(one.get("Image", "").rpartition("/")[2] for one in services)
     texts = (release["Message"], "no changes" * release["Unchanged"], release["Reason"])
     notes = " (recovered later)" * release.get("Recovered", False)
@@ -111,13 +109,18 @@ def _release_row(release: dict[str, Any], earlier: set[tuple[str, int]]) -> dict
         **release,
         "Label": f"{release['Release']}{' *' * release['Current']}",
         "Created": formatting.ago(release["CreatedAt"], now()),
-        "Revisions": _some(revisions),
+        "Revisions": _revisions(release["Stack"], release["Services"]),
+        "_Revisions": _revisions(release["Stack"], services),
         "Images": _some(list(filter(None, images))),
         "Author": release.get("Author", ""),
         "Commit": release.get("Commit", ""),
         "_Commit": formatting.short(release.get("Commit", "")),
         "Description": " ".join((": ".join(filter(None, texts)) + notes).split()),
     }
+
+
+def _revisions(stack: str, services: list[dict[str, Any]]) -> str:
+    return _some([f"{one['Name'].removeprefix(f'{stack}_')}={one['Revision']}" for one in services])
 
 
 def _some(items: list[str]) -> str:

@@ -21,7 +21,7 @@ class _MissingText(str):
 
 
 MISSING_TEXT: Final = _MissingText()
-"""``index`` of a missing key: Go gives the zero value, and an empty map may be one of strings or of objects."""
+"""``index`` of a missing key. Functions get "", as in Go. It prints as ``<no value>``, which scripts test for."""
 
 
 def is_nil(value: object) -> bool:
@@ -31,7 +31,7 @@ def is_nil(value: object) -> bool:
 
 def text_of(value: object) -> str:
     """A value as Go prints it."""
-    return "<no value>" if value is None else _plain(value)
+    return "<no value>" if is_nil(value) else _plain(value)
 
 
 def _plain(value: object) -> str:

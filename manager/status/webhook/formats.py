@@ -72,8 +72,11 @@ def message_of(
                 "allowed_mentions": {"parse": []},
                 "flags": _SUPPRESS_EMBEDS,
             }
-        case Format.GOOGLE_CHAT | Format.MATTERMOST:
+        case Format.GOOGLE_CHAT:
             body = {"text": _fit(title, lines, _code_block)}
+        case Format.MATTERMOST:
+            # Any receiver may have such a path, and Mattermost ignores fields that it does not know.
+            body = {"text": _fit(title, lines, _code_block), **_fields(notification, swarm_id)}
         case Format.TEAMS:
             body = _adaptive_card(_fit(title, lines, str).splitlines())
         case Format.NTFY:

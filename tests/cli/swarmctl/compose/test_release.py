@@ -275,9 +275,12 @@ def test_the_history_shows_the_changed_services_first(api, run):
     api.answer("GET /swarmd/stacks/shop", {"Releases": releases})
     out = run("stack", "history", "--format", "{{.Revisions}} {{.Images}}", "shop")[1]
     assert out.splitlines() == [
-        "a=1 b=1 c=1 d=1 +1 a:1 b:1 c:1 d:1 +1",
-        "e=2 a=1 b=1 c=1 +1 e:2 a:1 b:1 c:1 +1",
-    ]
+        "e=1 d=1 c=1 b=1 +1 a:1 b:1 c:1 d:1 +1",
+        "e=2 d=1 c=1 b=1 +1 e:2 a:1 b:1 c:1 +1",
+    ], "the field keeps the order of the release"
+    _, first, second = run("stack", "history", "shop")[1].splitlines()
+    assert "a=1 b=1 c=1 d=1 +1" in first
+    assert "e=2 a=1 b=1 c=1 +1" in second
 
 
 def test_an_image_that_cannot_be_resolved_is_reported_once(api, shop):

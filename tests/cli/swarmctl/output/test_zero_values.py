@@ -18,10 +18,11 @@ SERVICE = {
     "Endpoint": {"Spec": {"Ports": [{"TargetPort": 80}]}},
 }
 TEMPLATES = {
-    '[{{index $c.Labels "team"}}]': "[]",
-    '[{{index $c.Sysctls "x"}}]': "[]",
+    '[{{index $c.Labels "team"}}]': "[<no value>]",
+    '[{{index $c.Sysctls "x"}}]': "[<no value>]",
     '{{eq (index .Spec.Labels "x") ""}} {{index .Spec.Labels "a"}}': "true b",
-    '[{{index .PreviousSpec.Labels "x"}}]': "[]",
+    '[{{index .PreviousSpec.Labels "x"}}]': "[<no value>]",
+    '{{index .Spec.Labels "x"}} {{or (index .Spec.Labels "x") "unset"}}': "<no value> unset",
     '{{(index $c.Labels "x").Name}}': "<no value>",
     "{{$c.Labels.team}} {{$c.Unknown}} {{.UpdateStatus.State}}": "<no value> <no value> <no value>",
     "[{{$c.User}}] {{$c.TTY}} {{$c.Env}} {{$c.Labels}}": "[] false [] map[]",

@@ -52,6 +52,15 @@ def test_any_text_is_accepted_and_stays_text(name):
         assert len(lines) == count + 1 or f"and {count + 1 - len(lines)} more" in result
 
 
+def test_a_receiver_whose_path_only_looks_like_mattermost_gets_the_fields_of_json():
+    notification = Notification(id="n", appeared=(alert("a"),))
+    guessed = format_of("https://own.example.test/hooks/" + "a1" * 13)
+    body, plain = (
+        json.loads(message_of(one, notification, "s").body) for one in (guessed, Format.JSON)
+    )
+    assert body | {"text": ""} == plain | {"text": ""}
+
+
 def test_the_text_of_json_has_no_markdown_link():
     notification = Notification(id="n", appeared=(alert("[a](http://x.test) ![](b)"),))
     assert "](" not in json.loads(message_of(Format.JSON, notification, "s").body)["text"]
