@@ -71,6 +71,8 @@ def _images_of(store: ImageStore, reference: str) -> Sequence[tuple[Image, Seque
 
 async def _archive(store: ImageStore, images: Mapping[str, _Saved]) -> AsyncGenerator[bytes, None]:
     async with store.staging.sending({key: image.manifest for key, image in images.items()}):
+        for image_id in images:  # first: a client that breaks off has a part of the copy
+            store.tell("save", image_id, image_id)
         async for piece in _layers(store, images.values()):
             yield piece
     for image_id, image in images.items():

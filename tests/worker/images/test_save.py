@@ -50,6 +50,16 @@ async def test_a_pulled_image_keeps_its_manifest_and_layers_byte_for_byte(tmp_pa
     )
 
 
+async def test_each_saved_image_has_one_event(tmp_path: Path, monkeypatch) -> None:
+    store, events = await store_in(tmp_path), []
+    (image,) = await store.load(chunks(docker_archive([BASE], tags=["web:1", "web:2"])))
+    monkeypatch.setattr(store, "tell", lambda *event: events.append(event))
+
+    await saved(store, "web:1", "web:2")
+
+    assert events == [("save", image.id, image.id)]
+
+
 async def test_several_images_share_their_layers_in_the_archive(tmp_path: Path) -> None:
     store = await store_in(tmp_path)
     await store.load(chunks(docker_archive([BASE, TOP], tags=["web:1", "web:2"])))
