@@ -158,7 +158,7 @@ def _check_identity(ownership: Ownership, old: StoredObject | None, new: _Named)
     if isinstance(old, _Named):
         if old.spec.labels.get(STACK_LABEL) != new.spec.labels.get(STACK_LABEL):
             raise needs_admin(caller, f"another value of the label {STACK_LABEL} on {what}")
-    elif not ownership.owns_name(name) and _source_of(ownership, new) is None:
+    elif not ownership.may_take_name(name) and _source_of(ownership, new) is None:
         grant = GRANT_OF.get(type(new))
         if grant is None:
             raise ForbiddenError(

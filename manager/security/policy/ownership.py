@@ -118,6 +118,14 @@ class Ownership:
         """Whether a name is ``STACK_…`` for one of the caller's stacks, and no longer stack name matches."""
         return bool(own_stack_of(self.caller, name, self._is_known))
 
+    def may_take_name(self, name: str) -> bool:
+        """``owns_name`` for a new service, network, secret or config, whose names conflict regardless of case."""
+        own = own_stack_of(self.caller, name, self._is_known)
+        longer = (one for one in self._all_other_stacks if len(one) > len(own))
+        return bool(own) and not name.casefold().startswith(
+            tuple(f"{one.casefold()}_" for one in longer)
+        )
+
     def owns_volumes_from(self, prefix: str) -> bool:
         """Whether the caller owns every volume whose name begins with a prefix."""
         others = (*(f"{stack}_" for stack in self.other_stacks), *self.other_volumes)
@@ -155,6 +163,13 @@ class Ownership:
         """Volumes that only their labels withhold from the caller. A node without a copy cannot tell."""
         names = {copy.name for copy in self._copies_of_others}
         return tuple(sorted(filter(self._is_other_volume, filter(self.owns_name, names))))
+
+    @cached_property
+    def _all_other_stacks(self) -> set[str]:
+        """It reads every service, because the indexes are case-sensitive."""
+        of_services = map(stack_of, self.state.services.values())
+        known = {*self.state.stacks, *self._reserved, *self._stacks_of_volumes, *of_services}
+        return known.difference(self.stacks)
 
     def _is_other_volume(self, name: str) -> bool:
         stacks = set(map(_label_of, self.state.volumes.named(name))) - {""}

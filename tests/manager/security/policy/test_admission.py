@@ -144,11 +144,22 @@ async def test_a_stack_rollback_is_checked_when_it_is_requested_and_has_an_autho
         ({**spec(), "Name": "billing_api"}, "must begin with shop_"),
         ({**spec(), "Name": ""}, "must begin with shop_"),
         (spec("shop_eu_web"), "the name of a longer stack"),
+        (spec("shop_EU_web"), "the name of a longer stack"),
     ],
 )
 async def test_a_new_service_has_the_label_and_the_name_of_the_stack(swarm, body, text):
     await swarm.root.add(Stack(id="shop_eu"))
     assert refused(await swarm.create(body), text)
+
+
+@pytest.mark.parametrize("kind", ["secrets", "configs", "networks"])
+async def test_a_longer_stack_keeps_its_names_in_any_case(swarm, kind):
+    await swarm.root.add(Stack(id="Shop_EU"))
+    body = {"Labels": {STACK_LABEL: "shop"}}
+    body |= {"Driver": "overlay"} if kind == "networks" else {"Data": "eA=="}
+    path = f"/{kind}/create"
+    assert refused(await swarm.call("POST", path, body | {"Name": "shop_eu_a"}), "the name of")
+    assert (await swarm.call("POST", path, body | {"Name": "shop_Europe_a"}))[0] == 201
 
 
 async def test_an_object_cannot_be_given_away_or_taken_over(swarm):
