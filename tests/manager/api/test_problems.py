@@ -22,6 +22,7 @@ async def test_a_task_on_a_node_that_is_down(swarm: ApiSwarm) -> None:
     identity |= {"Severity": "critical", "Command": "swarmctl service ps --no-trunc web"}
     counts = {"Nodes": 0, "Services": 1, "RunningTasks": 0, "Problems": 1}
     assert await swarm.get(PATH, filters=of_services("web", service_id)) == {
+        "Notes": [],
         "Problems": [{**identity, "State": "0/1 running", "Reasons": ["web.1: node w1 is down"]}],
         "Summary": {**counts, "Kinds": {"service": {"node-down": 1}}},
     }

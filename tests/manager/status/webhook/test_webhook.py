@@ -124,7 +124,7 @@ async def test_only_a_new_url_selects_a_format(swarm, swarmctl, receiver):
     await swarm.add(Webhook(id=WEBHOOK_ID, url=stored))
     for url in (stored, new, receiver.url):
         assert (await swarmctl("webhook", "set", url))[0] == 0
-    assert ["appeared" in call for call in receiver.calls] == [True, False, True]
+    assert ["```" in call["text"] for call in receiver.calls] == [False, True, False]
     assert "use one of json, slack" in (await swarmctl("webhook", "set", "--format", "irc"))[2]
 
 
