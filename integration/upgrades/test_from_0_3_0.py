@@ -12,6 +12,7 @@ from typing import Any
 from common.version import VERSION
 from integration.support import former_release
 from integration.support.cluster import Cluster, lab
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.former_release import V0_3_0, switch
 from integration.support.host import TODAY, Host, Release, wait_for
 from integration.support.links import inside, run
@@ -143,7 +144,6 @@ def install(cluster: Cluster, node: str, release: Release) -> None:
         return reported == version and Cluster.ready(manager) == set(HOSTS)
 
     wait_for(f"{node} to be Ready", is_back)
-    manager.wait_networks()
 
 
 def check_credential(cluster: Cluster) -> None:
@@ -187,6 +187,7 @@ def test_an_upgrade_and_a_rollback_keep_the_data_and_the_requests() -> None:
 
         assert manager.engine.get(f"/swarmd/backups/{backup.strip()}")["Outcome"] == "complete"
         assert in_task(cluster, "shop_web", "cat /run/secrets/password") == "s3cret"
-        manager.ctl("volume", "move", "-q", "data", standby.hostname)
-        assert (standby.data_root / "volumes/data/_data/rows").read_text().split() == rows
+        if IS_EXHAUSTIVE:
+            manager.ctl("volume", "move", "-q", "data", standby.hostname)
+            assert (standby.data_root / "volumes/data/_data/rows").read_text().split() == rows
         assert in_task(cluster, "db", "cat /data/rows").split() == rows
