@@ -8,8 +8,8 @@ from common.model.backup import BackupPart
 from common.model.task import may_run
 from common.protocol.volume_messages import AssignedPart
 from common.restic.layout import derive_root_key, parse_password, volume_key, volume_repository
-from common.restic.storage import parse_environment
 from common.services.backup_labels import FREEZE_SECONDS, freeze_seconds
+from manager.data.backups.environment import environment_of
 from manager.store.state import State
 from manager.volumes.claims import tasks_mounting
 
@@ -75,12 +75,11 @@ def _storage(state: State) -> _Storage | None:
     if config is None or backup is None or backup.repository != config.spec.repository:
         return None
     password = state.secrets.get(config.spec.password_secret_id)
-    environment = state.secrets.get(config.spec.env_secret_id)
     try:
         return _Storage(
             location=config.spec.repository,
             password=parse_password(password.spec.data if password else b""),
-            environment=parse_environment(environment.spec.data if environment else b""),
+            environment=environment_of(state, config.spec),
         )
     except InvalidInputError:
         return None

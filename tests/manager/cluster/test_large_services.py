@@ -7,7 +7,7 @@ import threading
 from dataclasses import replace
 
 import pytest
-from tests.manager.cluster.test_loop import Probe, create, running
+from tests.manager.cluster.test_control_loop import Probe, create, running
 
 from common.encoding.codec import CodecError, decode, encode
 from common.model.container_spec import ContainerSpec

@@ -99,3 +99,21 @@ async def test_a_node_gets_only_the_keys_of_its_assigned_volumes() -> None:
     }
     assert b"secret" not in encode(part)
     assert root not in encode(part)
+
+
+@pytest.mark.parametrize(("has_comments", "value"), [(True, "our"), (False, "our #1 shop")])
+async def test_a_node_gets_the_environment_as_the_storage_accepts_it(has_comments, value) -> None:
+    spec = BackupSpec(
+        repository="/r", password_secret_id="s", env_secret_id="e", env_has_comments=has_comments
+    )
+    state = tracking(
+        Secret(id="s", version=1, spec=SecretSpec(name="key", data=b"secret")),
+        Secret(id="e", version=1, spec=SecretSpec(name="env", data=b"B2_ACCOUNT_KEY=our #1 shop")),
+        BackupConfig(id=CONFIG_ID, version=1, spec=spec),
+        Backup(id="b", version=1, repository="/r", started_at=0.0),
+        PART,
+    )
+    assigner = PartAssigner()
+    await assigner.prepare(state)
+    [part] = assigner.parts(state, "n1")
+    assert part.repositories["db"].environment == {"B2_ACCOUNT_KEY": value}
