@@ -32,6 +32,7 @@ from manager.api.version_check import update_in_sequence
 from manager.data.backups import schedule, settings, transitions
 from manager.data.backups.catalog import for_each, reconciled, unknown_backups
 from manager.data.backups.check import Checked, check_storage
+from manager.data.backups.environment import ambiguity_hint, as_accepted
 from manager.data.backups.interfaces import Storage
 from manager.data.backups.records import find_backup, newest_first, saved_by_nodes
 from manager.data.restores.queries import is_restoring
@@ -81,8 +82,14 @@ class Backups:
         audit_detail(request, f"repository={public_location(spec.repository)}")
         _require_idle(state, spec)
         config, was_idle = state.backup.config(), state.backup.active() is None
-        repository = (await self._storage(state, spec)).repository()
-        snapshots = await repository.ensure()
+        storage = await self._storage(state, spec)
+        repository = storage.repository()
+        try:
+            snapshots = await repository.ensure()
+        except ResticError as error:
+            error.hint = "; ".join(filter(None, (error.hint, ambiguity_hint(state, spec))))
+            raise
+        spec = as_accepted(state, spec, storage.environment)
         is_moved = config is None or config.spec.repository != spec.repository
         known = [] if is_moved else [*state.backups.values()]
         found = await unknown_backups(state, known, repository, snapshots, spec.repository)

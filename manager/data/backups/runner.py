@@ -43,7 +43,7 @@ from manager.data.backups.cleanup import Cleanup
 from manager.data.backups.coverage import VOLUMES_MAX, covered_volumes
 from manager.data.backups.dump_parts import dump_results
 from manager.data.backups.dumps import planned_dumps
-from manager.data.backups.environment import environment_of
+from manager.data.backups.environment import as_accepted
 from manager.data.backups.exclusions import recorded_exclusions
 from manager.data.backups.interfaces import ImageUnavailableError, OpenStorage, Sources, Storage
 from manager.data.backups.parts import plan_parts
@@ -110,8 +110,8 @@ class Runner:
         if self._opened is None or self._opened[0] != (backup.id, spec):
             self._opened = (backup.id, spec), await self._open_storage(self._state, spec)
         storage = self._opened[1]
-        if storage.environment != environment_of(self._state, spec):  # which the nodes would get
-            spec = replace(spec, env_has_comments=not spec.env_has_comments)
+        spec = as_accepted(self._state, spec, storage.environment)
+        if spec != config.spec:
             await self._store.propose([Update(object=replace(config, spec=spec))])
             self._opened = (backup.id, spec), storage
         return storage

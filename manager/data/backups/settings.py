@@ -7,7 +7,7 @@ from common.errors import ConflictError, InvalidInputError
 from common.model.backup import CONFIG_ID, BackupConfig, BackupSpec, Retention
 from common.model.node import Role, node_name
 from common.restic.node_support import restic_advice, restic_obstacle
-from common.restic.storage import GOOGLE_KEY, QUOTING_HINT, ambiguous_lines, parse_location
+from common.restic.storage import GOOGLE_KEY, parse_location
 from common.services.schedule import time_zone
 from common.text.wording import and_more
 from manager.data.backups.coverage import covered_volumes
@@ -61,8 +61,6 @@ def requested_spec(state: State, request: SettingsRequest, now: float) -> Backup
     _validate(spec, now)
     if spec.env_secret_id == old.env_secret_id:
         spec = replace(spec, env_has_comments=old.env_has_comments)
-    elif spec.env_secret_id:
-        _check_unambiguous(state.secrets[spec.env_secret_id].spec.data)
     if (spec.repository, spec.env_secret_id) != (old.repository, old.env_secret_id):
         _check_nodes(state, spec, is_new_repository=spec.repository != old.repository)
     return spec
@@ -117,14 +115,6 @@ def _secret_id(state: State, reference: str | None, old: str) -> str:
     if reference is None:
         return old
     return state.find_secret(reference).id if reference else ""
-
-
-def _check_unambiguous(environment: bytes) -> None:
-    if lines := ambiguous_lines(environment):
-        raise InvalidInputError(
-            f"line {lines[0]} of the storage environment has a # that may be a comment or part of the value",
-            hint=f"create a new secret, and {QUOTING_HINT}",
-        )
 
 
 def _check_nodes(state: State, spec: BackupSpec, *, is_new_repository: bool) -> None:

@@ -297,18 +297,23 @@ async def test_a_google_key_needs_nodes_that_understand_it(
     assert (await configure(swarm, Repository="gs:swarm", EnvSecret="env"))[0] == expected
 
 
-async def test_only_a_new_storage_secret_is_refused_for_an_ambiguous_line(swarm: ApiSwarm) -> None:
+async def test_the_storage_decides_whether_a_hash_starts_a_comment(swarm: ApiSwarm) -> None:
     await prepare(swarm)
     data = base64.b64encode(b"RESTIC_REST_USERNAME=shop\nRESTIC_REST_PASSWORD=our #1 shop").decode()
-    _, secret = await swarm.call("POST", "/secrets/create", json={"Name": "env", "Data": data})
+    await swarm.call("POST", "/secrets/create", json={"Name": "env", "Data": data})
+    storage = swarm.manager.storage
+    storage.failure = Failure.DENIED
     status, refusal = await configure(swarm, EnvSecret="env")
-    assert (status, "line 2 " in str(refusal), "#1" in str(refusal)) == (400, True, False)
+    assert (status, "line 2 " in str(refusal), "#1" in str(refusal)) == (500, True, False)
+    assert swarm.store.state.backup.config() is None
 
-    await configure(swarm)
-    config = swarm.store.state.backup.config()
-    stored = replace(config.spec, env_secret_id=secret["ID"], env_has_comments=False)
-    await swarm.store.propose([Update(object=replace(config, spec=stored))])
+    storage.failure = None
+    for password, has_comments in (("our", True), ("our #1 shop", False)):
+        storage.accepted = {"RESTIC_REST_USERNAME": "shop", "RESTIC_REST_PASSWORD": password}
+        assert (await configure(swarm, EnvSecret="env"))[0] == 200
+        assert swarm.store.state.backup.config().spec.env_has_comments is has_comments
+    storage.accepted = None
     assert (await configure(swarm, EnvSecret="env"))[0] == 200
-    assert swarm.store.state.backup.config().spec == stored
+    assert not swarm.store.state.backup.config().spec.env_has_comments
     assert (await configure(swarm, EnvSecret=""))[0] == 200
     assert swarm.store.state.backup.config().spec.env_has_comments

@@ -7,7 +7,6 @@ import threading
 from dataclasses import replace
 
 import pytest
-from tests.manager.cluster.test_control_loop import Probe, create, running
 
 from common.encoding.codec import CodecError, decode, encode
 from common.model.container_spec import ContainerSpec
@@ -31,6 +30,7 @@ from manager.store.watch import Changed
 from manager.volumes import adoption
 from manager.volumes.loops import AdoptionLoop
 from manager.volumes.placed_tasks import placed_tasks
+from tests.manager.cluster.test_control_loop import Probe, create, running
 from tests.support.builders import NOW, network, node, numbered_ids, service, state_of, task
 from tests.support.state_files import load
 from tests.support.steps import steps
