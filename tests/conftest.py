@@ -14,6 +14,7 @@ from hypothesis.internal.constants_ast import Constants
 
 from tests.support import forked_helpers
 from tests.support.idle_time import use_idle_time
+from tests.support.privileges import needs_root
 
 PROPERTY_SEED = os.environ.get("SWARMD_PROPERTY_SEED")
 """Set by ``./test.sh chaos --only properties``: run only the properties, with more examples, drawn from this seed."""
@@ -70,6 +71,18 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.freeze()
         gc.set_threshold(GC_THRESHOLD)
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    """The unpacker calls chroot. CI runs as root, and would not notice a test that fails for everyone else."""
+    try:
+        result = yield
+        if forked_helpers.UNPACKER in forked_helpers.started:
+            assert needs_root.mark in item.iter_markers(), "it unpacks a layer: mark it needs_root"
+        return result
+    finally:
+        forked_helpers.started.clear()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -14,14 +14,18 @@ from integration.support import fork_server
 
 ROOT = Path(__file__).resolve().parents[2]
 READ_BYTES = 64 * 1024
+UNPACKER = "worker.images.unpacker.main"
 MODULES = {
     f"{ROOT}/{module.replace('.', '/')}.py": module
     for module in (
-        "worker.images.unpacker.main",
+        UNPACKER,
         "worker.volumes.transfer.main",
         "worker.volumes.standbys.helper.main",
     )
 }
+
+started: set[str] = set()
+"""The modules that were started since tests/conftest.py last looked."""
 
 _execute = asyncio.create_subprocess_exec
 _FILE_SIZE_LIMIT = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -56,6 +60,8 @@ class Helper:
 async def create_subprocess_exec(program: str, *words: str, **options: Any) -> Any:
     """Replaces asyncio's. Executes other programs, and helpers that must inherit a test's file size limit."""
     script = next((word for word in words if word in MODULES), None)
+    if script is not None:
+        started.add(MODULES[script])
     if script is None or resource.getrlimit(resource.RLIMIT_FSIZE) != _FILE_SIZE_LIMIT:
         return await _execute(program, *words, **options)
     limit = options.get("limit", READ_BYTES)

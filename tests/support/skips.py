@@ -1,5 +1,6 @@
 """The reasons for which CI may skip a test. With ``CI=true`` any other skip is a failure."""
 
+import ctypes.util
 import shutil
 
 import pytest
@@ -30,3 +31,8 @@ def reason_of(report: pytest.TestReport | pytest.CollectReport) -> str:
 
 def needs_program(name: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(shutil.which(name) is None, reason=f"{name} is not installed")
+
+
+needs_nftables = pytest.mark.skipif(
+    ctypes.util.find_library("nftables") is None, reason="libnftables is not installed"
+)

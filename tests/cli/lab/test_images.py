@@ -5,6 +5,7 @@ from pathlib import Path
 
 from cli.lab import images
 from common.engine_client.client import Client
+from tests.support.skips import needs_program
 from tests.support.unix_api import unix_api
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -25,6 +26,7 @@ def members(archive: bytes) -> dict[str, tuple[bytes, int, str, bytes, float]]:
         }
 
 
+@needs_program("busybox")
 def test_holds_the_same_files_as_the_example() -> None:
     script = ROOT / "examples/hello/build.sh"
     built = subprocess.run([script], stdout=subprocess.PIPE, check=True).stdout

@@ -22,6 +22,9 @@ from common.events import EventLog
 from manager.security.audit.log import AuditLog
 from worker.node import WorkerNode
 from worker.parts.options import WorkerOptions
+from tests.support.skips import needs_nftables
+
+pytestmark = needs_nftables
 
 async def assemble():
     root, clock = Path(sys.argv[1]), SystemClock()

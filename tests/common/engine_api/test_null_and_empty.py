@@ -17,6 +17,7 @@ from manager.api.parse.cluster_spec import parse_cluster_spec
 from manager.api.parse.secret_and_config_spec import parse_config_spec, parse_secret_spec
 from manager.api.parse.service_spec import parse_service_spec
 from tests.support.api_swarm import service_body
+from tests.support.privileges import needs_root
 from tests.support.whole_api import QUERY_PARAMETERS, whole_api, with_field
 from worker.api.parse.create import read_create
 from worker.api.parse.joins import connect_of
@@ -57,6 +58,7 @@ async def statuses(
     return found
 
 
+@needs_root
 async def test_every_endpoint_treats_null_and_empty_as_absent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -112,6 +114,7 @@ def test_bytes_may_be_wrapped_or_a_list_as_in_go(data: object) -> None:
     assert parse_secret_spec({"Data": data}).data == b"data"
 
 
+@needs_root
 async def test_a_filter_without_values_matches_everything(tmp_path: Path) -> None:
     async with whole_api(tmp_path) as api:
         for path in ("/services", "/networks", "/secrets", "/containers/json"):

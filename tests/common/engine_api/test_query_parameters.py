@@ -10,8 +10,11 @@ from multidict import MultiDict, MultiDictProxy
 
 from manager.api import services
 from tests.support.api_swarm import service_body
+from tests.support.privileges import needs_root
 from tests.support.whole_api import QUERY_PARAMETERS, whole_api
 from worker.build.interfaces import CacheRecord
+
+pytestmark = needs_root
 
 UNREAD = {
     "POST /containers/{id}/start": {"detachKeys"},  # only attach uses it, as in Docker

@@ -52,6 +52,7 @@ from tests.manager.api.test_swarm import with_root
 from tests.support.api_swarm import ApiSwarm, api_swarm, service_body
 from tests.support.builders import node
 from tests.support.local_node import Node, local_node
+from tests.support.privileges import needs_root
 from tests.support.whole_api import with_field
 from tests.support.world import Agents, steady
 from worker.agent.container_config import container_of
@@ -366,6 +367,7 @@ def comparisons(row: Json, path: str) -> Iterator[tuple[Json, Json]]:
 
 
 @pytest.mark.parametrize("kind", TABLES)
+@needs_root
 async def test_each_field_changes_what_the_swarm_does(tmp_path: Path, kind: str) -> None:
     known: dict[str, list[Any]] = {}
 

@@ -22,6 +22,7 @@ from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Create, Update
 from tests.support.agent_world import NODE, World
 from tests.support.fake_clock import FakeClock, settle
+from tests.support.skips import needs_nftables
 from worker.node import WorkerNode
 from worker.parts.options import WorkerOptions
 
@@ -214,10 +215,12 @@ async def handlers(tmp_path):
     return worker._assignment_handlers(NODE, None)
 
 
+@needs_nftables
 async def test_the_worker_has_one_handler_for_each_assignment(handlers):
     handled = [kind for one in handlers for kind in one.messages]
     assert names(handled) == names(get_args(KindAssignment))
 
 
+@needs_nftables
 async def test_the_manager_declares_one_kind_for_each_handler(handlers):
     assert len(KINDS) == len(handlers)

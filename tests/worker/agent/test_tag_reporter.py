@@ -24,6 +24,7 @@ from common.protocol.image_messages import (
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_clock import FakeClock, settle
 from tests.support.fake_registries import FakeRegistries
+from tests.support.privileges import needs_root
 from worker.agent.image_requests import ImageRequests
 from worker.agent.tag_reporter import ALONE_SECONDS_MAX, TagReporter
 from worker.images.content_store import ContentStore
@@ -31,6 +32,8 @@ from worker.images.held import HeldContent
 from worker.images.prune_guard import needed_ids
 from worker.images.pull import Puller
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 NAME = "docker.io/library/app:1"
 

@@ -13,8 +13,11 @@ from common.errors import InvalidInputError
 from tests.support.archives import file, hardlink, tar
 from tests.support.fake_builder import IMAGE_ID, Build, steps
 from tests.support.local_node import Node, local_node
+from tests.support.privileges import needs_root
 from worker.api.build import keep_bytes
 from worker.build.interfaces import BuildFailedError, CacheRecord
+
+pytestmark = needs_root
 
 CONTEXT = tar(file("Dockerfile", b"FROM x\n"), file("a", b"1"))
 

@@ -12,6 +12,7 @@ from common.errors import InvalidInputError, NotFoundError
 from common.model.container_spec import ContainerSpec
 from tests.support.archives import docker_archive, file, tar
 from tests.support.local_node import local_node
+from tests.support.privileges import needs_root
 from worker.api.container_filters import ContainerFilter
 from worker.containers.record import (
     Container,
@@ -102,6 +103,7 @@ def test_an_invalid_value_is_refused_without_any_container(text: str) -> None:
         matcher(text)
 
 
+@needs_root
 async def test_ancestor_matches_derived_images(tmp_path: Path) -> None:
     layers = {name: tar(file(name, b"x")) for name in ("a", "b", "c")}
     async with local_node(tmp_path) as node:

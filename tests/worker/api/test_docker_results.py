@@ -10,8 +10,11 @@ import pytest
 
 from tests.support.archives import docker_archive
 from tests.support.local_node import LAYER, Node, local_node, until
+from tests.support.privileges import needs_root
 from worker.api.commit import settings_of_container
 from worker.images.manifest import own_platform
+
+pytestmark = needs_root
 
 MAC = "02:00:00:00:00:42"
 OWN = own_platform().architecture

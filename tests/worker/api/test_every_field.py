@@ -17,10 +17,13 @@ import pytest
 from common.model.container_spec import BindOptions, HealthConfig, TmpfsOptions, VolumeOptions
 from common.model.engine_json import json_name
 from tests.support.local_node import Node, local_node
+from tests.support.privileges import needs_root
 from worker.api import machine
 from worker.api.parse import wire
 from worker.containers.record import DeviceRequest, RestartPolicy
 from worker.kernel.cgroup.support import LimitSupport
+
+pytestmark = needs_root
 
 MB = 1024 * 1024
 MAC = "02:00:00:00:00:42"

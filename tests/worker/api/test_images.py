@@ -12,6 +12,7 @@ from common.images.reference import parse_reference
 from common.model.container_spec import ContainerSpec
 from tests.support.archives import chunks, digest, docker_archive, file, tar
 from tests.support.local_node import Node, local_node
+from tests.support.privileges import needs_root
 from worker.api.image_list import PART_BYTES
 from worker.containers.record import ContainerConfig
 from worker.images.manifest import architecture
@@ -44,6 +45,7 @@ def archive_of(**config: object) -> bytes:
     return tar(file("c", data), file("manifest.json", json.dumps(listed).encode()))
 
 
+@needs_root
 async def test_a_list_by_name_has_only_the_matching_names(node: Node) -> None:
     await node.load("web:1", "web:2", "team/db:1")
 
@@ -98,6 +100,7 @@ async def test_bad_filter_values_are_refused(node: Node) -> None:
         assert "invalid" in answer["message"]
 
 
+@needs_root
 async def test_shared_sizes_and_manifests_are_given_on_request(node: Node) -> None:
     await node.images.load(chunks(docker_archive([LAYER], tags=["one"])))
     await node.images.load(chunks(docker_archive([LAYER, OTHER], tags=["two"])))
@@ -123,6 +126,7 @@ ENDPOINTS = [
 ]
 
 
+@needs_root
 async def test_a_wrong_or_invalid_platform_is_refused(node: Node) -> None:
     await node.load("reg.example/web:1")
     for method, path, key in ENDPOINTS:
@@ -132,6 +136,7 @@ async def test_a_wrong_or_invalid_platform_is_refused(node: Node) -> None:
                 assert answer.status == expected, (path, value)
 
 
+@needs_root
 async def test_a_load_takes_only_the_platform_that_is_named(node: Node) -> None:
     _, refused = await node.send("POST", "/images/load", docker_archive([LAYER]), platform=SPARC)
     _, windows = await node.send("POST", "/images/load", archive_of(os="windows"))
@@ -143,6 +148,7 @@ async def test_a_load_takes_only_the_platform_that_is_named(node: Node) -> None:
     assert await tags(node) == [["hello:1"]]
 
 
+@needs_root
 async def test_a_pull_refuses_another_platform_than_the_one_named(node: Node) -> None:
     node.registries.add("1", [LAYER])
 
@@ -157,6 +163,7 @@ async def test_a_pull_refuses_another_platform_than_the_one_named(node: Node) ->
     assert "does not provide the specified platform" in await pull("linux/sparc64")
 
 
+@needs_root
 async def test_a_digest_in_the_name_wins_over_the_tag(node: Node) -> None:
     wanted = node.registries.add("1", [LAYER])
     node.registries.add("2", [OTHER])
@@ -169,6 +176,7 @@ async def test_a_digest_in_the_name_wins_over_the_tag(node: Node) -> None:
     assert "Warning: a pull ignores message" in text
 
 
+@needs_root
 async def test_an_empty_archive_is_imported_for_the_platform_that_is_named(node: Node) -> None:
     async def import_(platform: str) -> tuple[int, str]:
         return await node.send("POST", "/images/create", fromSrc="-", repo="x", platform=platform)
@@ -185,6 +193,7 @@ async def test_an_empty_archive_is_imported_for_the_platform_that_is_named(node:
     assert (await node.get("/images/x/json"))["Architecture"] == "sparc64"
 
 
+@needs_root
 async def test_the_digest_algorithm_is_no_name(node: Node) -> None:
     await node.load()
 
@@ -193,6 +202,7 @@ async def test_the_digest_algorithm_is_no_name(node: Node) -> None:
     assert (status, "ambiguous tag" in text) == (400, True)
 
 
+@needs_root
 async def test_an_image_of_a_stopped_container_is_removed_by_force_and_the_container_still_starts(
     node: Node,
 ) -> None:
@@ -219,6 +229,7 @@ async def test_an_image_of_a_stopped_container_is_removed_by_force_and_the_conta
     assert list((node.root / "images/layers").iterdir()) == []
 
 
+@needs_root
 async def test_a_removed_image_can_be_loaded_again(node: Node) -> None:
     image_id = await node.load()
     await create(node, "hello:1")
@@ -236,6 +247,7 @@ async def test_a_removed_image_can_be_loaded_again(node: Node) -> None:
         ("web:b", True, ["web:a", "web:b", "web:z"]),
     ],
 )
+@needs_root
 async def test_a_prune_takes_spare_tags_unless_a_service_needs_the_image(
     node: Node, used: str, is_needed: bool, left: list[str]
 ) -> None:
@@ -254,6 +266,7 @@ async def test_a_prune_takes_spare_tags_unless_a_service_needs_the_image(
 @pytest.mark.parametrize(
     ("noprune", "is_needed", "left"), [("0", False, 0), ("1", False, 1), ("0", True, 1)]
 )
+@needs_root
 async def test_a_parent_without_a_name_is_hidden_and_goes_with_its_child(
     node: Node, noprune: str, is_needed: bool, left: int
 ) -> None:

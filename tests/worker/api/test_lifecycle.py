@@ -9,9 +9,12 @@ import pytest
 
 from common.model.container_spec import ContainerSpec
 from tests.support.local_node import Node, local_node, until
+from tests.support.privileges import needs_root
 from worker.containers.execs import ExecState
 from worker.containers.record import ContainerConfig
 from worker.runtime.bundle import FurtherProcess
+
+pytestmark = needs_root
 
 ONE_SHOT: dict[str, Any] = {"stream": "0", "one-shot": "1"}
 UPGRADE = {"Connection": "Upgrade", "Upgrade": "tcp"}

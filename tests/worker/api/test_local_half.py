@@ -11,7 +11,10 @@ from common.errors import ForbiddenError
 from common.model.container_spec import Driver, HealthConfig, Mount, MountType
 from tests.support.archives import docker_archive
 from tests.support.local_node import LAYER, Node, local_node
+from tests.support.privileges import needs_root
 from worker.api.render.container import human_duration
+
+pytestmark = needs_root
 
 DAY = 86_400.0
 

@@ -16,6 +16,7 @@ from common.errors import (
     SwarmdError,
 )
 from tests.support.local_node import Node, local_node, until
+from tests.support.privileges import needs_root
 from tests.support.steps import steps
 from worker.api.networks import own_spec_of
 
@@ -58,6 +59,7 @@ async def test_one_that_was_made_is_shown(node: Node) -> None:
         await make(node)
 
 
+@needs_root
 async def test_who_is_on_it(node: Node) -> None:
     await node.load()
     made = await make(node)
@@ -79,6 +81,7 @@ async def test_who_is_on_it(node: Node) -> None:
     assert [item["Id"] for item in await node.get("/containers/json", filters=filters)] == [one]
 
 
+@needs_root
 async def test_is_shown_without_a_look_at_the_containers_of_others(node: Node) -> None:
     await node.load()
     made = await make(node)
@@ -95,6 +98,7 @@ async def test_is_shown_without_a_look_at_the_containers_of_others(node: Node) -
     assert few == many
 
 
+@needs_root
 async def test_shows_those_that_run_alone(node: Node) -> None:
     await node.load()
     made = await make(node)
@@ -111,6 +115,7 @@ async def test_shows_those_that_run_alone(node: Node) -> None:
     assert await node.networks.prune(Filters()) == ["app"]
 
 
+@needs_root
 async def test_joins_and_leaves_while_it_runs(node: Node) -> None:
     await node.load()
     made = await make(node)
@@ -129,6 +134,7 @@ async def test_joins_and_leaves_while_it_runs(node: Node) -> None:
         await node.networks.connect(made, "app", {"Container": "no"})
 
 
+@needs_root
 async def test_prunes_what_no_container_is_to_be_on(node: Node) -> None:
     await node.load()
     await make(node, "used")
@@ -140,6 +146,7 @@ async def test_prunes_what_no_container_is_to_be_on(node: Node) -> None:
     assert [one["Name"] for one in node.networks.all()][3:] == ["used", "kept"]
 
 
+@needs_root
 async def test_a_configuration_is_for_other_networks_alone(node: Node) -> None:
     await node.load()
     subnet = {"Subnet": "10.7.0.0/24"}

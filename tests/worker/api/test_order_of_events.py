@@ -10,6 +10,7 @@ from common.errors import ConflictError, SystemFailureError
 from tests.support.fake_clock import settle
 from tests.support.local_node import local_node, until
 from tests.support.machine import Machine, plain
+from tests.support.privileges import needs_root
 from worker.containers.engine import LocalEngine
 from worker.containers.record import ContainerState, PortBinding
 from worker.containers.wait import WaitCondition
@@ -119,6 +120,7 @@ async def test_a_network_connect_does_not_undo_an_exit(
     assert machine.networks.attached == set()
 
 
+@needs_root
 async def test_exec_ends_after_its_exit_is_recorded(tmp_path: Path) -> None:
     async with local_node(tmp_path) as node:
         await node.load()

@@ -14,9 +14,12 @@ from common.images.reference import parse_reference
 from tests.support.api_client import Client, api_client
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_clock import FakeClock
+from tests.support.privileges import needs_root
 from worker.api.images import Pruning
 from worker.images.content_store import ContentStore
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 SHARED, OWN = tar(file("a", bytes(100))), tar(file("b", bytes(30)))
 

@@ -13,6 +13,7 @@ from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_builder import FakeBuilder
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_machinery import FakeNetworks, FakeRuntime
+from tests.support.privileges import needs_root
 from worker.api.system_df import SystemDf
 from worker.containers.assembly import EngineBackends
 from worker.containers.engine import EngineDependencies, LocalEngine
@@ -20,6 +21,8 @@ from worker.containers.record import ContainerConfig
 from worker.images.content_store import ContentStore
 from worker.images.store import ImageStore
 from worker.volumes.local import LocalVolumes
+
+pytestmark = needs_root
 
 SHARED, OWN = tar(file("a", bytes(100))), tar(file("b", bytes(30)))
 

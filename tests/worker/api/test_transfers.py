@@ -11,6 +11,7 @@ import pytest
 from common.images.registry_auth import Credentials, encode_credentials
 from tests.support.archives import file, tar
 from tests.support.local_node import Node, local_node
+from tests.support.privileges import needs_root
 
 LAYER = tar(file("etc/greeting", b"hello"))
 NAME = "reg.example/team/web"
@@ -31,6 +32,7 @@ async def pull(node: Node, image: str = NAME, **query: str) -> tuple[int, list[d
     return status, lines(text)
 
 
+@needs_root
 async def test_a_pull_is_told_in_lines_and_the_image_is_shown_with_its_digest(node: Node) -> None:
     digest = node.registries.add("1.4", [LAYER])
 
@@ -53,6 +55,7 @@ NAMED = {
 
 
 @pytest.mark.parametrize("case", NAMED)
+@needs_root
 async def test_an_image_is_named_by(node: Node, case: str) -> None:
     digest = node.registries.add("1", [LAYER])
     query = dict(NAMED[case])
@@ -64,6 +67,7 @@ async def test_an_image_is_named_by(node: Node, case: str) -> None:
     assert {name.familiar_name for name in node.images.catalog.all()[0].names} == {NAME}
 
 
+@needs_root
 async def test_without_a_tag_the_whole_repository_is_pulled(node: Node) -> None:
     node.registries.add("1", [LAYER])
     node.registries.add("2", [tar(file("other"))])
@@ -93,6 +97,7 @@ async def test_what_fails_later_is_the_last_line(node: Node) -> None:
     assert "digest mismatch" in told[-1]["error"]
 
 
+@needs_root
 async def test_an_image_is_pushed_with_the_manifest_that_it_has_from_then_on(node: Node) -> None:
     await node.load(f"{NAME}:1", f"{NAME}:2")
     node.registries.password = "geheim"
@@ -112,6 +117,7 @@ async def test_an_image_is_pushed_with_the_manifest_that_it_has_from_then_on(nod
     assert node.registries.manifests["1"][1] == body
 
 
+@needs_root
 async def test_without_a_tag_all_are_pushed_and_layers_are_taken_from_elsewhere(node: Node) -> None:
     node.registries.add("1", [LAYER])
     await pull(node, tag="1")
@@ -126,6 +132,7 @@ async def test_without_a_tag_all_are_pushed_and_layers_are_taken_from_elsewhere(
     assert {"one", "two"} <= node.registries.manifests.keys()
 
 
+@needs_root
 async def test_what_cannot_be_pushed_is_said_at_once(node: Node) -> None:
     await node.load(f"{NAME}:1")
     node.registries.password = "geheim"
@@ -137,6 +144,7 @@ async def test_what_cannot_be_pushed_is_said_at_once(node: Node) -> None:
     assert lines(refused[1])[-1]["error"] == "unauthorized: authentication required"
 
 
+@needs_root
 async def test_images_are_saved_as_an_archive(node: Node) -> None:
     await node.load("web:1", "web:2")
 

@@ -8,10 +8,12 @@ import pytest
 from common.errors import NotFoundError
 from common.images.oci import Platform
 from tests.support.local_node import local_node
+from tests.support.privileges import needs_root
 from worker.build.base_images import BaseImages
 from worker.build.interfaces import BuildOptions, NoSecrets
 
 
+@needs_root
 async def test_a_failed_pull_names_the_platform_of_the_local_image(tmp_path: Path) -> None:
     puller = AsyncMock(**{"pull.side_effect": NotFoundError("no such image")})
     async with local_node(tmp_path) as node:

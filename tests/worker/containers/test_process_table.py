@@ -9,7 +9,10 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidInputError, SystemFailureError
+from tests.support.skips import needs_program
 from worker.containers.process_table import read_process_table
+
+pytestmark = needs_program("ps")
 
 COMMAND = "a program with a rather long name, café 1000"
 NO_PROCESS = 2**22 + 1

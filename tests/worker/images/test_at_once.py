@@ -13,6 +13,7 @@ from common.images.reference import parse_reference
 from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.manifest import own_platform
 from worker.images.pull import Puller
@@ -80,6 +81,7 @@ def check_whole(store: ImageStore) -> None:
         )
 
 
+@needs_root
 async def test_images_stay_whole_whatever_is_done_at_once(tmp_path: Path) -> None:
     store = await store_in(tmp_path)
     users = Users(store)

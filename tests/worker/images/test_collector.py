@@ -11,12 +11,15 @@ from common.images.reference import parse_reference
 from common.protocol.image_messages import HeldImage
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_clock import FakeClock
+from tests.support.privileges import needs_root
 from worker.images.collector import CollectorDependencies, ImageCollector
 from worker.images.content_store import ContentStore
 from worker.images.gc_policy import AGE_SECONDS_MIN, DiskUsage, GcPolicy, has_local_tag
 from worker.images.service_use import ServiceUse
 from worker.images.store import ImageStore
 from worker.kernel.fs.reserve import Reserve
+
+pytestmark = needs_root
 
 DAY = 24 * 3600
 IMAGE_BYTES = 100

@@ -9,8 +9,11 @@ from common.errors import NotFoundError
 from common.events import EventLog
 from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 ARCHIVE = docker_archive([tar(file("data", b"content"))], tags=["app:1"])
 BUILT = "sha256:" + "b" * 64

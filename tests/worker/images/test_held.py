@@ -14,11 +14,14 @@ from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
 from tests.support.local_node import until
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.held import HeldContent
 from worker.images.manifest import own_platform
 from worker.images.pull import Puller
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 BASE, TOP = tar(file("base")), tar(file("top", bytes(2000)))
 

@@ -16,6 +16,7 @@ from common.protocol.image_messages import IS_NOWHERE, BlobFound, ImageFound
 from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
+from tests.support.privileges import needs_root
 from worker.images.named_images import NamedImages
 from worker.images.pull import Puller
 from worker.images.pull_policy import ImageSupply, Swarm
@@ -128,6 +129,7 @@ async def _node(
     return store, supply
 
 
+@needs_root
 async def test_a_name_means_the_image_that_was_made_here_until_a_manager_has_stored_the_tag(
     tmp_path: Path,
 ) -> None:

@@ -25,6 +25,7 @@ from tests.support.archives import (
     tar,
 )
 from tests.support.fake_registries import FakeRegistries
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.inheritance import write_inherited
 from worker.images.limits import Limits
@@ -137,6 +138,7 @@ def test_lists_of_directories_are_bounded(tmp_path: Path, monkeypatch, name: str
         unpacked(tar(*folders, *(file(name.format(number)) for number in range(9))), tmp_path)
 
 
+@needs_root
 def test_a_symlink_to_a_directory_of_the_host_does_not_reach_it(tmp_path: Path) -> None:
     victim = tmp_path / "victim"
     victim.mkdir(mode=0o700)
@@ -155,6 +157,7 @@ def test_a_symlink_to_a_directory_of_the_host_does_not_reach_it(tmp_path: Path) 
     assert (victim.stat(), (victim / "secret").stat()) == before
 
 
+@needs_root
 def test_metadata_is_that_of_containerd(tmp_path: Path) -> None:
     xattrs = {"SCHILY.xattr.trusted.overlay.redirect": "/", "SCHILY.xattr.user.a": "1"}
     layer = tar(
@@ -213,6 +216,7 @@ INHERITED = {
 
 
 @pytest.mark.parametrize("case", INHERITED)
+@needs_root
 async def test_a_directory_without_an_entry_inherits(tmp_path: Path, case: str) -> None:
     layers, expected = INHERITED[case]
     store = await store_in(tmp_path)
@@ -222,6 +226,7 @@ async def test_a_directory_without_an_entry_inherits(tmp_path: Path, case: str) 
     assert shown(store.catalog.resolve("hello:1").layers, "a/tmp") == expected
 
 
+@needs_root
 async def test_a_shared_layer_inherits_from_each_of_its_images(tmp_path: Path) -> None:
     store = await store_in(tmp_path)
     for tag, base in {"one": BASE, "two": tar(folder("a/tmp", 0o700, 9))}.items():
@@ -240,6 +245,7 @@ async def test_a_shared_layer_inherits_from_each_of_its_images(tmp_path: Path) -
     assert [Path(layers[0]).exists() for layers in (one, two)] == [False, True]
 
 
+@needs_root
 async def test_layers_of_the_previous_release_run_and_are_completed_by_the_next_pull(
     tmp_path: Path,
 ) -> None:

@@ -16,12 +16,15 @@ from common.system.clock import SystemClock
 from tests.support.archives import chunks, digest, docker_archive, file, tar
 from tests.support.fake_nodes import FakeManagers, FakeNode, FakeNodes
 from tests.support.fake_registries import FakeRegistries
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.manifest import own_platform
 from worker.images.named_images import NamedImages
 from worker.images.pull import Puller
 from worker.images.pull_policy import ImageSupply, Swarm
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 NAME = "reg.example/web:1"
 IMAGE, OTHER = tar(file("the image")), tar(file("what the registry calls so now"))

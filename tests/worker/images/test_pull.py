@@ -30,12 +30,15 @@ from common.system.clock import SystemClock
 from tests.support.archives import chunks, digest, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
 from tests.support.local_node import until
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore, Index, StoredImage
 from worker.images.limits import Limits
 from worker.images.manifest import architecture, own_platform
 from worker.images.pull import FREE_BYTES_MIN, WRITE_BYTES, Puller
 from worker.images.store import ImageStore
 from worker.images.unpacker.process import unpackers_max
+
+pytestmark = needs_root
 
 NOISE = random.Random(1).randbytes(20_000)
 BASE = tar(file("base/noise", NOISE), file("etc/greeting", b"hello"))

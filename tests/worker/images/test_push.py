@@ -8,6 +8,7 @@ from common.images.registry_auth import ANONYMOUS
 from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.push import Pusher
 from worker.images.store import ImageStore
@@ -23,6 +24,7 @@ class RemovingRegistries(FakeRegistries):
         return await super().push_blob(*args, **more)
 
 
+@needs_root
 async def test_an_image_that_is_removed_while_it_is_pushed_arrives_whole(tmp_path: Path) -> None:
     clock, registry = SystemClock(), RemovingRegistries()
     content = ContentStore(str(tmp_path), flush=lambda _path: None)

@@ -13,11 +13,14 @@ from common.images.reference import parse_reference
 from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.manifest import own_platform
 from worker.images.pull import Puller
 from worker.images.save import save
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 BASE, TOP = tar(file("base")), tar(file("top"))
 

@@ -6,11 +6,13 @@ from common.events import EventLog
 from common.protocol.volume_messages import SleepingService
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_clock import FakeClock
+from tests.support.privileges import needs_root
 from tests.worker.volumes.standbys.test_images import nothing
 from worker.parts.images import ImageParts, ImageUsers
 from worker.parts.options import WorkerOptions
 
 
+@needs_root
 async def test_neither_a_prune_nor_the_collector_takes_it(tmp_path):
     clock = FakeClock()
     options = WorkerOptions(

@@ -31,10 +31,13 @@ from tests.support.archives import (
     tar,
 )
 from tests.support.local_node import until
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore, Index, NewImage, StoredImage
 from worker.images.limits import Limits
 from worker.images.store import ARCHIVES_AT_A_TIME, ImageStore
 from worker.images.unpacker.process import UnpackedLayer
+
+pytestmark = needs_root
 
 LIMITS = Limits(layer_bytes=1_000_000, layer_entries=50, archive_bytes=2_000_000)
 LAYER = tar(directory("etc"), file("etc/greeting", b"hello"), hardlink("etc/again", "etc/greeting"))

@@ -23,6 +23,7 @@ from manager.store.changes import Update
 from tests.support.api_swarm import NOW, service_body
 from tests.support.fake_swarm import standing
 from tests.support.local_node import until
+from tests.support.privileges import needs_root
 from tests.support.stream_pairs import stream_pair
 
 SECRET = "hunter2"
@@ -158,6 +159,7 @@ async def test_api_settings_that_were_stored_are_recorded_as_a_change(audited, m
     ]
 
 
+@needs_root
 async def test_an_exec_is_on_disk_while_it_runs_with_only_its_program(audited):
     await audited.node.load()
     container = await audited.node.run("web.1")
@@ -174,6 +176,7 @@ async def test_an_exec_is_on_disk_while_it_runs_with_only_its_program(audited):
     ]
 
 
+@needs_root
 async def test_a_stream_that_fails_after_status_200_is_a_failure(audited):
     async def build(_options, _context, _secrets, progress):
         progress.warned("on the way")

@@ -14,6 +14,7 @@ from common.errors import ForbiddenError, InvalidInputError, UnavailableError
 from tests.support.archives import file, tar
 from tests.support.confined_node import PRIVATE, PUBLIC, address_filter, deployer
 from tests.support.faulty_registry import FaultyRegistry, running
+from tests.support.privileges import needs_root
 from worker.api.access.builds import ALLOWED_OPTIONS, CHECKED_OPTIONS, REFUSED_OPTIONS
 from worker.api.access.node_addresses import read_node_networks
 from worker.build.context.download import download
@@ -52,6 +53,7 @@ def test_every_build_option_has_one_permission():
     assert sorted(ruled) == sorted(one.name for one in fields(BuildOptions))
 
 
+@needs_root
 async def test_options_that_reach_the_host_or_another_stack_are_refused(api):
     for query, hint in (
         ({"t": "bank-web:1"}, "--allow-image bank-web"),
@@ -71,6 +73,7 @@ async def test_options_that_reach_the_host_or_another_stack_are_refused(api):
     assert not api.node.builder.builds
 
 
+@needs_root
 async def test_a_privilege_allows_its_option(api):
     caller = deployer(privilege="host-network")
 
@@ -79,6 +82,7 @@ async def test_a_privilege_allows_its_option(api):
     assert [build.options.network for build in api.node.builder.builds] == ["host"]
 
 
+@needs_root
 async def test_credentials_share_the_cache_of_their_stacks_but_no_context_files(api):
     for caller in (SHOP, SHOP, OTHER, deployer("bank")):
         await api.send(caller, "POST /build", CONTEXT)
@@ -90,6 +94,7 @@ async def test_credentials_share_the_cache_of_their_stacks_but_no_context_files(
     assert [places.index(one) for one in places] == [0, 0, 2, 3]
 
 
+@needs_root
 async def test_another_credential_cannot_cancel_a_build(api):
     started = asyncio.Event()
 
@@ -108,6 +113,7 @@ async def test_another_credential_cannot_cancel_a_build(api):
     assert "cancelled" in (await building)[1]
 
 
+@needs_root
 async def test_another_credential_cannot_use_a_session(api):
     reader, writer = await asyncio.open_connection(api.client.host, api.client.port)
     [(name, value)] = api.headers(SHOP).items()

@@ -4,6 +4,7 @@ import re
 
 from common.access.caller import ROOT, NodeScope
 from tests.support.confined_node import VIEW, deployer
+from tests.support.privileges import needs_root
 from worker.containers.execs import ExecConfig
 from worker.runtime.bundle import FurtherProcess
 
@@ -52,6 +53,7 @@ async def test_view_reads_state_without_values_and_changes_nothing(api):
         assert "bank-content" not in text, endpoint
 
 
+@needs_root
 async def test_deploy_neither_sees_nor_changes_another_stack(api):
     other = api.node.engine.find("bank_web.1")
     image = api.node.images.catalog.listed("bank-web:1")
@@ -83,6 +85,7 @@ async def test_deploy_cannot_use_the_endpoints_of_admin_on_its_own_stack(api):
             assert (await api.send(SHOP, request, **QUERY))[0] == 200, endpoint
 
 
+@needs_root
 async def test_admin_is_never_refused_and_sees_values(api):
     for request in ("GET /containers/bank_web.1/json", "GET /images/bank-web:1/json"):
         assert "bank-value" in (await api.send(ROOT, request))[1]

@@ -12,6 +12,7 @@ from common.images.registry_auth import AUTH_HEADER, encode_credentials
 from tests.support.archives import digest, docker_archive, file, tar
 from tests.support.confined_node import PRIVATE, deployer, publish
 from tests.support.faulty_registry import ANN, FaultyRegistry, running
+from tests.support.privileges import needs_root
 from worker.api.render.redaction import redacted_step
 
 SHOP = deployer()
@@ -94,6 +95,7 @@ async def test_a_base_image_can_be_read_but_not_removed(api):
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@needs_root
 async def test_a_load_checks_every_tag(api, pack):
     before = id_of(api, "bank-web:1")
     for tags in (["shop-new:1", "bank-web:1"], []):
@@ -106,6 +108,7 @@ async def test_a_load_checks_every_tag(api, pack):
     assert "Loaded image: shop-new:1" in (await api.send(SHOP, "POST /images/load", archive))[1]
 
 
+@needs_root
 async def test_a_load_cannot_claim_a_layer_by_its_digest(api):
     wanted = digest(tar(file("content", b"bank-content")))
     archive = docker_archive([LAYER], tags=["shop-new:1"], diff_ids=[wanted])
@@ -114,6 +117,7 @@ async def test_a_load_cannot_claim_a_layer_by_its_digest(api):
     assert not id_of(api, "shop-new:1")
 
 
+@needs_root
 async def test_a_public_image_can_be_pulled_inspected_and_tagged(api):
     image_id, name = publish(api.registry, "1"), f"{api.registry.address}/tool:1"
 
@@ -124,6 +128,7 @@ async def test_a_public_image_can_be_pulled_inspected_and_tagged(api):
     assert id_of(api, "shop-tool") == image_id
 
 
+@needs_root
 async def test_a_cached_private_image_needs_the_registrys_consent(api):
     publish(api.registry, "1")
     api.registry.auth, name = "basic", f"{api.registry.address}/private"
@@ -152,6 +157,7 @@ async def test_a_pull_does_not_move_a_shared_tag_to_another_platform(api):
     assert (await pull(api, SHOP, "tool:1", platform="linux/s390x"))[0] == 403
 
 
+@needs_root
 async def test_a_registry_on_the_node_needs_a_grant_that_names_it(api):
     async with running(FaultyRegistry(PRIVATE)) as private:
         publish(private, "1")
@@ -184,6 +190,7 @@ async def test_a_registry_cannot_redirect_to_the_node(api):
         assert not private.requests
 
 
+@needs_root
 async def test_the_nodes_registry_credentials_are_used_only_with_a_grant(api):
     publish(api.registry, "1")
     with (api.node.root / "certs.d/docker.io/hosts.toml").open("a") as hosts:

@@ -24,6 +24,7 @@ from common.errors import (
 from common.events import EventLog
 from tests.support.archives import chunks, directory, entry, file, hardlink, symlink, tar
 from tests.support.fake_clock import FakeClock
+from tests.support.privileges import needs_root
 from worker.build.context.contexts import Contexts
 from worker.build.context.files import Prepared
 from worker.build.context.git import GitSource, git_source
@@ -31,6 +32,8 @@ from worker.build.context.kept import DIRECTORIES_MAX, KeptFiles
 from worker.images.content_store import ContentStore
 from worker.images.limits import Limits
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 COMPRESSIONS = {
     "none": bytes,

@@ -22,6 +22,7 @@ from tests.support.fake_nodes import FakeManagers, FakeNodes
 from tests.support.fake_registries import FakeRegistries
 from tests.support.local_node import until
 from tests.support.pki import CLUSTER_ID, contexts, files_of, identity
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.manifest import own_platform
 from worker.images.pull import Puller
@@ -31,6 +32,8 @@ from worker.images.sharing.reader import ReadAhead
 from worker.images.sharing.server import BlobServer
 from worker.images.sharing.source import SwarmSource
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 LAYER = tar(file("noise", random.Random(1).randbytes(6_000_000)))
 NAME = "reg.example/web:1"

@@ -15,12 +15,15 @@ from common.system.clock import SystemClock
 from tests.support.archives import digest, file, tar
 from tests.support.fake_nodes import FakeManagers, FakeNode, FakeNodes
 from tests.support.fake_registries import FakeRegistries
+from tests.support.privileges import needs_root
 from worker.images.content_store import ContentStore
 from worker.images.manifest import own_platform
 from worker.images.pull import Puller, WrongDigestError
 from worker.images.sharing.reader import ReadAhead
 from worker.images.sharing.source import SwarmSource
 from worker.images.store import ImageStore
+
+pytestmark = needs_root
 
 NOISE = random.Random(1).randbytes(3_000_000)
 LAYERS = [tar(file("base")), tar(file("noise", NOISE))]

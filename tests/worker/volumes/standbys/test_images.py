@@ -5,6 +5,7 @@ import random
 from common.events import EventLog
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_clock import FakeClock
+from tests.support.privileges import needs_root
 from worker.parts.images import ImageParts, ImageUsers
 from worker.parts.options import WorkerOptions
 
@@ -13,6 +14,7 @@ async def nothing(*_arguments, **_options):
     return ()
 
 
+@needs_root
 async def test_neither_a_prune_nor_the_collector_takes_them(tmp_path):
     clock = FakeClock()
     options = WorkerOptions(
