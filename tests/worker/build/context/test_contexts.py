@@ -3,6 +3,7 @@
 import bz2
 import gzip
 import lzma
+import shutil
 import subprocess
 import tarfile
 from collections.abc import AsyncIterator
@@ -300,6 +301,8 @@ def test_addresses_that_cannot_be(address):
 
 
 def git(directory: Path, *words: str) -> str:
+    if shutil.which("git") is None:
+        pytest.skip("git is not installed")
     settings = (
         "-c",
         "user.name=t",
