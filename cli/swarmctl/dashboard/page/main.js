@@ -7,8 +7,8 @@ import { redraw, start } from "./live.js";
 import { dialogs } from "./parts/dialog.js";
 import { loggedOut, shell } from "./parts/shell.js";
 import { empty, failure, loading } from "./parts/ui.js";
-import { currentPlace, href } from "./urls.js";
 import { followSwarm, swarm } from "./swarm.js";
+import { currentPlace, href } from "./urls.js";
 import { overview } from "./views/overview.js";
 
 const PRELOAD_MS = 2000;

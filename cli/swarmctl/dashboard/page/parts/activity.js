@@ -2,8 +2,8 @@
 
 import { h } from "../dom.js";
 import { secondsOf, sentence } from "../format.js";
-import { href, serviceHref } from "../urls.js";
 import { nodeName, taskName, tasksOf } from "../swarm.js";
+import { href, serviceHref } from "../urls.js";
 import { icon } from "./icons.js";
 import { dotted, empty, toneOf, when } from "./ui.js";
 

@@ -3,8 +3,8 @@
 import { resource } from "../api.js";
 import { h } from "../dom.js";
 import { clockTime, count, secondsOf, sentence } from "../format.js";
-import { href } from "../urls.js";
 import { swarm } from "../swarm.js";
+import { href } from "../urls.js";
 import { badge, command, dotted, empty, loaded, muted, nodeLink, when } from "./ui.js";
 
 /**

@@ -4,8 +4,8 @@ import { rollbackButton, stackRollbackButton } from "../actions.js";
 import { resource } from "../api.js";
 import { h } from "../dom.js";
 import { sentence } from "../format.js";
-import { parameter, serviceHref, setParameter } from "../urls.js";
 import { swarm } from "../swarm.js";
+import { parameter, serviceHref, setParameter } from "../urls.js";
 import { badge, dotted, empty, loaded, muted, when } from "./ui.js";
 
 const DIFFERENCES_MAX = 10;

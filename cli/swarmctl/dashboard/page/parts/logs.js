@@ -4,8 +4,8 @@ import { listen } from "../api.js";
 import { h, memoized } from "../dom.js";
 import { byName, clockTime, count, secondsOf } from "../format.js";
 import { redraw, subscribe } from "../live.js";
-import { href, parameter, setParameter } from "../urls.js";
 import { swarm, taskName, tasksOf } from "../swarm.js";
+import { href, parameter, setParameter } from "../urls.js";
 import { icon } from "./icons.js";
 import { command, notice, search } from "./ui.js";
 

@@ -4,8 +4,8 @@ import { resource } from "../api.js";
 import { h, memoized } from "../dom.js";
 import { bytes, count, sentence } from "../format.js";
 import { subscribe } from "../live.js";
-import { href } from "../urls.js";
 import { currentTasksOf, problemsOf, serviceName, tasksOf } from "../swarm.js";
+import { href } from "../urls.js";
 import { cell } from "./tasks.js";
 import { badge, bar, dotted, muted, serviceLink } from "./ui.js";
 

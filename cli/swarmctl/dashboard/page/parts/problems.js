@@ -3,8 +3,8 @@
 import { messageOf } from "../api.js";
 import { h } from "../dom.js";
 import { sentence } from "../format.js";
-import { href, serviceHref } from "../urls.js";
 import { swarm } from "../swarm.js";
+import { href, serviceHref } from "../urls.js";
 import { actionButton, show } from "./dialog.js";
 import { icon } from "./icons.js";
 import { commandLine, muted, paged } from "./ui.js";

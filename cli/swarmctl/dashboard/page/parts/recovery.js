@@ -4,8 +4,8 @@ import { explained, request, resource } from "../api.js";
 import { h } from "../dom.js";
 import { bytes, count, sentence } from "../format.js";
 import { redraw } from "../live.js";
-import { href } from "../urls.js";
 import { now, swarm } from "../swarm.js";
+import { href } from "../urls.js";
 import { close, open, show } from "./dialog.js";
 import { badge, bar, command, loaded, loading, muted, notice, table, when } from "./ui.js";
 

@@ -2,8 +2,8 @@
 
 import { h } from "../dom.js";
 import { count, sentence } from "../format.js";
-import { href, serviceHref } from "../urls.js";
 import { currentTasksOf, swarm } from "../swarm.js";
+import { href, serviceHref } from "../urls.js";
 import { cell, legend } from "./tasks.js";
 import { badge, bar, dotted, muted, table, toneOf, when } from "./ui.js";
 

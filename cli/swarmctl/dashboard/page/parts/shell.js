@@ -3,8 +3,8 @@
 import { session } from "../api.js";
 import { h } from "../dom.js";
 import { clockTime, sentence } from "../format.js";
-import { href } from "../urls.js";
 import { isOutdated, nodeName, swarm } from "../swarm.js";
+import { href } from "../urls.js";
 import { icon } from "./icons.js";
 import { notice } from "./ui.js";
 

@@ -2,8 +2,8 @@
 
 import { h, memoized } from "../dom.js";
 import { bytes, cpu, sentence } from "../format.js";
-import { href } from "../urls.js";
 import { swarm, taskName } from "../swarm.js";
+import { href } from "../urls.js";
 import { badge, muted, nodeLink, table, when } from "./ui.js";
 
 /** Cells are not tab stops, since there may be thousands; the tables of nodes and services have the same links. */

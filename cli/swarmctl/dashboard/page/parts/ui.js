@@ -4,8 +4,8 @@ import { messageOf, session } from "../api.js";
 import { h } from "../dom.js";
 import { dateAndTime, duration, secondsOf, sentence, shellWord } from "../format.js";
 import { redraw } from "../live.js";
-import { href, parameter, serviceHref, setParameter } from "../urls.js";
 import { findService, isOutdated, nodeName, now, swarm } from "../swarm.js";
+import { href, parameter, serviceHref, setParameter } from "../urls.js";
 import { icon } from "./icons.js";
 
 const PAGE_ROWS = 100;

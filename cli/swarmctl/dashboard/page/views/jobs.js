@@ -21,8 +21,8 @@ import {
   table,
   when,
 } from "../parts/ui.js";
-import { parameter, serviceHref } from "../urls.js";
 import { allServices, currentTasksOf, now } from "../swarm.js";
+import { parameter, serviceHref } from "../urls.js";
 
 /** @param {Service["Job"]} job */
 const nextRun = (job) => (job?.Suspended ? badge("paused", "Suspended") : job?.NextRunAt && when(job.NextRunAt));

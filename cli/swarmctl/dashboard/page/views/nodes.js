@@ -23,8 +23,8 @@ import {
   when,
 } from "../parts/ui.js";
 import { volumeList, volumeTable, withStandbys } from "../parts/volumes.js";
-import { href } from "../urls.js";
 import { allNodes, currentTasksOf, problemsOf, swarm } from "../swarm.js";
+import { href } from "../urls.js";
 
 /** @returns {View} */
 export function nodes() {

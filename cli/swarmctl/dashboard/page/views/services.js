@@ -12,8 +12,8 @@ import { replicasText, scalingDecisions } from "../parts/scaling.js";
 import { ports, rollout, routeLinks, serviceBadge, serviceTable, stackLink } from "../parts/services.js";
 import { taskTable } from "../parts/tasks.js";
 import { command, empty, heading, matching, noMatch, notFound, search, section, tabs } from "../parts/ui.js";
-import { href } from "../urls.js";
 import { allServices, currentTasksOf, findService, problemsOf, tasksOf } from "../swarm.js";
+import { href } from "../urls.js";
 import { jobFacts, runs } from "./jobs.js";
 import { stackBadge } from "./stack.js";
 

@@ -9,8 +9,8 @@ import { serviceLogs } from "../parts/logs.js";
 import { problemCard } from "../parts/problems.js";
 import { rollout, serviceTable } from "../parts/services.js";
 import { badge, heading, notFound, section, tabs } from "../parts/ui.js";
-import { href } from "../urls.js";
 import { allServices, problemsOf } from "../swarm.js";
+import { href } from "../urls.js";
 
 /** The manager's conditions of services, most urgent first. */
 const URGENT = "degraded failing paused rolling-back canary updating starting healthy sleeping".split(" ");

@@ -5,8 +5,8 @@ import { h } from "../dom.js";
 import { secondsOf, sentence } from "../format.js";
 import { taskLogs } from "../parts/logs.js";
 import { badge, command, heading, loaded, nodeLink, notice, section, serviceLink, toneOf, when } from "../parts/ui.js";
-import { href } from "../urls.js";
 import { swarm, taskName } from "../swarm.js";
+import { href } from "../urls.js";
 
 /** @param {Task} one */
 function details(one) {
