@@ -20,8 +20,8 @@ PROPERTY_SEED = os.environ.get("SWARMD_PROPERTY_SEED")
 """Set by ``./test.sh chaos --only properties``: run only the properties, with more examples, drawn from this seed."""
 MORE_EXAMPLES = 10
 GC_THRESHOLD = 10_000
-USER_SETTINGS = re.compile(r"(DOCKER|COMPOSE|SWARM)_.*|(?i:.*_proxy)|SSH_AUTH_SOCK")
-"""Environment variables that change what swarmctl and swarmd do."""
+USER_SETTINGS = re.compile(r"(DOCKER|COMPOSE|SWARM)_.*|(?i:.*_proxy)|SSH_AUTH_SOCK|PYTEST_ADDOPTS")
+"""Environment variables that change what swarmctl, swarmd and a test's own pytest do."""
 
 for name in list(filter(USER_SETTINGS.fullmatch, os.environ)):
     del os.environ[name]

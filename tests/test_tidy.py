@@ -5,8 +5,6 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("manager", "worker", "common", "cli")
 SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
@@ -44,11 +42,11 @@ def name(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=name)
-def test_untyped_libraries_have_one_importer_and_none_runs_what_it_reads(path: Path) -> None:
-    for library in set(imports(path)):
-        assert library not in ONLY_IMPORTER or name(path) == ONLY_IMPORTER[library]
-        assert library not in NEVER_IMPORTED or name(path) in MARSHAL_AMONG_OURSELVES
+def test_untyped_libraries_have_one_importer_and_none_runs_what_it_reads() -> None:
+    for path in SOURCES:
+        for library in set(imports(path)):
+            assert library not in ONLY_IMPORTER or name(path) == ONLY_IMPORTER[library]
+            assert library not in NEVER_IMPORTED or name(path) in MARSHAL_AMONG_OURSELVES
 
 
 def test_modules_have_names_that_say_something() -> None:

@@ -16,7 +16,6 @@ from cli.swarmctl.flags.list_flags import (
     TASKS,
     query,
 )
-from cli.swarmctl.flags.list_updates import removal_wins
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_warnings
@@ -166,6 +165,8 @@ def update(
             raise failure(f"key {missing[0]} doesn't exist in node's labels")
         fields["Labels"] = {key: value for key, value in labels.items() if key not in label_rm}
     _change(node, fields)
+    from cli.swarmctl.flags.list_updates import removal_wins  # noqa: PLC0415 - `node ls` starts without it
+
     overruled = (f"{key}={value}" for key, value in label_add if key in label_rm)
     show_warnings({"Warnings": [removal_wins("label", text) for text in overruled]})
     echo(node)
