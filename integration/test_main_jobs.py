@@ -16,7 +16,6 @@ from integration.support import former_release
 from integration.support.cluster import Cluster, lab
 from integration.support.host import NOT_PULLED, TODAY, Host, Release, wait_for
 from integration.support.links import inside, run
-from tests.support.restic_repository import create_repository
 from tests.support.skips import needs_program
 
 MANAGERS, WORKER = ("m1", "m2", "m3"), "w1"
@@ -151,7 +150,6 @@ def test_a_drain_takes_the_volume_along(follower: Host) -> None:
 def test_a_backup_restores_a_volume(follower: Host, tmp_path: Path) -> None:
     create(follower, "saved", "--mount", "source=saved,target=/data", *IDLE)
     in_task(follower, "saved", "echo before >/data/table")
-    create_repository(tmp_path, "password")
     follower.ctl("secret", "create", "backup-key", "-", text="password")
     follower.ctl(
         "backup", "configure", "--repository", str(tmp_path), "--password-secret", "backup-key"

@@ -12,7 +12,6 @@ import pytest
 
 from integration.support.cluster import lab
 from integration.support.host import Host, wait_for
-from tests.support.restic_repository import create_repository
 
 MANUAL = Path(__file__).parents[2] / "docs/guides/backup.md"
 PASSWORD = "backup-password"
@@ -45,7 +44,6 @@ def host() -> Iterator[Host]:
             "--health-timeout", "2s", "--backup-dump", DUMP, "hello:1", "sh", "-c", COUNT,
         )  # fmt: skip
         location = str(made.directory / "repository")
-        create_repository(made.directory / "repository", PASSWORD)
         made.ctl("backup", "configure", "--repository", location, "--password-secret", "key")
         made.wait_running("pair")
         yield made

@@ -12,7 +12,6 @@ from integration.support.cluster import Cluster, lab
 from integration.support.host import Host, wait_for
 from integration.support.links import run
 from tests.support.restic_programs import serve_s3
-from tests.support.restic_repository import create_repository
 
 FILE_SYSTEMS = ("xfs", "ext4")
 DISK_BYTES = 400 * 1024**2
@@ -83,7 +82,6 @@ def test_a_full_worker_reports_exits_is_backed_up_and_recovers(
     (worker.data_root / "volumes/data/_data/table").write_bytes(os.urandom(100_000))
     prefix = ("ip", "netns", "exec", swarm.name)
     with serve_s3(tmp_path / "s3", swarm.switch.address, prefix=prefix) as s3:
-        create_repository(s3.directory, "password")
         manager.ctl("secret", "create", "key", "-", text="password")
         manager.ctl("secret", "create", "s3", "-", text=s3.env_file)
         manager.ctl(

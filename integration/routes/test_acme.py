@@ -18,7 +18,6 @@ from integration.support.encrypted_hosts import in_namespace
 from integration.support.host import Host, wait_for
 from integration.support.pebble import EAB_HMAC, EAB_KEY_ID, pebble
 from tests.support.pem_certificates import made
-from tests.support.restic_repository import create_repository
 
 NAMES = ("m1", "m2", "m3")
 SITE = "shop.test"
@@ -159,7 +158,6 @@ def assert_no_secret_is_shown(cluster: Cluster) -> None:
 def configure_backups(host: Host, directory: Path) -> tuple[str, ...]:
     """Returns the flags of a restore."""
     repository, key = str(directory / "backups"), directory / "key"
-    create_repository(Path(repository), "password")
     key.write_text("password")
     host.ctl("secret", "create", "backup-key", str(key))
     host.ctl("backup", "configure", "--repository", repository, "--password-secret", "backup-key")

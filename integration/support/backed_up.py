@@ -17,7 +17,6 @@ from integration.support.cluster import NETWORK, Cluster, lab
 from integration.support.host import Host
 from integration.support.stateful import SWARM_SPEC, wait_for
 from tests.support.restic_programs import S3Server, serve_s3
-from tests.support.restic_repository import create_repository
 
 OTHER_NETWORK = "10.125.0.0/24"
 DATABASE, VOLUME, IMAGE = "shop_db", "shop_data", "shop:1"
@@ -59,8 +58,6 @@ class Shop:
         (stack := context / "stack.json").write_text(_stack_file())
         first.ctl("stack", "deploy", "--detach", "-c", str(stack), "shop")
         first.ctl("secret", "create", "backup-key", "-", text=f"{PASSWORD}\n")
-        if first.is_forked:  # a benchmark must pay for the real key derivation
-            create_repository(self.s3.directory, PASSWORD)
         first.ctl("secret", "create", "s3-keys", "-", text=self.s3.env_file)
         first.ctl(
             "backup", "configure", "--repository", self.s3.location,

@@ -3,6 +3,8 @@
 import atexit
 import contextlib
 import ctypes
+import dataclasses
+import functools
 import gc
 import importlib
 import importlib.util
@@ -142,6 +144,27 @@ def _cache_restic_probe() -> None:
             watch.probe = lambda program: facts if program == installed else probe(program)
 
 
+def _create_cheap_repositories() -> None:
+    """Deriving their keys is most of the CPU time of backups. test_restic.py and the exhaustive form use real ones."""
+    if not os.environ.get("SWARMD_EXHAUSTIVE"):
+        support = runpy.run_path(
+            str(Path(__file__).parents[2] / "tests/support/restic_repository.py")
+        )
+        support["replace_init"](importlib.import_module("common.restic.client").Restic)
+
+
+def _generate_codecs() -> None:
+    """Each daemon would generate the code for a stored object or a message when it meets the first."""
+    codec = sys.modules["common.encoding.codec"]
+    codec._prepare = functools.cache(codec._prepare)
+    for name, module in [*sys.modules.items()]:
+        if name.startswith(("common.model.", "common.protocol.", "manager.store.changes")):
+            for kind in vars(module).values():
+                if isinstance(kind, type) and dataclasses.is_dataclass(kind):
+                    with contextlib.suppress(NameError, TypeError):  # it is never encoded
+                        codec._packer(kind), codec._prepare(kind)
+
+
 def _run_script(path: str) -> None:
     runpy.run_path(path, run_name="__main__")
 
@@ -175,7 +198,10 @@ if __name__ == "__main__":
             package.submodule_search_locations or (), f"{package.name}."
         ):
             importlib.import_module(found.name)
-    _cache_restic_probe()
+    if program == SWARMD and "common.restic" in sys.modules:  # since release 0.2.0
+        _cache_restic_probe()
+        _create_cheap_repositories()
+        _generate_codecs()
     gc.freeze()  # a collection in a child would write to every object
     received = _serve()
     _prepare(program, received)

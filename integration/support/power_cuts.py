@@ -260,7 +260,7 @@ def site(seed: int, file_systems: Sequence[str]) -> Iterator[Site]:
 
 
 def _configure_backups(manager: Host, repository: Path) -> None:
-    create_repository(repository, "a password")
+    create_repository(repository / "state", "a password")
     manager.ctl("secret", "create", "backup-key", "-", text="a password\n")
     manager.ctl(
         "backup", "configure", "--repository", str(repository), "--password-secret", "backup-key"

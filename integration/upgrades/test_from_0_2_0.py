@@ -24,7 +24,6 @@ from integration.support.encrypted_hosts import in_namespace
 from integration.support.former_release import V0_2_0, switch
 from integration.support.host import TODAY, Host, Release, wait_for
 from integration.support.links import inside, run
-from tests.support.restic_repository import create_repository
 from tests.support.webhook_receiver import Receiver, webhook_receiver
 
 HOSTS = ("m1", "m2", "m3")
@@ -165,7 +164,6 @@ def create_settings(swarm: Swarm) -> None:
         "--branch", "main", "--role", "view", "-o", swarm.file("ci.tar"),
     )  # fmt: skip
     manager.ctl("webhook", "set", "--delay", "1s", swarm.receiver.url)
-    create_repository(Path(swarm.file("repository")), "correct horse")
     manager.ctl("secret", "create", "backup-key", "-", text="correct horse")
     manager.ctl(
         "backup", "configure", "--repository", swarm.file("repository"),

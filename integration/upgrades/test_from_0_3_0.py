@@ -18,7 +18,6 @@ from integration.support.host import TODAY, Host, Release, wait_for
 from integration.support.links import inside, run
 from integration.support.routes.application import IMAGE, import_image
 from integration.support.routes.clients import Answer, Connection
-from tests.support.restic_repository import create_repository
 
 HOSTS = ("m1", "w1")
 SITE, PAGE = "shop.test", Answer(200, "shop", 1)
@@ -66,7 +65,6 @@ def create_data(cluster: Cluster) -> None:
     )  # fmt: skip
     manager.ctl("swarm", "update", "--api-port", "2376")
     manager.ctl("access", "create", "reader", "--role", "view", "-o", f"{directory}/reader.tar")
-    create_repository(directory / "repository", "correct horse")
     manager.ctl("secret", "create", "key", "-", text="correct horse")
     # restic refuses this value unless the comment is cut, as 0.3.0 does.
     manager.ctl("secret", "create", "storage", "-", text="RESTIC_COMPRESSION=off # saves CPU time")
