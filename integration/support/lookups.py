@@ -21,6 +21,8 @@ AGAIN_SECONDS = 5.0
 PAUSE_SECONDS = 0.05
 LONGEST_SECONDS = 120.0
 WRONG_MAX = 100
+COUNT_MIN = 12
+"""A fast restart of swarmd can be over before that many lookups."""
 SERVER = ("127.0.0.11", 53)
 
 
@@ -38,7 +40,7 @@ class Lookups:
         """Asks for one name until it is told to stop."""
         end = time.monotonic() + LONGEST_SECONDS
         first = b""
-        while not self.stop.is_set() and time.monotonic() < end:
+        while not (self.stop.is_set() and self._count >= COUNT_MIN) and time.monotonic() < end:
             begun = time.monotonic()
             found = lookup(name)
             with self._lock:
