@@ -78,6 +78,15 @@ unit() {
     PYTHONHASHSEED=0 "$venv/bin/pytest" -q "$@"
 }
 
+# One process, which uses the CPU time that the clusters leave. Its output comes when it has ended.
+unit_in_the_gaps() {
+    status=0
+    unit --durations 5 >"$report/unit" 2>&1 || status=$?
+    echo
+    cat "$report/unit"
+    return $status
+}
+
 # Succeeds if this host can run clusters; otherwise the report says that it left out $1, and why.
 can_run_clusters() {
     if [ -n "$no_clusters" ]; then
@@ -100,13 +109,14 @@ quickstart_test() {
     "$venv/bin/pytest" -q integration/hosts/test_quickstart.py
 }
 
-# Hosts of their own wait most of the time: six files at once, the longest first (integration/conftest.py).
+# Hosts of their own wait most of the time: four files at once, the longest first (integration/conftest.py). More
+# would only multiply the heartbeats, healthchecks and requests that continue while a test waits for the CPU.
 cluster_tests() {
     can_run_clusters "all integration tests" || return 0
     # shellcheck disable=SC2086 # a list of words
     has_or_leave_out "the integration tests other than the main jobs" $integration_needs $extracted || { main_jobs; return; }
     say "integration tests: real containers, real networks"
-    "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 6 \
+    "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 4 \
         --dist loadfile --no-loadscope-reorder --durations 10
 }
 
@@ -153,8 +163,7 @@ case $what in
         begin_report
         set_up lint unit clusters integration
         together lint quickstart_test
-        unit
-        cluster_tests
+        together cluster_tests unit_in_the_gaps
         ;;
     lint | unit)
         begin_report

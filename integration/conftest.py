@@ -21,19 +21,25 @@ __all__ = ["make_root", "make_runtime", "make_world"]
 _numbers = itertools.count(1)
 LOG_LINES = 80
 LONGEST = (
-    "test_daemon", "test_dashboard", "test_stateful", "test_migrations", "test_releases", "test_swarm_routes",
-    "test_cluster_over_ssh", "test_standby_faults", "test_standby",
-    "test_damaged_files", "test_power_cuts", "test_full_disk", "test_lost_host", "test_scripts", "test_volume_moves",
-    "test_managers", "test_updates_under_load", "test_stack_application", "test_replication",
-    "test_from_0_2_0", "test_from_0_3_0", "test_consistency", "test_leaving_hosts", "test_stacks", "test_addresses",
-    "test_acme", "test_monitoring", "test_published_ports", "test_start_faults",
-    "test_services", "test_swarmctl", "test_lose_every_host", "test_image_sharing", "test_through_a_follower",
-    "test_real_software", "test_main_jobs", "test_restic", "test_pythons", "test_manual",
-    "test_pipeline", "test_runtime", "test_one_writer", "test_unable_nodes", "test_autolock", "test_node_loss",
-    "test_site", "test_lost_hosts", "test_images_survive_kill", "test_local_snapshots", "test_build", "test_lab",
-    "test_other_firewalls", "test_from_docker", "test_buildx", "test_registry", "test_compose_model", "test_one_off",
-    "test_docker_run", "test_docker_networks", "test_newer_clients", "test_roles", "test_root_rotation", "test_mesh",
-    "test_registry_services", "test_docker_flags", "test_saved_swarm", "test_many_hosts", "test_full_ingress",
+    "hosts/test_daemon", "managers/test_managers", "dashboard/test_dashboard", "managers/test_replication",
+    "stacks/test_stack_application", "hosts/test_cluster_over_ssh", "hosts/test_power_cuts", "services/test_releases",
+    "volumes/test_stateful", "test_main_jobs", "stacks/test_stacks", "services/test_updates_under_load",
+    "upgrades/test_from_0_2_0", "backups/test_consistency", "hosts/test_leaving_hosts", "hosts/test_full_disk",
+    "services/test_services", "access/test_pipeline", "networks/test_addresses", "images/test_image_sharing",
+    "upgrades/test_scripts", "stacks/test_migrations", "clients/test_swarmctl", "managers/test_through_a_follower",
+    "routes/test_acme", "hosts/test_damaged_files", "volumes/test_standby_faults", "containers/test_real_software",
+    "containers/test_start_faults", "volumes/test_standby", "backups/test_lose_every_host", "backups/test_lost_host",
+    "routes/test_swarm_routes", "metrics/test_monitoring", "clients/test_docker_networks",
+    "stacks/test_compose_model", "networks/test_published_ports", "upgrades/test_from_0_3_0",
+    "networks/test_networks", "routes/test_swarm_load", "containers/test_runtime", "volumes/test_volume_moves",
+    "backups/test_restic", "hosts/test_lab", "services/test_unable_nodes", "hosts/test_manual", "networks/test_mesh",
+    "clients/test_docker_flags", "hosts/test_pythons", "builds/test_buildx", "volumes/test_one_writer",
+    "clients/test_newer_clients", "managers/test_local_snapshots", "images/test_registry", "managers/test_node_loss",
+    "builds/test_build", "routes/test_site", "containers/test_hostile_workloads", "clients/test_docker_run",
+    "backups/test_manual", "images/test_registry_services", "containers/test_runtime_streams",
+    "networks/test_other_firewalls", "hosts/test_install", "clients/test_bad_input", "clients/test_docker_clients",
+    "managers/test_root_rotation", "managers/test_roles", "containers/test_spaces", "managers/test_saved_swarm",
+    "hosts/test_from_docker", "clients/test_docker_files", "clients/test_compose_client", "services/test_one_off",
 )  # fmt: skip
 """These files come first, so that none of them runs alone at the end of a run with several processes."""
 
@@ -48,8 +54,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         long = [item for item in items if item.get_closest_marker("exhaustive")]
         config.hook.pytest_deselected(items=long)
         items[:] = [item for item in items if item not in long]
-    places = {name: place for place, name in enumerate(LONGEST)}
-    items.sort(key=lambda item: places.get(item.path.stem, len(LONGEST)))
+    places = {Path(__file__).parent / f"{name}.py": place for place, name in enumerate(LONGEST)}
+    items.sort(key=lambda item: places.get(item.path, len(LONGEST)))
     if not IS_ROOT:
         pytest.exit(
             f"integration {NEEDS_ROOT}: it creates namespaces, mounts and cgroups", returncode=2

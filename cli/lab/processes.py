@@ -32,7 +32,8 @@ _MILLISECONDS = 1000
 def arguments_of(pid: int) -> Sequence[str]:
     """The command line of a process; empty if it has exited or has none."""
     try:
-        text = (_PROC / str(pid) / "cmdline").read_bytes()
+        with open(f"/proc/{pid}/cmdline", "rb", buffering=0) as file:  # noqa: PTH123 - pathlib triples the time of a scan
+            text = file.readall()
     except OSError:
         return ()
     return text.decode(errors="replace").rstrip("\0").split("\0") if text else ()
@@ -46,7 +47,7 @@ def is_daemon(arguments: Sequence[str], exec_root: Path) -> bool:
 
 def is_detached_program(arguments: Sequence[str], exec_root: Path) -> bool:
     """Whether this is an exec root's supervisor, userland proxy or HAProxy, or a container that is being started."""
-    if arguments and Path(arguments[0]).name == "haproxy":
+    if arguments and arguments[0].rpartition("/")[2] == "haproxy":
         return ("-C", str(exec_root / ROUTER_DIRECTORY)) in itertools.pairwise(arguments)
     root = str(exec_root)
     return root in arguments and any(word.endswith(DETACHED_PROGRAMS) for word in arguments)
@@ -59,9 +60,7 @@ def is_program_of(arguments: Sequence[str], exec_root: Path) -> bool:
 
 def all_pids() -> Iterator[int]:
     """All pids of the machine."""
-    for path in _PROC.iterdir():
-        if path.name.isdigit():
-            yield int(path.name)
+    return (int(name) for name in os.listdir(_PROC) if name.isdigit())  # noqa: PTH208 - as in arguments_of
 
 
 def daemons() -> Mapping[str, int]:
@@ -86,7 +85,7 @@ def is_stopped(pid: int) -> bool:
 def is_in_namespace(pid: int, namespace: os.stat_result) -> bool:
     """Whether a process is in this network namespace."""
     try:
-        return os.path.samestat((_PROC / str(pid) / "ns" / "net").stat(), namespace)
+        return os.path.samestat(os.stat(f"/proc/{pid}/ns/net"), namespace)  # noqa: PTH116 - as in arguments_of
     except OSError:
         return False
 

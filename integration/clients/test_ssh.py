@@ -29,6 +29,7 @@ PermitRootLogin yes
 PasswordAuthentication no
 StrictModes no
 PidFile none
+KexAlgorithms curve25519-sha256
 """
 SET_UP = """
 set -e

@@ -1,11 +1,13 @@
 """The dashboard in Chromium, against three managers that change meanwhile. Every action is done by clicks."""
 
+import io
 import json
 import re
 import shlex
 import shutil
 import signal
 import sys
+import tarfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +16,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
+from cli.swarmctl.cluster.release import own_release
 from cli.swarmctl.parser import bind, split
 from common.model.engine_json import render
 from common.operation import BYTES, OperationState, Row
@@ -619,25 +622,36 @@ def test_a_link_works_once_and_other_sites_get_nothing(browser: Browser, served:
         expect(page.get_by_text("Live from m1")).to_be_visible()
 
 
-def test_installed_from_a_git_url_it_opens_a_read_only_page_over_ssh(
-    cluster: Cluster, browser: Browser, tmp_path: Path
+def install_from_a_git_url(site: Path) -> None:
+    """pip builds a wheel from the last commit."""
+    pip, wheels = (sys.executable, "-m", "pip", "-q"), site.parent
+    run(*pip, "wheel", "--no-deps", "-w", wheels, f"git+{REPOSITORY.as_uri()}", seconds=300)
+    run(*pip, "install", "--no-deps", "--no-compile", "--target", site, *wheels.glob("*.whl"))
+
+
+def copy_the_release(site: Path) -> None:
+    """The files that pyproject.toml gives a wheel, without pip."""
+    with tarfile.open(fileobj=io.BytesIO(own_release().archive)) as archive:
+        for member in archive:
+            if member.isfile() and member.name.startswith(("cli/", "common/")):
+                (site / member.name).parent.mkdir(parents=True, exist_ok=True)
+                (site / member.name).write_bytes(archive.extractfile(member).read())
+    (site / "bin").mkdir()
+    program = site / "bin/swarmctl"
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} -P -m cli.swarmctl.main "$@"\n')
+    program.chmod(0o755)
+
+
+@pytest.mark.parametrize(
+    "install",
+    [copy_the_release, pytest.param(install_from_a_git_url, marks=pytest.mark.exhaustive)],
+)
+def test_installed_it_opens_a_read_only_page_over_ssh(
+    cluster: Cluster, browser: Browser, tmp_path: Path, install
 ):
-    """pip builds a wheel from the last commit. ``ssh`` is a stand-in that runs the remote command here."""
-    pip, site, programs = (
-        (sys.executable, "-m", "pip", "-q"),
-        tmp_path / "site",
-        tmp_path / "site/bin",
-    )
-    run(*pip, "wheel", "--no-deps", "-w", str(tmp_path), f"git+{REPOSITORY.as_uri()}", seconds=300)
-    run(
-        *pip,
-        "install",
-        "--no-deps",
-        "--no-compile",
-        "--target",
-        str(site),
-        str(next(tmp_path.glob("*.whl"))),
-    )
+    """``ssh`` is a stand-in that runs the remote command here."""
+    site, programs = tmp_path / "site", tmp_path / "site/bin"
+    install(site)
     scripts = {
         "ssh": 'for last; do :; done; exec sh -c "$last"',
         "browser": f'echo "$1" >{tmp_path}/opened',

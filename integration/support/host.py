@@ -46,7 +46,7 @@ NOT_PULLED = ("--pull", "never", "--no-resolve-image")
 """Flags of a service for whose image no registry is to be asked."""
 NO_LEADER = "The swarm does not have a leader"
 HEALTHCHECK = (
-    "HEALTHCHECK --interval=2s --timeout=10s --start-interval=100ms --start-period=5s "
+    "HEALTHCHECK --interval=10s --timeout=10s --start-interval=100ms --start-period=5s "
     "CMD wget -q -O /dev/null http://127.0.0.1/"
 )
 

@@ -62,6 +62,8 @@ PermitRootLogin yes
 PasswordAuthentication no
 StrictModes no
 PidFile none
+# The default, post-quantum exchange would take a third of the CPU time of the test.
+KexAlgorithms curve25519-sha256
 ForceCommand printf '%s\\n' "$SSH_ORIGINAL_COMMAND" >>{shared}/commands; eval "$SSH_ORIGINAL_COMMAND"
 """
 _SET_UP = """
