@@ -78,11 +78,12 @@ unit() {
     PYTHONHASHSEED=0 "$venv/bin/pytest" -q "$@"
 }
 
-# One process, which uses the CPU time that the clusters leave. Its output comes when it has ended.
-unit_in_the_gaps() {
+# One process, which fills the gaps that the clusters leave. With this priority it ends shortly before they do.
+unit_beside_clusters() {
     status=0
-    unit --durations 5 >"$report/unit" 2>&1 || status=$?
+    PYTHONHASHSEED=0 nice -n -2 "$venv/bin/pytest" -q --durations 5 >"$report/unit" 2>&1 || status=$?
     echo
+    say "unit tests, which ran beside them"
     cat "$report/unit"
     return $status
 }
@@ -163,7 +164,12 @@ case $what in
         begin_report
         set_up lint unit clusters integration
         together lint quickstart_test
-        together cluster_tests unit_in_the_gaps
+        if [ -z "$no_clusters" ]; then
+            together cluster_tests unit_beside_clusters
+        else
+            unit
+            cluster_tests
+        fi
         ;;
     lint | unit)
         begin_report
