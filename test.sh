@@ -79,11 +79,12 @@ unit() {
 }
 
 # One process, which fills the gaps that the clusters leave. With this priority it ends shortly before they do.
-unit_beside_clusters() {
+lint_and_unit_beside_clusters() {
+    lint
     status=0
-    PYTHONHASHSEED=0 nice -n -2 "$venv/bin/pytest" -q --durations 5 >"$report/unit" 2>&1 || status=$?
+    PYTHONHASHSEED=0 nice -n -3 "$venv/bin/pytest" -q --durations 5 >"$report/unit" 2>&1 || status=$?
     echo
-    say "unit tests, which ran beside them"
+    say "unit tests"
     cat "$report/unit"
     return $status
 }
@@ -104,16 +105,11 @@ main_jobs() {
     "$venv/bin/pytest" -q integration/test_main_jobs.py
 }
 
-# It compares this host's network before and after, so no other integration test runs beside it.
-quickstart_test() {
-    can_run_clusters "the test of ./quickstart.sh" || return 0
-    "$venv/bin/pytest" -q integration/hosts/test_quickstart.py
-}
-
 # Hosts of their own wait most of the time: four files at once, the longest first (integration/conftest.py). More
 # would only multiply the heartbeats, healthchecks and requests that continue while a test waits for the CPU.
 cluster_tests() {
-    can_run_clusters "all integration tests" || return 0
+    # It compares this host's network before and after, so no other integration test runs beside it.
+    "$venv/bin/pytest" -q integration/hosts/test_quickstart.py
     # shellcheck disable=SC2086 # a list of words
     has_or_leave_out "the integration tests other than the main jobs" $integration_needs $extracted || { main_jobs; return; }
     say "integration tests: real containers, real networks"
@@ -129,11 +125,7 @@ names_a_test() {
 }
 
 integration() {
-    if [ $# -eq 0 ]; then
-        quickstart_test
-        cluster_tests
-        return
-    fi
+    [ $# -gt 0 ] || { cluster_tests; return; }
     names_a_test "$@" || set -- integration "$@"
     "$venv/bin/pytest" -q "$@"
 }
@@ -163,12 +155,11 @@ case $what in
     all)
         begin_report
         set_up lint unit clusters integration
-        together lint quickstart_test
-        if [ -z "$no_clusters" ]; then
-            together cluster_tests unit_beside_clusters
+        if can_run_clusters "all integration tests"; then
+            together cluster_tests lint_and_unit_beside_clusters
         else
+            lint
             unit
-            cluster_tests
         fi
         ;;
     lint | unit)

@@ -71,9 +71,6 @@ need_conda() {
     die "could not download $*: see $prefix.log"
 }
 
-# The newest Python, with swarmd, for a smoke test.
-need_newest_python() { need_conda newest pip python pip && need_checkout "$venv/newest" "$here" run; }
-
 has_page_tools() { [ "$(cat "$venv/page-tools/installed" 2>/dev/null)" = "$page_tools" ]; }
 
 need_page_tools() {
@@ -115,6 +112,7 @@ install_tools_for() {
             try need_program docker-registry usr/bin/docker-registry
             try need_program prometheus usr/bin/prometheus usr/bin/promtool
             try need_sshd
+            try need_conda newest pip python pip # the newest Python, for a smoke test
             ;;
     esac
     case $1 in unit | integration)
@@ -139,7 +137,8 @@ install_for() {
     need python3
     mkdir -p "$venv"
     together need_python install_programs
-    case $stages in *integration*) try need_newest_python ;; esac
+    # Not beside need_python: both write swarmd.egg-info.
+    case $stages in *integration*) [ ! -x "$venv/newest/bin/pip" ] || need_checkout "$venv/newest" "$here" run ;; esac
 }
 
 set_up() { counted set-up install_for "$@"; }
