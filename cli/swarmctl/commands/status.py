@@ -28,6 +28,7 @@ def status(services: tuple[str, ...], format_: str | None) -> None:
     """Show problems with nodes, stacks, services and volumes.
 
     Prints the severity and the reason of each problem, and the commands to run next. Exits with 1 if there are any.
+    The commands and notes go to stderr. Notes do not affect the exit code.
     """
     answer = _problems(services)
     problems, summary = answer["Problems"], answer["Summary"]

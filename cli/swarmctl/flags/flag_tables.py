@@ -48,6 +48,12 @@ class Collection(NamedTuple):
     """Whether the last of several items with the same key wins."""
 
 
+_REMOVED = {
+    "publish": "published ports by their target port",
+    "secret": "secrets by name",
+    "config": "configs by name",
+}
+"""What ``-rm`` takes, where the help of ``-add`` does not say it."""
 METAVARS: dict[Callable[[str], Any], str] = {
     arguments.duration: "DURATION",
     arguments.duration_as_written: "DURATION",
@@ -86,9 +92,10 @@ def add_and_remove_options(row: Collection) -> tuple[Parameter, Parameter]:
     """The flags ``--NAME-add`` and ``--NAME-rm`` of an update; the row's help is a noun phrase."""
     text = row.help if row.help[1].isupper() else row.help[0].lower() + row.help[1:]
     kind = _COMPLETIONS.get(row.flag)
+    removed = _REMOVED.get(row.flag) or re.split("[:,] ", text)[0]
     return (
         repeatable(f"--{row.flag}-add LIST", f"Add or update {text}", completes=kind),
-        repeatable(f"--{row.flag}-rm LIST", f"Remove {re.split('[:,] ', text)[0]}", completes=kind),
+        repeatable(f"--{row.flag}-rm LIST", f"Remove {removed}", completes=kind),
     )
 
 

@@ -70,8 +70,8 @@ def _ports(
     added_targets = {key[0] for key in added}
     implied = implied_ports(present, texts)
     meant = [port for text in texts for port in ports_meant(present, text)]
-    asked = {port_key(port)[0] for text in texts for port in ports.publish_service(text)}
-    missed = asked.difference(port_key(port)[0] for port in meant)
+    asked = [port_key(port) for text in texts for port in ports.publish_service(text)]
+    missed = {key[0] for key in asked}.difference(port_key(port)[0] for port in meant)
     for port in present:
         target, protocol, mode, published = key = port_key(port)
         removal = f"--publish-rm {port_selector(port)}"
@@ -79,19 +79,31 @@ def _ports(
             continue
         if port in implied:
             yield (
-                f"port {target}/{protocol} in mode {mode} was removed, because no closer match "
-                f"is published: to be exact, use {removal}"
+                f"port {target}/{protocol} in mode {mode} was removed, because no port with the default protocol "
+                f"and mode has that target: to be exact, use {removal}"
             )
         elif port not in remaining:
-            continue
-        elif port in meant or missed & {target, published}:
-            number = target if port in meant or target in missed else published
-            yield f"port {number}/{protocol} is still published: use {removal}"
+            if {0, published}.isdisjoint(one[-1] for one in asked if one[:-1] == key[:-1]):
+                yield (
+                    f"port {published}/{protocol} was removed too, because --publish-rm ignores the published port: "
+                    f"to publish it again, use {_addition(port)}"
+                )
+        elif port in meant or target in missed:
+            yield f"port {target}/{protocol} is still published: use {removal}"
+        elif published in missed:
+            # The removal matches every port with that target.
+            others = (one for one in remaining if one != port and port_key(one)[:-1] == key[:-1])
+            flags = " ".join([removal, *map(_addition, others)])
+            yield f"port {published}/{protocol} is still published: use {flags}"
         elif target in added_targets:
             yield (
                 f"port {published or target}/{protocol} is still published for target {target}: "
                 f"to replace it, repeat the command with {removal}"
             )
+
+
+def _addition(port: _Port) -> str:
+    return f"--publish-add published={port_key(port)[-1]},{port_selector(port)}"
 
 
 def _constraints_left(remaining: Iterable[str], texts: Sequence[str]) -> list[str]:
@@ -134,8 +146,8 @@ def _capabilities(updated: Spec, given: Mapping[str, Any]) -> Iterator[str]:
                 yield f"{name} is not dropped, because {other} wins over {flag}: use only {flag} {name}"
             else:
                 yield (
-                    f"{flag} {name} has only cancelled the earlier {other}, which restores the default: "
-                    f"to go further, repeat {flag} {name}"
+                    f"{flag} {name} has only cancelled the earlier {other}, so the default applies: "
+                    f"to {flag.removeprefix('--cap-')} it whatever the default is, repeat {flag} {name}"
                 )
 
 

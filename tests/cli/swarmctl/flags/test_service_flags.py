@@ -150,6 +150,9 @@ def test_an_update_gives_the_spec_of_a_new_service(
 UDP, HOST = "53:53/udp", "mode=host,published=82,target=82"
 RM_UDP = "--publish-rm target=53,protocol=udp,mode=ingress"
 RM_HOST = "--publish-rm target=82,protocol=tcp,mode=host"
+TWO = ["81:80", "91:80"]
+RM_80 = "--publish-rm target=80,protocol=tcp,mode=ingress"
+ADD_91 = "--publish-add published=91,target=80,protocol=tcp,mode=ingress"
 PORT_CHANGES = [
     ([UDP, HOST], {"publish-rm": ["53", "82"]}, [], [f"to be exact, use {RM_UDP}", RM_HOST]),
     ([UDP, HOST], {"publish-rm": ["target=53", "82/tcp"]}, [], [RM_UDP, RM_HOST]),
@@ -162,6 +165,11 @@ PORT_CHANGES = [
     ([UDP], {"publish-rm": ["53"], "publish-add": [UDP]}, [UDP], []),
     (["81:80"], {"publish-add": ["91:80"]}, ["81:80", "91:80"], ["81/tcp is still published for"]),
     ([UDP], {"publish-add": ["53:53"]}, [UDP, "53:53"], [f"repeat the command with {RM_UDP}"]),
+    (TWO, {"publish-rm": ["81"]}, TWO, [f"81/tcp is still published: use {RM_80} {ADD_91}"]),
+    (TWO, {"publish-rm": ["80"], "publish-add": [ADD_91.split()[1]]}, ["91:80"], []),
+    (TWO, {"publish-rm": ["published=81,target=80"]}, [], [f"to publish it again, use {ADD_91}"]),
+    (TWO, {"publish-rm": ["81:80", "91:80"]}, [], []),
+    (TWO, {"publish-rm": ["80"]}, [], []),
     (["81:80"], {"publish-add": ["91:80"], "publish-rm": ["80"]}, ["91:80"], []),
     (["81:80"], {"publish-add": ["81:80", "91:80", UDP]}, ["81:80", "91:80", UDP], []),
 ]
