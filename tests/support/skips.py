@@ -1,6 +1,6 @@
 """The reasons for which CI may skip a test. With ``CI=true`` any other skip is a failure."""
 
-import ctypes.util
+import ctypes
 import shutil
 
 import pytest
@@ -33,6 +33,14 @@ def needs_program(name: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(shutil.which(name) is None, reason=f"{name} is not installed")
 
 
+def _can_load(library: str) -> bool:
+    try:
+        ctypes.CDLL(library)
+    except OSError:
+        return False
+    return True
+
+
 needs_nftables = pytest.mark.skipif(
-    ctypes.util.find_library("nftables") is None, reason="libnftables is not installed"
+    not _can_load("libnftables.so.1"), reason="libnftables is not installed"
 )
