@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.skips import needs_nftables
 from tests.support.web_certificates import WebAuthority
+
+pytestmark = needs_nftables
 
 PROGRAM = """
 import asyncio, json, os, random, sys
@@ -22,9 +25,6 @@ from common.events import EventLog
 from manager.security.audit.log import AuditLog
 from worker.node import WorkerNode
 from worker.parts.options import WorkerOptions
-from tests.support.skips import needs_nftables
-
-pytestmark = needs_nftables
 
 async def assemble():
     root, clock = Path(sys.argv[1]), SystemClock()
