@@ -90,7 +90,7 @@ def deploy(engine: Engine, number: int) -> None:
     def is_complete() -> bool:
         specs = [task["Spec"]["ContainerSpec"] for task in engine.running("app")]
         return [spec.get("Env") for spec in specs] == [environment] * 2 and (
-            engine.call("GET", "/services/app")["UpdateStatus"]["State"] == "completed"
+            engine.call("GET", "/services/app").get("UpdateStatus", {}).get("State") == "completed"
         )
 
     engine.update("app", change)

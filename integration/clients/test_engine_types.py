@@ -255,7 +255,10 @@ def _about_the_cluster(ask: Any, host: Host) -> None:
     host.wait_running("typed")
     wait_for(
         "the update",
-        lambda: ask("GET /services/{id}", id=service)["UpdateStatus"]["State"] == "completed",
+        lambda: (
+            ask("GET /services/{id}", id=service).get("UpdateStatus", {}).get("State")
+            == "completed"
+        ),
     )
     ask("GET /services", query={"status": "1"})
     ask("GET /tasks/{id}", id=ask("GET /tasks")[0]["ID"])

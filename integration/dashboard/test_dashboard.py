@@ -470,7 +470,7 @@ def test_hostile_text_stays_text_in_every_view(
     # During the update the service's task may have no node yet.
     wait_for(
         "the update",
-        lambda: m1.engine.get("/services/evil")["UpdateStatus"]["State"] == "completed",
+        lambda: m1.engine.get("/services/evil").get("UpdateStatus", {}).get("State") == "completed",
     )
     overview = poisoned(m1.engine.get("/swarmd/overview"))
     ids = {one["Name"].removesuffix(HOSTILE): key for key, one in overview["Services"].items()}
