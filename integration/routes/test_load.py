@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import os
 import ssl
 from collections import Counter
 from types import SimpleNamespace
@@ -16,7 +17,7 @@ from grpclib.server import Server
 from common.protocol.load_messages import MeasureLoad
 from common.protocol.network_records import Canaries, RouterRecord, Sleep
 from integration.support.lone_router import PORT, USER, lone_router, send, session, until
-from worker.router import request_queue
+from worker.router import config, request_queue, unanswered
 
 SHOP = "shop.test"
 ASLEEP, AWAKE = Sleep(is_asleep=True, uptime_path="/up"), Sleep(uptime_path="/up")
@@ -138,6 +139,63 @@ async def test_no_request_fails_while_the_last_task_comes_and_goes(lone):
             await send(SHOP)
         is_done = True
     assert statuses == {200}
+
+
+async def test_a_released_request_is_queued_again_if_the_task_has_gone(lone, monkeypatch):
+    is_released, may_go_on = asyncio.Event(), asyncio.Event()
+    relay = request_queue.RequestQueue._relay
+
+    async def late(*arguments):
+        is_released.set()
+        await may_go_on.wait()
+        await relay(*arguments)
+
+    monkeypatch.setattr(request_queue.RequestQueue, "_relay", late)
+    await serve(lone, [], sleep=ASLEEP, sticky="true")
+    request = asyncio.ensure_future(send(SHOP, method="POST"))
+    await until_queued(lone)
+    await serve(lone, [1], sleep=AWAKE, sticky="true")
+    await is_released.wait()
+    await serve(lone, [], sleep=ASLEEP, sticky="true")
+    may_go_on.set()
+    await until_queued(lone)
+    await serve(lone, [2], sleep=AWAKE, sticky="true")
+    status, headers, body = await request
+    assert (status, json.loads(body)["task"]) == (200, 2)
+    assert headers["set-cookie"] == (await send(SHOP))[1]["set-cookie"]
+
+
+STALL = """
+core.register_fetches("stall", function()
+  io.open("/stall"):read()
+  return false
+end)
+"""
+
+
+@pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="this host has one CPU")
+async def test_a_request_that_has_chosen_its_backend_still_finds_the_task(lone, monkeypatch):
+    """One thread stalls after its rules, as it does when it loses the CPU. The other one takes the commands."""
+    text_of = config.config_text
+
+    def stalling(*arguments, **options):
+        text = text_of(*arguments, **options).replace(" level admin", " thread 1 level admin")
+        text = text.replace(" alpn ", " thread 2 alpn ")
+        return text.replace(
+            "  acl grpc ", "  use_backend next if METH_POST { lua.stall }\n  acl grpc ", 1
+        )
+
+    monkeypatch.setattr(config, "config_text", stalling)
+    monkeypatch.setattr(unanswered, "SCRIPT", unanswered.SCRIPT + STALL)
+    await serve(lone, [1], sleep=AWAKE)
+    pipe = lone.directory / config.CHROOT / "stall"
+    os.mkfifo(pipe)
+    request = asyncio.ensure_future(send(SHOP, method="POST"))
+    with await asyncio.to_thread(pipe.open, "w"):
+        change = asyncio.ensure_future(serve(lone, [], sleep=ASLEEP))
+        await asyncio.wait([change], timeout=0.2)  # a router that does not wait is done by then
+    await change
+    assert (await request)[0] == 200
 
 
 async def test_requests_are_queued_through_a_restart_of_swarmd(lone):

@@ -13,6 +13,7 @@ ALLOWED = (
     "this kernel limits no real-time processes",
     "is not on ext4, XFS or Btrfs",
     "this host has no IPv6",
+    "this host has one CPU",
     "has wheels for x86-64 alone",
 )
 """Properties of the kernel or the hardware: no machine has them all. ``./test.sh vm`` runs on others."""

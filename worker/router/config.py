@@ -27,6 +27,8 @@ QUEUE_SOCKET, RESUME_SOCKET = "hold.sock", "resume.sock"
 HAProxy outlives an upgrade, so its names for the request queue keep the word "hold".
 """
 QUEUED_HEADER: Final = "x-swarmd-held"
+EXPIRED_HEADER: Final = "x-swarmd-expired"
+"""On a request that returns because the queue gave up on it."""
 QUEUE_SECONDS: Final = 60
 QUEUED_PER_NODE_MAX: Final = 4000
 _QUEUE, _PAUSE = "hold", "pause"
@@ -263,8 +265,13 @@ def _option_rules() -> Iterator[str]:
         f"req.cook({_CANARY}) -m str always",
     ):
         yield f"set-var(txn.to) var(txn.canary) if {has('canary')} {{ {is_chosen} }}"
-    yield f"set-var(txn.to) str({_QUEUE}) if {has('held')}"
-    yield f"unset-var(txn.sticky) if {has('held')}"  # the frontend "resume" handles its cookie
+    yield from _queue_rules()
+
+
+def _queue_rules() -> Iterator[str]:
+    is_queued = "{ var(txn.held) -m found }"
+    yield f"set-var(txn.to) str({_QUEUE}) if {is_queued}"
+    yield f"unset-var(txn.sticky) if {is_queued}"  # the frontend "resume" handles its cookie
 
 
 def _queue() -> Iterator[str]:
@@ -292,6 +299,11 @@ def _resume() -> Iterator[str]:
     yield "http-request set-var(txn.to) var(txn.route),field(2,|)"
     sticky = "var(txn.route),field(3,|)"
     yield f"http-request set-var(txn.sticky) {sticky} if {{ {sticky} -m beg / }}"
+    # The last task may have gone again since the queue released the request.
+    held = "var(txn.route),field(4,|)"
+    yield f"http-request set-var(txn.held) {held} if {{ {held} -m sub / }} !{{ req.hdr({EXPIRED_HEADER}) -m found }}"
+    yield f"http-request del-header {EXPIRED_HEADER}"
+    yield from (f"http-request {rule}" for rule in _queue_rules())
     yield from _backend_choice()
 
 

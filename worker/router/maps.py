@@ -22,7 +22,7 @@ SUBNETS: Final = "subnets.map"
 USERS: Final = "users.map"
 CHALLENGES: Final = "challenges.map"
 RESUMED: Final = "resumed.map"
-"""``SERVICE/HOST/PATH`` of a queued request to its backend, and the path of its cookie."""
+"""``SERVICE/HOST/PATH`` of a queued request to its ``backend``, ``sticky`` and ``held`` of ``Options``."""
 NODE: Final = "node.map"
 ALL: Final = (SUBNETS, USERS, CHALLENGES, RESUMED, PATHS, HOSTS, NODE)
 """Entries are added in this order and deleted in reverse, so that none refers to a missing one."""
@@ -82,7 +82,8 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
         if has_paths:
             found[PATHS, f"{record.host}{route.path}/"] = value
         if served.sleep is not None:
-            found[RESUMED, _queued_key(served)] = _joined(options.backend, options.sticky)
+            resumed = _joined(options.backend, options.sticky, options.held)
+            found[RESUMED, _queued_key(served)] = resumed
         found.update({(USERS, user): PRESENT for user in served.users})
         prefixes = (prefix for subnet in route.allowed for prefix in address_prefixes(subnet))
         found.update({(SUBNETS, f"{_list_id(served)}/{one}"): PRESENT for one in prefixes})

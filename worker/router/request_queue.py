@@ -1,7 +1,8 @@
 """Queues the requests for a service that may sleep while it has no task.
 
 HAProxy sends each on a connection of its own, after all checks of its route. When the wait ends, the connection is
-relayed back to HAProxy, which balances and counts the request like any other, or answers with 503 if there is no task.
+relayed back to HAProxy, which balances and counts the request like any other. If there is no task, HAProxy queues it
+again, or answers with 503 once it has reached a limit.
 """
 
 import asyncio
@@ -15,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from worker.router.config import (
+    EXPIRED_HEADER,
     QUEUE_SECONDS,
     QUEUE_SOCKET,
     QUEUED_HEADER,
@@ -89,6 +91,8 @@ class RequestQueue:
             head = await reader.readuntil(b"\r\n\r\n")
             found = _SERVICE_ID.search(head)
             queue = await self._wait(found[1].decode()) if found else _Queue()
+            if not queue.is_open.is_set():
+                head = head.removesuffix(b"\r\n") + f"{EXPIRED_HEADER}: 1\r\n\r\n".encode()
             is_answered = asyncio.Event()
             async with asyncio.TaskGroup() as group, queue.turns:
                 if not writer.is_closing():
@@ -105,8 +109,11 @@ class RequestQueue:
             writer.close()
 
     async def _wait(self, service_id: str) -> _Queue:
+        """Returns a queue that is still closed if the request has reached a limit."""
         if not self._must_wait(service_id):
-            return _Queue()
+            unused = _Queue()
+            unused.is_open.set()
+            return unused
         if service_id not in self._queues:
             self._queues[service_id] = _Queue()
             self._on_queued()

@@ -20,7 +20,7 @@ from worker.router import config, maps, unanswered
 from worker.router.certificates import Certificates
 from worker.router.counts import Counts
 from worker.router.pool import Commands, Pool, PoolExhaustedError, Upstream
-from worker.router.runtime_api import RuntimeApi
+from worker.router.runtime_api import AWAIT_THREADS, RuntimeApi
 from worker.router.table import RouteTable, Touched
 from worker.router.workers import StartError, Workers, proxy_user
 
@@ -262,17 +262,24 @@ class Router:
                 hosts.update(host for host, _ in routes)
         if hosts != {_NODE}:
             await self.counts.reassign()
-        entries: list[str] = []
-        for host in sorted(hosts):
-            former = self._entries.pop(host, {})
-            if wanted := self._entries_of(table, pool, host):
-                self._entries[host] = wanted
-            entries += maps.commands(former, wanted)
+        entries = [
+            one for host in sorted(hosts) for one in self._replace_entries(table, pool, host)
+        ]
         for host in sorted(touched.certificates & table.certificates.keys()):
             await self._certificates.put(api, host, table.certificates[host])
+        if entries and servers.after:
+            # A request that has just read an old entry has yet to choose a task of that backend.
+            entries.append(AWAIT_THREADS)
         await api.run((*servers.before, *entries, *servers.after, *pool.abort(touched.lost)))
         for host in sorted(touched.certificates - table.certificates.keys()):
             await self._certificates.remove(api, host)
+
+    def _replace_entries(self, table: RouteTable, pool: Pool, host: str) -> list[str]:
+        """Returns the commands that do the same in HAProxy."""
+        former = self._entries.pop(host, {})
+        if wanted := self._entries_of(table, pool, host):
+            self._entries[host] = wanted
+        return maps.commands(former, wanted)
 
     def _entries_of(self, table: RouteTable, pool: Pool, host: str) -> maps.Entries:
         if host == _NODE:

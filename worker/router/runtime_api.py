@@ -14,6 +14,9 @@ from common.system.descriptors import closing_fd
 LINE_BYTES_MAX: Final = 8000
 """Commands are joined up to this length; HAProxy's buffer has 16 KiB."""
 ANSWER_SECONDS: Final = 10.0
+AWAIT_THREADS: Final = "show sess 0x1"
+"""Returns once no thread is in the middle of a request's rules. HAProxy has no command for just that, but it stops
+its threads to look for a session, here one that cannot exist."""
 _ERROR: Final = re.compile(r"^\[[0-3]\]: (.*)", re.MULTILINE)
 _QUOTED_MAX: Final = 300
 _USED, _IDLE = 6, 12
