@@ -10,7 +10,7 @@ Prints ``started`` once each worker has had an answer, and at the end
 ``{"requests": n, "failures": [first hundred], "pages": {page: count}}``;
 a failure begins with the moment at which its request was sent. ``"slow"`` has when kept connections ended over
 which somebody had waited for more than a second.
-It ends by itself after ``LONGEST_SECONDS``.
+After ``LONGEST_SECONDS`` it ends by itself, which is a failure: it has not seen what came later.
 """
 
 import collections
@@ -24,7 +24,7 @@ from typing import Any
 
 from integration.support.exhaustive import IS_EXHAUSTIVE
 
-LONGEST_SECONDS = 120.0
+LONGEST_SECONDS = 900.0
 FIRST_ANSWERS_SECONDS_MAX = 30.0
 """Until each worker has had one."""
 SLOW_SECONDS = 1.0
@@ -66,6 +66,9 @@ class Load:
                 self.answered.release()
             least = LATER_PAUSE_SECONDS if time.monotonic() > slows_at else 0
             time.sleep(max(client.pause_seconds, least))
+        if not self.stop.is_set():
+            with self._lock:
+                self._note("", "the load ended before the test", time.time(), time.time())
 
     def _note(self, page: str, failure: str, begun: float, ended: float) -> None:
         if page == ENDED and ended - begun > SLOW_SECONDS and len(self._slow) < FAILURES_MAX:
