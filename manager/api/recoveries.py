@@ -35,7 +35,7 @@ from manager.data.recovery.plan import (
     plan_in_progress,
     recovery_of,
 )
-from manager.data.recovery.start import start
+from manager.data.recovery.start import needs_keys, start
 from manager.status.metrics.current_usage import CurrentUsage
 from manager.status.metrics.node_reports import NodeReports
 from manager.store.changes import Change, Create
@@ -79,23 +79,25 @@ class Recoveries:
         audit_detail(request, " ".join(words)[:NAME_CHARS_MAX])
         node_id = find_lost_node(state, request.match_info["id"])
         warnings, free = await self._find_later_backups(store), await self._free_bytes(state)
-        keys = None
-        if state.backup.config() and not body.dry_run:
-            keys = await backup_keys(state, manager_of(self._node).open_storage)
+        keys, lacks_keys = None, False
         planned, is_started = Plan(node_id=node_id, node_name="", groups=()), False
 
         def decide() -> Sequence[Change]:
-            nonlocal planned, is_started
+            nonlocal planned, is_started, lacks_keys
             if (last := recovery_of(state, node_id)) is not None and last.is_active:
                 planned, is_started = plan_in_progress(state, last), True
                 return ()
             planned = _planned(state, node_id, body, free)
             is_started = bool(planned.groups) and not body.dry_run
-            return (
-                start(state, planned, keys, self._clock.now(), self._new_id) if is_started else ()
-            )
+            lacks_keys = is_started and keys is None and needs_keys(state, planned)
+            if lacks_keys or not is_started:
+                return ()
+            return start(state, planned, keys, self._clock.now(), self._new_id)
 
         await update_in_sequence(store, decide)
+        if lacks_keys:  # only now, because the storage may have been lost with the host
+            keys = await backup_keys(state, manager_of(self._node).open_storage)
+            await update_in_sequence(store, decide)
         recovery = recovery_of(state, node_id) if is_started else None
         planned = replace(planned, warnings=(*warnings, *planned.warnings))
         return json_response(render_plan(state, planned, recovery.id if recovery else ""))

@@ -79,6 +79,11 @@ def start(
     return [Create(object=recovery), *changes]
 
 
+def needs_keys(state: State, plan: Plan) -> bool:
+    """Whether the plan takes a backup from a storage that is configured."""
+    return state.backup.config() is not None and any(_saved(plan, one) for one in plan.groups)
+
+
 def _extended(state: State, recovery: Recovery, groups: list[RecoveredGroup]) -> Recovery:
     """A migration that has run for the earlier groups may have to run for these too."""
     again = migrations_to_repeat(state, groups)

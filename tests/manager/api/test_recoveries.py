@@ -4,9 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from common.model.backup import BackupConfig
 from common.model.node import NodeState
+from common.model.secret import Secret, SecretSpec
 from common.model.volume import Staleness, StaleReason
 from manager.store.changes import Update
+from tests.support.fake_backups import SPEC
 from tests.support.volume_builders import DB, TRACKING, copy, mounting, new_node
 
 RECOVER = "/swarmd/nodes/n1/recover"
@@ -39,6 +42,17 @@ async def test_a_confirmed_plan_starts_once(swarm):
     for _ in range(2):
         _, started = await swarm.call("POST", RECOVER, json={"Confirm": shown["Confirm"]})
         assert [started["ID"]] == list(swarm.store.state.recoveries)
+
+
+async def test_the_backup_storage_is_opened_only_for_a_backup(swarm):
+    async def lost(*_):
+        raise AssertionError("it would wait for a storage on the lost host")
+
+    await swarm.add(Secret(id="key", spec=SecretSpec(name="key", data=b"password")))
+    await swarm.add(BackupConfig(id="config", spec=SPEC))
+    swarm.open_storage = lost
+    _, started = await swarm.call("POST", RECOVER, json={})
+    assert [started["ID"]] == list(swarm.store.state.recoveries)
 
 
 @pytest.mark.parametrize(
