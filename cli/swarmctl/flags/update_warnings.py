@@ -72,6 +72,7 @@ def _ports(
     meant = [port for text in texts for port in ports_meant(present, text)]
     asked = [port_key(port) for text in texts for port in ports.publish_service(text)]
     missed = {key[0] for key in asked}.difference(port_key(port)[0] for port in meant)
+    old = [port for port in remaining if port_key(port) not in added]
     for port in present:
         target, protocol, mode, published = key = port_key(port)
         removal = f"--publish-rm {port_selector(port)}"
@@ -91,15 +92,20 @@ def _ports(
         elif port in meant or target in missed:
             yield f"port {target}/{protocol} is still published: use {removal}"
         elif published in missed:
-            # The removal matches every port with that target.
-            others = (one for one in remaining if one != port and port_key(one)[:-1] == key[:-1])
-            flags = " ".join([removal, *map(_addition, others)])
-            yield f"port {published}/{protocol} is still published: use {flags}"
+            yield f"port {published}/{protocol} is still published: use {_removal_of(port, remaining)}"
         elif target in added_targets:
             yield (
                 f"port {published or target}/{protocol} is still published for target {target}: "
-                f"to replace it, repeat the command with {removal}"
+                f"to replace it, repeat the command with {_removal_of(port, old)}"
             )
+
+
+def _removal_of(port: _Port, ports_left: Iterable[_Port]) -> str:
+    """The flags that remove only this port: ``--publish-rm`` matches every port with its target."""
+    others = (
+        one for one in ports_left if one != port and port_key(one)[:-1] == port_key(port)[:-1]
+    )
+    return " ".join([f"--publish-rm {port_selector(port)}", *map(_addition, others)])
 
 
 def _addition(port: _Port) -> str:

@@ -165,6 +165,12 @@ PORT_CHANGES = [
     ([UDP], {"publish-rm": ["53"], "publish-add": [UDP]}, [UDP], []),
     (["81:80"], {"publish-add": ["91:80"]}, ["81:80", "91:80"], ["81/tcp is still published for"]),
     ([UDP], {"publish-add": ["53:53"]}, [UDP, "53:53"], [f"repeat the command with {RM_UDP}"]),
+    (
+        TWO,
+        {"publish-add": ["71:80"]},
+        [*TWO, "71:80"],
+        [f"with {RM_80} {ADD_91}", "91/tcp is still"],
+    ),
     (TWO, {"publish-rm": ["81"]}, TWO, [f"81/tcp is still published: use {RM_80} {ADD_91}"]),
     (TWO, {"publish-rm": ["80"], "publish-add": [ADD_91.split()[1]]}, ["91:80"], []),
     (TWO, {"publish-rm": ["published=81,target=80"]}, [], [f"to publish it again, use {ADD_91}"]),
