@@ -276,6 +276,7 @@ def _queue_rules() -> Iterator[str]:
 
 def _queue() -> Iterator[str]:
     yield f"http-request set-header {QUEUED_HEADER} %[var(txn.held)]"
+    yield f"http-request del-header {EXPIRED_HEADER}"
     yield from ("option http-server-close", "http-reuse never", "timeout queue 1s")
     # While swarmd restarts, a request alternates between the two servers.
     yield from ("balance first", "timeout connect 1s", f"retries {2 * QUEUE_SECONDS}")
