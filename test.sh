@@ -48,6 +48,7 @@ together() {
     other=$!
     "$1"
     wait "$other"
+    other=
 }
 
 check_code() {

@@ -7,7 +7,8 @@ begin_report() {
     export SWARMD_TEST_REPORT="$report"
     touch "$report/cpu" "$report/left-out" "$report/not-applicable"
     trap 'end_report $?' EXIT
-    trap 'exit 130' HUP INT TERM
+    other= # the background job of "together", which ignores Ctrl-C
+    trap '[ -z "$other" ] || kill "$other" 2>/dev/null || true; exit 130' HUP INT TERM
 }
 
 # leave_out WHAT WHY
