@@ -19,7 +19,7 @@ from typing import Any
 AGAIN_SECONDS = 5.0
 """As the C library has it."""
 PAUSE_SECONDS = 0.05
-LONGEST_SECONDS = 120.0
+LONGEST_SECONDS = 900.0
 WRONG_MAX = 100
 COUNT_MIN = 12
 """A fast restart of swarmd can be over before that many lookups."""
@@ -52,6 +52,9 @@ class Lookups:
                 first = found
                 self.answered.release()
             time.sleep(PAUSE_SECONDS)
+        if not self.stop.is_set():
+            with self._lock:
+                self._wrong.append(f"{name}: the lookups ended before the test")
 
     def result(self) -> dict[str, Any]:
         """What is printed at the end."""
