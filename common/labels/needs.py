@@ -97,6 +97,7 @@ def excludes_value(other: str, value: str) -> Requirement:
     return Requirement(Condition.NO_VALUE, refusal, other=other, value=value, when=When.NOT_EMPTY)
 
 
+# The names of ``common.features``, which would load the data model into every swarmctl command.
 ROLLOUTS: Final = feature("rollouts", "the label {label}", Stage.REQUEST)
 JOBS: Final = feature("jobs", "the label {label}", Stage.REQUEST)
 REQUESTS: Final = feature("requests", "{label}", Stage.WRITE)

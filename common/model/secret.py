@@ -15,7 +15,7 @@ class SecretSpec:
     name: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
     data: Bytes = field(default=b"", repr=False)
-    """Read from the API, never written there (``manager.api.render.secret``); in no text that is logged."""
+    """Read from the API, never written there (``manager.api.render.objects``); in no text that is logged."""
     driver: Driver | None = None
     templating: Driver | None = None
     """How the node fills in placeholders in the data; None leaves it as it is."""
