@@ -415,6 +415,19 @@ async def test_a_cgroup_parent_holds_the_group(world: World) -> None:
     assert not list(Path("/sys/fs/cgroup").glob(f"*{world.parent}/ci/linux/a"))
 
 
+@pytest.fixture
+def ignored_signal() -> Iterator[None]:
+    before = signal.signal(signal.SIGUSR2, signal.SIG_IGN)
+    yield
+    signal.signal(signal.SIGUSR2, before)
+
+
+@pytest.mark.usefixtures("ignored_signal")
+async def test_a_container_inherits_no_ignored_signal_from_swarmd(world: World) -> None:
+    said = await world.run(world.bundle("a", "grep", "SigIgn", "/proc/self/status"))
+    assert said == ["SigIgn:\t0000000000000000"]
+
+
 async def test_signals_to_what_has_ended_are_fine(world: World) -> None:
     await world.say("a", "true")
     await world.client.signal("a", signal.SIGTERM)

@@ -11,6 +11,7 @@ _HERE = os.path.realpath(__file__)
 sys.path.append(os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(_HERE)))))
 
 import gc  # noqa: E402
+from _signal import SIG_IGN, getsignal  # type: ignore[import-not-found]  # noqa: E402
 from _socket import socket as unix_socket  # noqa: E402
 
 from worker.kernel import syscalls  # noqa: E402
@@ -50,8 +51,13 @@ def main() -> None:
     daemonize.hide(
         b"swarmd-superv"
     )  # So is every child from its first moment: it may be seen from within a container.
-    for number in IGNORED_BY_SUPERVISOR:
-        syscalls.ignore_signal(number)
+    for number in range(1, syscalls.SIGNALS_MAX + 1):
+        if number in IGNORED_BY_SUPERVISOR:
+            syscalls.ignore_signal(number)
+        elif (
+            getsignal(number) == SIG_IGN
+        ):  # by whatever started swarmd; containers would inherit that
+            syscalls.default_signal(number)
     syscalls.block_signals((SIGCHLD, SIGTERM))
     place = daemonize.Home(settings.exec_root, wire.NAME)
     daemonize.serve(place, lambda memory: _Program(settings, place, memory))
