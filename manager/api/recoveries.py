@@ -35,7 +35,7 @@ from manager.data.recovery.plan import (
     plan_in_progress,
     recovery_of,
 )
-from manager.data.recovery.start import needs_keys, start
+from manager.data.recovery.start import Keys, needs_keys, start
 from manager.status.metrics.current_usage import CurrentUsage
 from manager.status.metrics.node_reports import NodeReports
 from manager.store.changes import Change, Create
@@ -79,7 +79,8 @@ class Recoveries:
         audit_detail(request, " ".join(words)[:NAME_CHARS_MAX])
         node_id = find_lost_node(state, request.match_info["id"])
         warnings, free = await self._find_later_backups(store), await self._free_bytes(state)
-        keys, lacks_keys = None, False
+        keys: Keys | None = None
+        lacks_keys = False
         planned, is_started = Plan(node_id=node_id, node_name="", groups=()), False
 
         def decide() -> Sequence[Change]:
