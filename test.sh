@@ -114,6 +114,8 @@ cluster_tests() {
     # shellcheck disable=SC2086 # a list of words
     has_or_leave_out "the integration tests other than the main jobs" $integration_needs $extracted || { main_jobs; return; }
     say "integration tests: real containers, real networks"
+    # Compiles the tests once, or each process would. The run itself reports what cannot be collected.
+    "$venv/bin/pytest" --collect-only integration >/dev/null || true
     "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 4 \
         --dist loadfile --no-loadscope-reorder --durations 10
 }

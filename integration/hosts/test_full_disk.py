@@ -15,6 +15,8 @@ from tests.support.restic_programs import serve_s3
 
 FILE_SYSTEMS = ("xfs", "ext4")
 DISK_BYTES = 400 * 1024**2
+FILLER = "filler/files"
+"""Below the two levels in which a power cut of the lab examines every file."""
 DATABASE = (
     "echo started; until [ -e /stop/now ]; do sleep 0.1; done; "
     "for line in $(/bin/busybox seq 2000); do echo giving up; done; exit 1"
@@ -36,8 +38,8 @@ def swarm() -> Iterator[Cluster]:
 def fill(host: Host) -> None:
     """Takes every free inode, then every free block; also what was freed since the last call."""
     assert os.path.ismount(host.data_root)
-    directory = host.data_root / "filler"
-    directory.mkdir(exist_ok=True)
+    directory = host.data_root / FILLER
+    directory.mkdir(parents=True, exist_ok=True)
     with (directory / "blocks").open("ab", buffering=0) as file:
         # On XFS inodes are made of blocks, so most blocks go first.
         allocate(file.fileno(), 1024**2, spared_bytes=2 * 1024**2)
@@ -59,7 +61,7 @@ def allocate(descriptor: int, step_bytes: int, spared_bytes: int = 0) -> None:
 
 def free(host: Host) -> None:
     """Gives back the blocks, and enough inodes: taking all of them again is slow."""
-    directory = host.data_root / "filler"
+    directory = host.data_root / FILLER
     (directory / "blocks").unlink()
     count = len(os.listdir(directory))  # noqa: PTH208 - names only
     for number in range(max(0, count - 3000), count):

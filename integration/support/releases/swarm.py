@@ -14,7 +14,9 @@ from pathlib import Path
 from typing import Any, Literal
 
 from common.engine_client.client import ApiError
+from integration.support import fork_server
 from integration.support.cluster import Cluster, lab
+from integration.support.fork_server_main import SWARMCTL
 from integration.support.host import REPOSITORY, TODAY, Host, Release
 from integration.support.links import inside
 from integration.support.registries import PORT, Registry
@@ -41,16 +43,22 @@ class Command:
         self.stdout = self.stderr = ""
         self._swarm, self._started_at = swarm, time.monotonic()
         self._files = [tempfile.TemporaryFile("w+") for _ in range(2)]  # noqa: SIM115 - closed by ``wait``
-        release = host.release
-        program = (
-            [str(DOCKER)] if client == "docker" else [release.python, "-m", "cli.swarmctl.main"]
-        )
         swarm.note(f"  {self.title}")
-        self.process = subprocess.Popen(
+        self.process = self._start(host, ["-H", host.socket, *words])
+
+    def _start(self, host: Host, words: Sequence[str]) -> subprocess.Popen | fork_server.Forked:
+        release = host.release
+        variables = release.environment | {"DOCKER_CONFIG": str(host.logins)}
+        if self.client == "swarmctl" and host.is_forked and release.can_fork:
+            with Path(os.devnull).open("rb") as null:
+                streams = [file.fileno() for file in (null, *self._files)]
+                return fork_server.fork(release.python, SWARMCTL, words, variables, streams)
+        program = [str(DOCKER)] if self.client == "docker" else [release.python, "-m", SWARMCTL]
+        return subprocess.Popen(
             # A shell's background jobs ignore SIGINT.
-            ["env", "--default-signal=INT", *program, "-H", host.socket, *words],
+            ["env", "--default-signal=INT", *program, *words],
             stdin=subprocess.DEVNULL, stdout=self._files[0], stderr=self._files[1],
-            cwd=release.source, env=release.environment | {"DOCKER_CONFIG": str(host.logins)},
+            cwd=release.source, env=variables,
         )  # fmt: skip
 
     @property
