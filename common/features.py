@@ -31,6 +31,8 @@ STANDBY: Final = "standby"
 """Managers store standbys, and fail over to them; agents copy volumes to standbys, and activate those."""
 REQUESTS: Final = "requests"
 """Managers judge rollouts by responses, autoscale services and let them sleep; agents report their load."""
+PROTECTION: Final = "protection"
+"""Managers keep settings across releases, and delete a copy only after a confirmation; agents confirm their copies."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -44,6 +46,7 @@ _SINCE: Final = {
     ROUTES: (0, 3, 0),
     STANDBY: (0, 3, 0),
     REQUESTS: (0, 3, 0),
+    PROTECTION: (0, 4, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

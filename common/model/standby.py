@@ -36,6 +36,8 @@ class StandbyProgress:
     """From the target: of all volumes in that sync."""
     image_error: str = ""
     """From the target: why it lacks one of the images. Syncs continue without it."""
+    is_damaged: bool = False
+    """From the target: it has had a complete sync, which no longer passes its checks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,6 +105,8 @@ class Standby(Stored):
     """The last few syncs that have failed. The source's report of one may arrive after its end."""
     deleting: tuple[StandbyVolume, ...] = ()
     """The former ``volumes`` of one that is to be deleted. It then has neither volumes nor a source."""
+    check_id: str = ""
+    """While it is to be deleted: the check by which the holders of newer data confirm that they can read it."""
 
     @property
     def is_deleting(self) -> bool:

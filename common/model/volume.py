@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from common.model.fields import Timestamp
+from common.model.fields import Seconds, Timestamp
 from common.model.history import History, HistoryNote
 from common.model.meta import Stored
 
@@ -120,6 +120,10 @@ class VolumeCopy(Stored):
     """The slots that continued without it because its node was lost; written by the store. A recovery is for them."""
     lost_at: Timestamp = 0.0
     """When its node went down with it, unless it has been in use since. It becomes stale only later."""
+    standby_seconds: Seconds = 0.0
+    """The interval of its standby, which outlives the services that asked for it; 0.0: it is to have none."""
+    has_had_standby: bool = False
+    """No task then starts with an empty volume in its place, unless the user gives the data up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

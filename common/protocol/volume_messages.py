@@ -138,6 +138,8 @@ class AssignedStandby:
     """The sync to make, once. It permits the target to read the volumes. Another id or "" cancels the previous sync."""
     images: tuple[MoveImage, ...] = ()
     activation: AssignedActivation | None = None
+    has_last_writes: bool = False
+    """For the source: the standby has everything that was written before the last writer stopped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

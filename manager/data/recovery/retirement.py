@@ -3,8 +3,10 @@
 import math
 from dataclasses import replace
 
+from common.model.node import NodeState
 from common.model.standby import Standby
 from manager.store.changes import Change, Delete, Update
+from manager.store.decision import Decision
 from manager.store.state import State
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import Inventory
@@ -19,6 +21,17 @@ def start_deletion(standby: Standby) -> Change:
     """Has its node delete the data. The record stays until the node confirms that."""
     order = replace(standby, deleting=standby.volumes, volumes=(), source_id="")
     return Update(object=replace(order, sync_id="", activation=None))
+
+
+def await_deletion(state: State, standby: Standby) -> Decision:
+    """Deletes the record of a standby in deletion once its node has deleted the data, or is not to."""
+    is_done = standby.target.ended_id == standby.id or standby.target_id not in state.nodes
+    if is_done or (
+        state.nodes[standby.target_id].status.state is NodeState.READY
+        and not is_superseded(state, standby)
+    ):
+        return Decision(changes=(detach(standby),))
+    return Decision()
 
 
 def detach(standby: Standby) -> Change:

@@ -67,13 +67,14 @@ class StandbySyncLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about one standby."""
-        from manager.data.standbys import placement, syncs  # noqa: PLC0415 - only with standbys
+        from manager.data.recovery.retirement import await_deletion  # noqa: PLC0415 - only with standbys
+        from manager.data.standbys import syncs  # noqa: PLC0415 - likewise
 
         standby = state.standbys.get(key)
         if standby is None:
             return Decision()
         if standby.is_deleting:
-            return placement.await_deletion(state, standby)
+            return await_deletion(state, standby)
         return syncs.advance(state, standby, now, new_id)
 
 

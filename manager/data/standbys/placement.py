@@ -7,7 +7,7 @@ from typing import Final
 from common.model.node import Node, NodeState
 from common.model.standby import Standby, StandbyProgress, StandbyVolume
 from common.model.volume import StaleReason
-from manager.data.recovery.retirement import detach, is_superseded, retire
+from manager.data.recovery.retirement import detach, retire
 from manager.data.standbys import targets
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
@@ -55,14 +55,6 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
         changes=tuple(retire(state, one) for one in standbys if one.id not in kept),
         look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
     )
-
-
-def await_deletion(state: State, standby: Standby) -> Decision:
-    """Deletes the record of a standby in deletion once its node has deleted the data, or is not to."""
-    is_done = standby.target.ended_id == standby.id or standby.target_id not in state.nodes
-    if is_done or (_is_ready(state, standby.target_id) and not is_superseded(state, standby)):
-        return Decision(changes=(detach(standby),))
-    return Decision()
 
 
 def _is_passed_over(state: State, standby: Standby) -> bool:
