@@ -71,7 +71,7 @@ from manager.store.confirmation import LeaderConfirmations
 from manager.store.replica import Replica
 from manager.store.state import State
 from manager.store.store import Store
-from manager.volumes.loops import AdoptionLoop, CopyLoop
+from manager.volumes.loops import AdoptionLoop, CopyLoop, ReadCheckLoop
 
 LEAD_AGAIN_SECONDS = 0.05
 LEAD_AGAIN_SECONDS_MAX = 2.0
@@ -336,6 +336,7 @@ async def run_loops(
         AttachmentTaskLoop(),
         AdoptionLoop(),
         CopyLoop(),
+        ReadCheckLoop(),
         EvacuationLoop(),
         GatheringLoop(),
         MoveLoop(),

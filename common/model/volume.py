@@ -5,10 +5,14 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import Final
 
 from common.model.fields import Seconds, Timestamp
 from common.model.history import History, HistoryNote
 from common.model.meta import Stored
+
+SET_ASIDE_LABEL: Final = "swarmd.set-aside"
+"""Marks a volume that swarmd has made of data that it could not delete. It is not removed with its stack."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
@@ -34,6 +38,8 @@ class StaleReason(StrEnum):
     """A recovery has replaced it with older data, and the user has not given it up."""
     STANDBY = "standby"
     """It was a standby that may have been the last copy, and the user has not given it up."""
+    LEFTOVER = "leftover"
+    """A move that failed has installed it, and the source has not confirmed its own copy. Needs ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,13 +59,15 @@ class Staleness:
     successor: str
     """The name of the node that had the current copy at that time."""
     is_expired: bool = False
-    """The source of a move has been kept long enough: its agent removes it."""
+    """The source of a move has been kept long enough: it is deleted once newer data is confirmed."""
     failover: Failover | None = None
+    is_damaged: bool = False
+    """It was a standby that was damaged or incomplete."""
 
     @property
     def awaits_decision(self) -> bool:
         """Whether the managers have kept it for the writes that it may have, until ``volume forget``."""
-        return self.reason in (StaleReason.RECOVERED, StaleReason.STANDBY)
+        return self.reason in (StaleReason.RECOVERED, StaleReason.STANDBY, StaleReason.LEFTOVER)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +97,8 @@ class VolumeFacts:
     is_imported: bool = False
     history_note: HistoryNote | None = None
     """Stored only if it has something that the swarm's state has lost."""
+    is_damaged: bool = False
+    """It was a standby that was damaged or incomplete. This becomes part of its stale mark, and is not stored."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -223,6 +233,8 @@ class VolumeMove(Stored):
     """Written by the dispatcher."""
     standby_id: str = ""
     """The standby on the target from which it starts."""
+    has_leftovers: bool = False
+    """It has failed, and the target still has volumes that it has installed. Written by the dispatcher."""
 
     @property
     def is_active(self) -> bool:

@@ -6,12 +6,14 @@ The manager sends ``VolumeAssignments`` once the swarm has enabled the feature. 
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import Final
 
 from common.encoding.codec import tagged
 from common.model.backup import PartDump, PartPhase, PartProgress
 from common.model.fields import Seconds, Timestamp
 from common.model.history import HistoryNote
+from common.model.read_check import ReadResult
 from common.model.restore import AssignedRestore, RestoreProgress
 from common.model.standby import StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, VolumeFacts
@@ -22,7 +24,7 @@ PROTOCOL_OF_VOLUMES: Final = 6
 INVENTORY_MAX: Final = 10_000
 """Volumes in one ``VolumeInventory``."""
 MOVE_REPORTS_MAX: Final = 256
-"""Moves, backup parts, restores and standbys in one ``MoveReports``, each."""
+"""The entries of each field of one ``MoveReports``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +47,9 @@ class MoveReports:
     restores: Mapping[str, RestoreProgress] = field(default_factory=dict)
     standbys: Mapping[str, StandbyProgress] = field(default_factory=dict)
     """A target lists one only after it has read its state from disk, and an activation after the inventory."""
+    read_checks: Mapping[str, ReadResult] = field(default_factory=dict)
+    leftovers: tuple[str, ...] = ()
+    """The failed moves of which the node still has installed volumes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +66,7 @@ class AssignedVolume:
     is_replaceable: bool = False
     """It is the source of a completed move: a move back may replace it."""
     is_expired: bool = False
-    """It is replaceable and its week is over: the agent removes it, unless a standalone container has it."""
+    """Its week is over and newer data is confirmed: the agent removes it, unless a standalone container has it."""
     restated_at: Timestamp = 0.0
     """Of the copy's record. An agent that has seen a later one knows that the swarm's state was rolled back."""
     is_outdated: bool = False
@@ -93,12 +98,22 @@ class MoveImage:
     pull_policy: str = ""
 
 
+class Leftovers(StrEnum):
+    """What the target of a failed move does with the volumes that it has installed."""
+
+    DELETE = "delete"
+    """The source has confirmed that it can read its own. Managers of release 0.3.0 and earlier know nothing else."""
+    WAIT = "wait"
+    KEEP = "keep"
+    """It sets them aside under other names."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AssignedMove:
     """A move in which the node takes part. It permits the target to read these volumes while the move is active.
 
     The target also gets moves that have ended, for a week: it keeps what it installed for one that is ``DONE``, and
-    removes it for one that has ``FAILED``.
+    follows ``leftovers`` for one that has ``FAILED``.
     """
 
     id: str
@@ -111,6 +126,7 @@ class AssignedMove:
     images: tuple[MoveImage, ...] = ()
     standby_id: str = ""
     """The target has this standby of the same volumes, so only the difference is sent."""
+    leftovers: Leftovers = Leftovers.DELETE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,6 +156,17 @@ class AssignedStandby:
     activation: AssignedActivation | None = None
     has_last_writes: bool = False
     """For the source: the standby has everything that was written before the last writer stopped."""
+    empty_volumes: tuple[str, ...] = ()
+    """With the order to delete it: the target keeps it after all if it has files in one of these volumes."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedReadCheck:
+    """Asks the node to read volumes now, because an older copy of them is to be deleted."""
+
+    id: str
+    volumes: Mapping[str, Timestamp]
+    """The creation time of each. A volume with another one has other data."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,6 +195,7 @@ class VolumeAssignments:
     restores: tuple[AssignedRestore, ...] = ()
     standbys: tuple[AssignedStandby, ...] = ()
     sleeping_services: tuple[SleepingService, ...] = ()
+    read_checks: tuple[AssignedReadCheck, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

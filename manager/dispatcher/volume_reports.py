@@ -1,10 +1,13 @@
-"""Turns the volume inventories of agents into updates of the store. Pure."""
+"""Turns the volume inventories of agents, and the evidence for deletions, into updates of the store. Pure."""
 
 import math
+from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Final
 
+from common.features import PROTECTION, is_enabled
 from common.model.copy import changed
+from common.model.read_check import ReadResult
 from common.model.task import may_run
 from common.model.volume import (
     MovePhase,
@@ -13,7 +16,7 @@ from common.model.volume import (
 )
 from common.protocol.volume_messages import VolumeInventory
 from common.services.service_volumes import is_volume_name
-from manager.dispatcher.status_reports import effective_updates
+from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
@@ -41,6 +44,36 @@ def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) ->
         if copy.name not in listed and not is_kept:
             changes[copy_id(copy.name, node_id)] = partial(_forget, copy.id)
     return effective_updates(state, changes)
+
+
+def read_check_updates(
+    state: State, node_id: str, results: Mapping[str, ReadResult]
+) -> list[StatusUpdate]:
+    """Records the first result of each check that is assigned to the node."""
+
+    def change(key: str, current: State) -> Change | None:
+        check, result = current.read_checks.get(key), results[key]
+        if check is None or check.node_id != node_id or check.result is not None:
+            return None
+        empty = tuple(sorted(check.volumes.keys() & result.empty))
+        bounded = ReadResult(error=result.error[:TEXT_CHARS_MAX], empty=empty)
+        return Update(object=changed(check, result=bounded))
+
+    return effective_updates(state, {key: partial(change, key) for key in results})
+
+
+def leftover_updates(state: State, node_id: str, move_ids: Collection[str]) -> list[StatusUpdate]:
+    """Records of which failed moves their target still has volumes."""
+
+    def change(key: str, current: State) -> Change | None:
+        move, has_leftovers = current.moves.get(key), key in move_ids
+        if move is None or move.has_leftovers == has_leftovers:
+            return None
+        return Update(object=changed(move, has_leftovers=has_leftovers))
+
+    moves = state.volumes.moves_of_node(node_id) if is_enabled(state.cluster(), PROTECTION) else ()
+    failed = (one for one in moves if one.phase is MovePhase.FAILED and one.target_id == node_id)
+    return effective_updates(state, {one.id: partial(change, one.id) for one in failed})
 
 
 def _is_valid(facts: VolumeFacts) -> bool:

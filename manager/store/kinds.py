@@ -9,6 +9,7 @@ from common.features import (
     BACKUPS,
     METRICS,
     OUTCOMES,
+    PROTECTION,
     RECOVERY,
     ROLLOUTS,
     ROUTES,
@@ -23,6 +24,7 @@ from common.model.failure import FailureHistory
 from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node
+from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.restore import Restore, VolumeRestore
 from common.model.routes import AcmeOrder, RouteHost, Routing, UserCertificate
@@ -72,6 +74,7 @@ StoredObject = (
     | UserCertificate
     | AcmeOrder
     | Standby
+    | ReadCheck
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -188,6 +191,10 @@ class SwarmTables(Tables):
         self.standbys_by_source = by_key(Standby, lambda one: one.source_id)
         self.standbys_by_target = by_key(Standby, lambda one: one.target_id)
         self.standbys_by_volume = by_keys(Standby, lambda one: one.names)
+
+        self.read_checks = declare(ReadCheck, "read_check", PROTECTION, DROP, KEEP)
+        self.read_checks_by_subject = by_key(ReadCheck, lambda one: one.subject_id)
+        self.read_checks_by_node = by_key(ReadCheck, lambda one: one.node_id)
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

@@ -2,9 +2,11 @@
 
 from collections.abc import Iterable, Iterator
 
+from common.features import PROTECTION, is_enabled
 from common.model.backup import BackupPart
 from common.model.cluster import Cluster
 from common.model.node import share_address
+from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.restore import VolumeRestore
 from common.model.service import Service
@@ -13,8 +15,11 @@ from common.model.standby import Standby
 from common.model.task import Task, keeps_running
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
 from common.protocol.volume_messages import (
+    MOVE_REPORTS_MAX,
     AssignedMove,
+    AssignedReadCheck,
     AssignedVolume,
+    Leftovers,
     MoveImage,
     VolumeAssignments,
 )
@@ -29,6 +34,7 @@ from manager.volumes.claims import (
     live_users,
     tasks_mounting,
 )
+from manager.volumes.deletion import is_due, judge
 from manager.volumes.history_notes import assigned_history_note
 from manager.volumes.needs import copies_with_changed_needs, needs_of
 from manager.volumes.sleeping_services import (
@@ -53,10 +59,17 @@ def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
             if move.is_active or move.target_id == node_id
         ),
         sleeping_services=sleeping_services_on(state, node_id),
+        read_checks=_read_checks(state, node_id),
     )
 
 
-def stale_text(stale: Staleness) -> str:
+def _read_checks(state: State, node_id: str) -> tuple[AssignedReadCheck, ...]:
+    unanswered = (one for one in state.read_checks_by_node.of(node_id) if one.result is None)
+    oldest = sorted(unanswered, key=lambda one: one.version)[:MOVE_REPORTS_MAX]
+    return tuple(AssignedReadCheck(id=one.id, volumes=one.volumes) for one in oldest)
+
+
+def stale_text(stale: Staleness) -> str:  # noqa: PLR0911 - one for each reason
     """Why a copy is stale, for users."""
     match stale.reason:
         case StaleReason.MOVED:
@@ -69,6 +82,10 @@ def stale_text(stale: Staleness) -> str:
             return f"the copy on {stale.successor} was chosen instead"
         case StaleReason.INHERITED:
             return "it was replaced before its host joined the swarm"
+        case StaleReason.STANDBY if stale.is_damaged:
+            return "it was a damaged or incomplete standby, and may be the last copy of its data"
+        case StaleReason.LEFTOVER:
+            return "a failed move has left it here, and it may be the last copy of its data"
         case StaleReason.STANDBY:
             return "it was a standby, and may be the last copy of its data"
         case StaleReason.RECOVERED:
@@ -88,7 +105,7 @@ def is_copied_to(state: State, task: Task, node_id: str) -> bool:
     )
 
 
-def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
+def affected_nodes(state: State, changed: Changed) -> Iterable[str]:  # noqa: PLR0911 - one for each kind
     """The nodes whose volume assignments a change may affect. Called for every change."""
     old, new = changed.old, changed.new
     match new or old:
@@ -103,7 +120,9 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
             is_progress = (
                 isinstance(old, VolumeMove) and new is not None and old.phase is move.phase
             )
-            return () if is_progress else (move.source_id, move.target_id)
+            return () if is_progress and move.is_active else (move.source_id, move.target_id)
+        case ReadCheck() as check:
+            return check.node_id, check.subject_node_id
         case Service() | Release():
             copies = copies_with_changed_needs(state, changed)
             return {copy.node_id for copy in copies} | nodes_of_changed_sleeping_service(changed)
@@ -160,7 +179,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         is_claimed=bool(services) and any(live_users(state, copy)),
         stale="" if stale is None else stale_text(stale),
         is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
-        is_expired=stale is not None and stale.is_expired,
+        is_expired=is_due(copy) and judge(state, copy).may_delete,
         restated_at=copy.restated_at or copy.created_at,
         is_outdated=is_outdated(copy),
         is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,
@@ -181,7 +200,20 @@ def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:
         source_address="" if source is None else share_address(source),
         images=images_of(task for task in tasks if _follows(state, task, move)),
         standby_id=move.standby_id,
+        leftovers=_leftovers(state, move),
     )
+
+
+def _leftovers(state: State, move: VolumeMove) -> Leftovers:
+    """Without the feature, the target's report of its leftovers is not recorded."""
+    if move.phase is not MovePhase.FAILED:
+        return Leftovers.WAIT
+    if not is_due(move):
+        return Leftovers.WAIT if is_enabled(state.cluster(), PROTECTION) else Leftovers.KEEP
+    verdict = judge(state, move)
+    if verdict.may_delete:
+        return Leftovers.DELETE
+    return Leftovers.KEEP if verdict.must_keep else Leftovers.WAIT
 
 
 def tasks_of_standby(state: State, standby: Standby) -> Iterator[Task]:

@@ -152,21 +152,32 @@ class VolumeData:
             key = data.history.parent_id
         return False
 
-    def has_writes(self, key: str, moment: float) -> bool:
-        """Whether an available copy or a backup has a history up to that time, even if it has branched since."""
-        is_trusted = not rolled_back_at(self._state)
+    def holders(self, key: str, moment: float) -> list[VolumeCopy]:
+        """The available copies that have a history up to that time, even if it has branched since; newest first."""
+        is_trusted, holders = not rolled_back_at(self._state), list[OnNode]()
         for found in self.histories.values():
-            copies = (
-                one for one in found.copies if is_trusted or _is_vouched_for(one.copy, moment)
-            )
-            own: list[Source] = [*(one for one in copies if one.is_available), *found.backups]
-            until, at = max((one.data_at for one in own), default=-math.inf), found.history.id
-            left = dict(self.histories)
+            until, at, left = math.inf, found.history.id, dict(self.histories)
             while at != key and (data := left.pop(at, None)):
                 at, until = data.history.parent_id, min(until, data.history.branched_at)
-            if at == key and until >= moment:
-                return True
-        return False
+            holders += (
+                one
+                for one in (found.copies if at == key else ())
+                if one.is_available
+                and min(until, one.data_at) >= moment
+                and (is_trusted or _is_vouched_for(one.copy, moment))
+            )
+        return [one.copy for one in sorted(holders, key=lambda one: (-one.data_at, one.copy.id))]
+
+    def successors(self, copy: VolumeCopy) -> list[VolumeCopy]:
+        """The ``holders`` of a later state of a stale copy. No two copies are each other's successor."""
+        if copy.stale is None:
+            return []
+        since = copy.stale.since
+        return [
+            one
+            for one in self.holders(history_id(copy), since)
+            if _is_vouched_for(one, since) and (not one.stale or one.stale.since > since)
+        ]
 
     def is_continued_by(self, copy: VolumeCopy, current: VolumeCopy) -> bool:
         """Whether a current copy has all writes of the source of a move, even if its history has branched since."""

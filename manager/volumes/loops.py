@@ -1,19 +1,21 @@
-"""The controllers that keep claims and copies up to date: which keys a change touches."""
+"""The controllers that keep claims, copies and read checks up to date: which keys a change touches."""
 
 from collections.abc import Iterable
 from functools import partial
 
 from common.model.cluster import Cluster
 from common.model.node import Node
+from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.task import Task
-from common.model.volume import VolumeCopy
+from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes, volumes_of_task
 from manager.store.decision import INLINE_TASKS_MAX, Decision, Deferred, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes import adoption, upkeep
+from manager.volumes import adoption, deletion, upkeep
 from manager.volumes.claims import tracks_volumes
 from manager.volumes.placed_tasks import work_per_task
 
@@ -96,3 +98,41 @@ class CopyLoop:
         """Decides about one copy."""
         copy = state.copies.get(key)
         return Decision() if copy is None else upkeep.decide(state, copy, now)
+
+
+class ReadCheckLoop:
+    """Requests and expires read checks; its key is the id of what is to be deleted."""
+
+    name = "read checks"
+    kinds = (Node, VolumeCopy, VolumeMove, Standby, ReadCheck)
+    settle_seconds = 0.0
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All that has a check, or needs one."""
+        due = _due((*state.standbys.values(), *state.copies.values(), *state.moves.values()))
+        return [*(one.subject_id for one in state.read_checks.values()), *due]
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The subject itself, and those for which a node is the holder or is to delete."""
+        match changed.new or changed.old:
+            case ReadCheck(subject_id=key):
+                return (key,)
+            case Node(id=key):
+                volumes, standbys = state.volumes, state.standbys_by_target.of(key)
+                own = _due((*standbys, *volumes.on_node(key), *volumes.moves_of_node(key)))
+                return [*own, *(one.subject_id for one in state.read_checks_by_node.of(key))]
+            case VolumeCopy() | VolumeMove() | Standby() as one:
+                is_checked = deletion.is_due(one) or state.read_checks_by_subject.of(one.id)
+                # After a move to the node of a standby, the first report of the volume makes it a holder.
+                beside = state.standbys_by_target.of(one.node_id) if type(one) is VolumeCopy else ()
+                return [one.id, *_due(beside)] if is_checked else _due(beside)
+            case _:
+                return ()
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
+        """Decides about the checks of one subject."""
+        return deletion.decide(state, key, now, new_id)
+
+
+def _due(subjects: Iterable[deletion.Subject]) -> list[str]:
+    return [one.id for one in subjects if deletion.is_due(one)]

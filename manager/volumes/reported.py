@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from common.features import PROTECTION, is_enabled
 from common.model.copy import changed
 from common.model.node import Node, node_name
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
@@ -10,7 +11,7 @@ from manager.volumes.claims import is_left_by_move
 from manager.volumes.histories import history_of, records_histories, reported_history
 from manager.volumes.history_notes import believed_history_note, later_history, with_outdated_mark
 from manager.volumes.rejoined import ended_history
-from manager.volumes.set_aside import is_standby_name, set_aside_at
+from manager.volumes.set_aside import set_aside_at, set_aside_reason
 
 INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
 
@@ -29,6 +30,7 @@ def reported_copy(
         move_id="",
         restore_id="",
         is_imported=False,
+        is_damaged=False,
         history_note=believed_history_note(state, facts),
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
@@ -52,15 +54,19 @@ def reported_copy(
 def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     """Data that was replaced, or that a recovery has set aside, is stale: no task uses it, and no prune removes it."""
     copy = VolumeCopy(id=copy_id(facts.name, node.id), name=facts.name, node_id=node.id)
-    is_standby = is_standby_name(facts.name)
-    # The name alone does not tell: a user may have chosen it. A standby has its own id as ``restore_id``.
+    reason = set_aside_reason(facts.name)
+    # The name alone does not tell: a user may have chosen it. A standby or a move has its own id as ``restore_id``.
     is_restored = facts.is_imported or facts.restore_id in state.volume_restores
-    is_set_aside = not is_restored and bool(facts.restore_id) == is_standby
+    is_set_aside = not is_restored and bool(facts.restore_id) == (
+        reason is not StaleReason.RECOVERED
+    )
     since = set_aside_at(facts.name) if is_set_aside else 0.0
     if not (since and records_histories(state)):
         ended = ended_history(state, node, facts) if records_histories(state) else None
         return changed(copy, stale=INHERITED, history=ended) if ended or facts.was_stale else copy
-    reason = StaleReason.STANDBY if is_standby else StaleReason.RECOVERED
+    knows_all_marks = is_enabled(state.cluster(), PROTECTION)
+    if reason is StaleReason.LEFTOVER and not knows_all_marks:
+        reason = StaleReason.STANDBY
     for volume in state.volume_restores_by_kept_name.of(facts.name):
         if volume.node_id == node.id:
             copy = changed(copy, history=volume.kept_history, lost_at=volume.kept_data_at)
@@ -70,4 +76,5 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
             if data.keeps_as == facts.name:
                 copy = changed(copy, history=data.history, lost_at=data.data_at)
                 reason = StaleReason.REPLACED if data.is_given_up else reason
-    return changed(copy, stale=Staleness(reason=reason, since=since, successor=node_name(node)))
+    stale = Staleness(reason=reason, since=since, successor=node_name(node))
+    return changed(copy, stale=changed(stale, is_damaged=facts.is_damaged and knows_all_marks))

@@ -1,12 +1,14 @@
-"""The names under which a recovery keeps the data that it replaces, and a node a standby that is not assigned."""
+"""The names under which a recovery keeps the data that it replaces, and a node the data that it may not delete."""
 
 import re
 from datetime import UTC, datetime
 from typing import Final
 
+from common.model.volume import StaleReason
+
 _STEM_CHARS_MAX: Final = 220
 """Of the original name, so that the suffix fits."""
-_SUFFIX: Final = re.compile(r"-(replaced|standby)-([12][0-9]{7})-([0-9]{6})(-[0-9]+)?$")
+_SUFFIX: Final = re.compile(r"-(replaced|standby|leftover)-([12][0-9]{7})-([0-9]{6})(-[0-9]+)?$")
 
 
 def set_aside_name(name: str, now: float) -> str:
@@ -23,7 +25,7 @@ def set_aside_at(name: str) -> float:
         return 0.0
 
 
-def is_standby_name(name: str) -> bool:
-    """Whether it is a name that a node gives to a standby."""
+def set_aside_reason(name: str) -> StaleReason:
+    """What such a name says about the origin of the data."""
     found = _SUFFIX.search(name)
-    return found is not None and found[1] == "standby"
+    return StaleReason(found[1]) if found and found[1] != "replaced" else StaleReason.RECOVERED

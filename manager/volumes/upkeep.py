@@ -1,5 +1,6 @@
 """Upkeep of one copy's record: confirms or releases its claims, follows a host that joins again, expires it."""
 
+from common.features import PROTECTION, is_enabled
 from common.model.copy import changed
 from common.model.node import NodeState, is_down_or_removed
 from common.model.volume import StaleReason, VolumeCopy
@@ -7,6 +8,7 @@ from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision
 from manager.store.state import State
 from manager.volumes.claims import (
+    has_data,
     has_had_container,
     has_options,
     is_abandoned,
@@ -17,6 +19,7 @@ from manager.volumes.claims import (
     tasks_of_users,
     was_never_created,
 )
+from manager.volumes.deletion import Outcome, judge
 from manager.volumes.histories import records_histories
 from manager.volumes.history_notes import with_outdated_mark
 from manager.volumes.inventory import Inventory
@@ -130,6 +133,10 @@ def _expire(state: State, copy: VolumeCopy, now: float) -> Decision:
     others = state.volumes.named(copy.name)
     is_expired = _is_ready(state, copy) and not any(_may_be_lost(state, one) for one in others)
     is_expired = is_expired and not Inventory(state).of(copy.name).is_last_copy(copy)
+    if is_expired and has_data(copy):
+        # A manager of release 0.3.0 would take the mark for the order itself.
+        is_expired = is_enabled(state.cluster(), PROTECTION)
+        is_expired = is_expired and judge(state, copy).outcome is not Outcome.LAST_COPY
     if is_expired == stale.is_expired:
         return Decision(look_again_at=now + RECHECK_SECONDS)
     return Decision(

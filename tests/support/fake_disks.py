@@ -4,9 +4,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from common.features import VOLUMES, supports
+from common.features import PROTECTION, VOLUMES, supports
 from common.model.cluster import Cluster
 from common.model.node import Node, NodeState
+from common.model.read_check import ReadCheck, ReadResult
 from common.model.restore import VolumeRestore
 from common.model.service import Service
 from common.model.task import Task, TaskState
@@ -18,16 +19,21 @@ from common.model.volume import (
     VolumeFacts,
     VolumeMove,
 )
-from common.protocol.volume_messages import AssignedMove, VolumeInventory
+from common.protocol.volume_messages import AssignedMove, Leftovers, VolumeInventory
 from common.services.service_volumes import volumes_on_node
 from manager.dispatcher.progress_reports import move_updates
-from manager.dispatcher.volume_reports import inventory_updates
+from manager.dispatcher.volume_reports import (
+    inventory_updates,
+    leftover_updates,
+    read_check_updates,
+)
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.assignments import affected_nodes, volume_assignments
 from manager.volumes.claims import tracks_volumes
 from worker.volumes.assigned import AssignedVolumes
+from worker.volumes.deletion import kept_suffix
 from worker.volumes.volume import Volume
 
 LOOK_SECONDS = 1.0
@@ -42,13 +48,15 @@ class FakeVolume:
     is_missing: bool = False
     is_outdated: bool = False
     restore_id: str = ""
+    is_damaged: bool = False
+    is_unreadable: bool = False
 
 
 class FakeDisks:
     """A loop over nodes. A move copies for ``copy_seconds``, and synchronizes for ``sync_seconds``."""
 
     name = "pretended disks"
-    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove, VolumeRestore)
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove, VolumeRestore, ReadCheck)
     settle_seconds = 0.0
 
     def __init__(self) -> None:
@@ -60,6 +68,8 @@ class FakeDisks:
         """By node: the agent's real memory of stale marks and history notes."""
         self.creates_volumes = True
         """For each task that has a container by its status, which a rollback makes untrue."""
+        self.silent: set[str] = set()
+        """Nodes that do nothing although they are Ready, as between the death of a host and its detection."""
         self._nodes: dict[str, Node] = {}
         self._since: dict[tuple[str, MovePhase], float] = {}
 
@@ -112,7 +122,7 @@ class FakeDisks:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         node = state.nodes.get(key)
-        if node is None or node.status.state is not NodeState.READY:
+        if node is None or node.status.state is not NodeState.READY or key in self.silent:
             return Decision()
         self._nodes[key] = node
         for task in state.tasks_of_node(key) if self.creates_volumes else ():
@@ -127,8 +137,28 @@ class FakeDisks:
         progress = {move.id: found for move in moves if (found := self._step(state, move, now))}
         updates = inventory_updates(state, key, self._inventory(key))
         updates = updates or move_updates(state, key, progress)
+        if not updates and supports(node, PROTECTION):
+            updates = self._evidence(state, key)
         changes = tuple(update.change(state) for update in updates)
         return Decision(changes=changes, look_again_at=now + LOOK_SECONDS if progress else None)
+
+    def _evidence(self, state: State, node_id: str) -> list:
+        checks = volume_assignments(state, node_id).read_checks if state.read_checks else ()
+        results = {one.id: self._read(node_id, one.volumes) for one in checks}
+        leftovers = {volume.move_id for volume in self.of(node_id).values()}
+        return [
+            *read_check_updates(state, node_id, results),
+            *leftover_updates(state, node_id, leftovers),
+        ]
+
+    def _read(self, node_id: str, volumes) -> ReadResult:
+        disk = self.of(node_id)
+        for name, created_at in volumes.items():
+            if name not in disk or disk[name].is_missing or disk[name].created_at != created_at:
+                return ReadResult(error=f"volume {name} is missing, or was replaced")
+            if disk[name].is_unreadable:
+                return ReadResult(error=f"volume {name}: Input/output error")
+        return ReadResult(empty=tuple(name for name in volumes if not disk[name].rows))
 
     def _inventory(self, node_id: str) -> VolumeInventory:
         assigned = self.assigned[node_id]
@@ -144,6 +174,7 @@ class FakeDisks:
                     is_outdated=volume.is_outdated or assigned.is_outdated(name),
                     move_id=volume.move_id,
                     restore_id=volume.restore_id,
+                    is_damaged=volume.is_damaged,
                     history_note=assigned.history_note(name, volume.created_at),
                 )
                 for name, volume in (self.of(node_id) | missing).items()
@@ -155,9 +186,7 @@ class FakeDisks:
         installed = [name for name, volume in disk.items() if volume.move_id == move.id]
         if move.phase in (MovePhase.DONE, MovePhase.FAILED):
             for name in installed:
-                disk[name].move_id = ""
-                if move.phase is MovePhase.FAILED:
-                    self.remove(move.target_id, name)
+                self._end_move(state, move, name, now)
             return None
         phase, error = self.errors.get(move.target_id, (None, ""))
         if phase is move.phase:
@@ -174,6 +203,20 @@ class FakeDisks:
         return (
             MoveProgress(stage=TransferStage.INSTALLED) if installed else self._install_moved(move)
         )
+
+    def _end_move(self, state: State, move: AssignedMove, name: str, now: float) -> None:
+        volume = self.of(move.target_id)[name]
+        if move.phase is MovePhase.DONE:
+            volume.move_id = ""
+            return
+        # What was taken from a standby returns to it.
+        asks = supports(state.nodes[move.target_id], PROTECTION) and not move.standby_id
+        leftovers = move.leftovers if asks else Leftovers.DELETE
+        if leftovers is Leftovers.KEEP and volume.rows:
+            kept = replace(volume, move_id="", restore_id=move.id)
+            self.install(move.target_id, name + kept_suffix("leftover", now), kept)
+        if leftovers is not Leftovers.WAIT:
+            self.remove(move.target_id, name)
 
     def _install_moved(self, move: AssignedMove) -> MoveProgress:
         disk = self.of(move.target_id)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from common.ids import id_source
 from common.model.node import Node, NodeState
+from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.standby import Standby, StandbyProgress
 from manager.cluster.control_loop import run_together
@@ -16,7 +17,7 @@ from manager.store.decision import Decision
 from manager.volumes.assignments import affected_nodes
 from tests.support.fake_disks import FakeVolume
 from tests.support.world import World
-from worker.volumes.standbys.removal import kept_suffix
+from worker.volumes.deletion import kept_suffix
 
 STEP_SECONDS = 1.0
 IDLE_SECONDS_MAX = 15.0
@@ -36,13 +37,15 @@ class StandbyAgents:
     activation_error: str = ""
     stored: dict = field(default_factory=lambda: defaultdict(dict))
     """By node and standby, the rows of each volume."""
+    damaged: set = field(default_factory=set)
+    """The ids of the standbys that fail their checks, until a sync repairs them."""
     freezes: list = field(default_factory=list)
     _reports: dict = field(default_factory=lambda: defaultdict(dict))
     _spools: dict = field(default_factory=lambda: defaultdict(dict))
     _unreported: set = field(default_factory=set)
     _since: dict = field(default_factory=dict)
     name = "simulated standbys"
-    kinds = (Node, Recovery, Standby)
+    kinds = (Node, Recovery, Standby, ReadCheck)
     settle_seconds = 0.0
 
     def restart(self, node_id):
@@ -68,6 +71,8 @@ class StandbyAgents:
         for one in assigned.values():
             report = reports.get(one.id, StandbyProgress())
             if not one.volumes:
+                if any(map(self.stored[key].get(one.id, {}).get, one.empty_volumes)):
+                    self._keep(key, one.id, now)
                 self.stored[key].pop(one.id, None)
                 report = StandbyProgress(ended_id=one.id)
             elif one.activation and one.activation.id != report.ended_id:
@@ -75,7 +80,10 @@ class StandbyAgents:
             elif one.sync_id not in ("", report.ended_id):
                 step = self._read if key == one.source_id else self._receive
                 report = step(one, now) or report
-            reports[one.id] = replace(report, has_data=one.id in self.stored[key])
+            is_stored = one.id in self.stored[key]
+            is_damaged = is_stored and one.id in self.damaged
+            has_data = is_stored and not is_damaged
+            reports[one.id] = replace(report, has_data=has_data, is_damaged=is_damaged)
         changes = self._inventory_changes(state, key, now, new_id)
         changes += (update.change(state) for update in standby_updates(state, key, reports))
         is_busy = any(one.sync_id or one.activation for one in assigned.values())
@@ -98,7 +106,8 @@ class StandbyAgents:
 
     def _is_ready(self, node_id):
         node = self.world.state.nodes.get(node_id)
-        return node is not None and node.status.state is NodeState.READY
+        is_ready = node is not None and node.status.state is NodeState.READY
+        return is_ready and node_id not in self.world.disks.silent
 
     def _keep(self, node_id, standby_id, now):
         """Turns what no activation has installed into volumes."""
@@ -107,7 +116,9 @@ class StandbyAgents:
             present = disks.of(node_id).get(name)
             if present is None or present.restore_id != standby_id:
                 volume = FakeVolume(created_at=now, rows=rows, restore_id=standby_id)
-                self._install(node_id, name + kept_suffix(now), volume)
+                volume.is_damaged = standby_id in self.damaged
+                kind = "damaged-standby" if volume.is_damaged else "standby"
+                self._install(node_id, name + kept_suffix(kind, now), volume)
 
     def _read(self, assigned, now):
         disk, key = self.world.disks.of(assigned.source_id), assigned.sync_id
@@ -138,6 +149,7 @@ class StandbyAgents:
         if now < spool[0] + self.send_seconds:
             return None
         self.stored[assigned.target_id][assigned.id] = spool[1]
+        self.damaged.discard(assigned.id)
         # A step later, so that a fault can leave data that is newer than the managers know.
         is_reported = now >= spool[0] + self.send_seconds + STEP_SECONDS
         return StandbyProgress(ended_id=key) if is_reported else None

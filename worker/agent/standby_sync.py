@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, Never
@@ -44,7 +44,7 @@ class StandbySync:
         # Separate, so that two nodes with standbys of each other cannot deadlock.
         self._sending, self._receiving = SyncSlots(volumes.changed), SyncSlots(volumes.changed)
         self._kept: dict[str, AssignedStandby] = {}
-        self._deleting: frozenset[str] = frozenset()
+        self._deleting: dict[str, AssignedStandby] = {}
         self._deleted: frozenset[str] = frozenset()
         self._needs_sweep = True
 
@@ -52,9 +52,13 @@ class StandbySync:
         """Replaces the assignments; notify ``volumes.changed`` afterwards."""
         own = [one for one in standbys if one.target_id == node_id]
         kept = {one.id: one for one in own if one.volumes}
-        deleting = frozenset(one.id for one in own if not one.volumes)
-        self._needs_sweep |= not (self._kept.keys() <= kept.keys() and deleting <= self._deleting)
-        self._kept, self._deleting, self._deleted = kept, deleting, self._deleted & deleting
+        deleting = {one.id: one for one in own if not one.volumes}
+        self._needs_sweep |= self._kept.keys() != kept.keys() or deleting != self._deleting
+        self._kept, self._deleting, self._deleted = (
+            kept,
+            deleting,
+            self._deleted.intersection(deleting),
+        )
         self._targets.assign(self._kept)
         self.sources.assign(
             {one.id: one for one in standbys if one.source_id == node_id != one.target_id}
@@ -85,27 +89,31 @@ class StandbySync:
                 group.create_task(self.sources.run(changed))
                 group.create_task(self._targets.run(changed))
                 while True:
-                    self._needs_sweep = False
                     is_done = await self._sweep()
                     await changed.until(
                         lambda: self._needs_sweep, None if is_done else RETRY_SECONDS
                     )
         finally:
-            self._kept, self._deleting, self._deleted = {}, frozenset(), frozenset()
+            self._kept, self._deleting, self._deleted = {}, {}, frozenset()
         raise AssertionError("unreachable: runs until cancelled")
 
     async def _sweep(self) -> bool:
-        deleting = self._deleting
+        deleting = frozenset(self._deleting)
 
         def is_assigned(key: str) -> bool:
             """One whose deletion is ordered during a sweep is left to the next."""
-            return key in self._kept or key in self._deleting - deleting
+            return key in self._kept or (key in self._deleting and key not in deleting)
 
-        is_done = await sweep_standbys(self._volumes, self._clock, is_assigned, deleting)
-        if is_done and deleting:
-            self._deleted = deleting & self._deleting
+        self._needs_sweep = False
+        is_done = await sweep_standbys(self._volumes, self._clock, is_assigned, self._order)
+        # An order that was withdrawn meanwhile has left its standby in place, even if it is back.
+        if is_done and deleting and not self._needs_sweep:
+            self._deleted = deleting
             self._volumes.changed.notify()
         return is_done
+
+    def _order(self, key: str) -> AssignedStandby | None:
+        return self._deleting.get(key)
 
     def _new_source(self, assigned: AssignedStandby) -> "StandbySource":
         from worker.volumes.standbys.source import StandbySource  # noqa: PLC0415 - rarely needed
@@ -122,7 +130,7 @@ async def sweep_standbys(
     volumes: LocalVolumes,
     clock: Clock,
     is_assigned: Callable[[str], bool] = lambda _: False,
-    deleting: Collection[str] = (),
+    order: Callable[[str], AssignedStandby | None] = lambda _: None,
 ) -> bool:
     """Runs ``remove_standby`` for each one that is not assigned. Returns False, and logs why, if any is left."""
     try:
@@ -135,9 +143,7 @@ async def sweep_standbys(
     from worker.volumes.standbys.removal import remove_standby  # noqa: PLC0415 - rarely needed
 
     removed = [
-        await remove_standby(
-            key, volumes, clock, partial(is_assigned, key), is_deleting=key in deleting
-        )
+        await remove_standby(key, volumes, clock, partial(is_assigned, key), partial(order, key))
         for key in ids
     ]
     return all(removed)

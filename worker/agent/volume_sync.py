@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, Never, Protocol, Self
 
@@ -24,7 +25,9 @@ from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
 from worker.agent.attempts import Attempts
 from worker.agent.interfaces import Images
+from worker.agent.read_checks import ReadChecks
 from worker.agent.standby_sync import StandbySync
+from worker.volumes.deletion import delete_copy
 from worker.volumes.inventory import Inventory
 from worker.volumes.local import LocalVolumes
 
@@ -70,6 +73,7 @@ class VolumeSync:
         self._parts: Attempts[AssignedPart, PartSaver] = Attempts(new_saver)
         self._restores: Attempts[AssignedRestore, RestoreTarget] = Attempts(self._new_restore)
         self.standbys = StandbySync(volumes, clock, freezer, self._target_dependencies)
+        self._read_checks = ReadChecks(volumes)
         self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
         """Called when the leader relays a stream for a target that cannot reach this node."""
         self._node_id = ""
@@ -94,6 +98,7 @@ class VolumeSync:
         self._parts.assign({part.id: part for part in message.parts})
         self._restores.assign({restore.id: restore for restore in message.restores})
         self.standbys.assign(self._node_id, message.standbys)
+        self._read_checks.assign(message.read_checks)
         self._is_assigned = self._is_reporting = True
         self._volumes.membership.assign(self._node_id, message)
 
@@ -130,6 +135,7 @@ class VolumeSync:
 
     def end_session(self) -> None:
         """The next manager may be of a release that does not know these messages."""
+        self._read_checks.assign(())  # it gets no result from before its own request
         self._is_reporting = False
 
     def _reports(self) -> MoveReports:
@@ -142,6 +148,8 @@ class VolumeSync:
             parts={key: one.progress for key, one in self._parts.active().items()},
             restores={key: one.progress for key, one in self._restores.active().items()},
             standbys=self.standbys.reports(),
+            read_checks=self._read_checks.results,
+            leftovers=tuple(self._volumes.membership.leftovers()[:MOVE_REPORTS_MAX]),
         )
 
     # -------------------------------------------------------------------------------- the agent
@@ -160,6 +168,7 @@ class VolumeSync:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._remove_expired())
             group.create_task(self.standbys.run())
+            group.create_task(self._read_checks.run())
             for attempts in (self._sources, self._targets, self._parts, self._restores):
                 group.create_task(attempts.run(changed))
             while True:
@@ -212,21 +221,19 @@ class VolumeSync:
         )
 
     async def _remove_expired(self) -> Never:
-        volumes = self._volumes
+        volumes, is_expired = self._volumes, self._volumes.assigned.is_expired
         while True:
             count, seconds = volumes.changed.count, None
             for name in volumes.assigned.expired() if self._is_reporting else ():
+                remove = partial(volumes.remove, name, only_if=lambda one: is_expired(one.name))
                 try:
-                    await volumes.remove(
-                        name, only_if=lambda one: volumes.assigned.is_expired(one.name)
-                    )
+                    what = f"the expired stale copy of volume {name}"
+                    await delete_copy(what, remove, is_confirmed=is_expired(name))
                 except (NotFoundError, ConflictError):
                     continue  # it is gone, or a standalone container or a move still has it
                 except SwarmdError as error:
                     _log.warning("cannot remove the expired volume %s: %s", name, error)
                     seconds = RETRY_SECONDS
-                else:
-                    _log.info("removed the expired stale copy of volume %s", name)
             await volumes.changed.after(count, seconds)
 
     # ------------------------------------------------------------------------------ other nodes

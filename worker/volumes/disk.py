@@ -83,6 +83,10 @@ class VolumeDisk:
         """The directory of a volume's content."""
         return str(self._root / name / _DATA)
 
+    def record_path(self, name: str) -> Path:
+        """The file with a volume's record."""
+        return self._root / name / _RECORD
+
     def open(self) -> dict[str, Volume]:
         """Reads all volumes; removes incomplete ones."""
         self._root.mkdir(parents=True, exist_ok=True, mode=ROOT_MODE)
@@ -222,13 +226,23 @@ class VolumeDisk:
             sync_directory(old if kept else self._root)
 
     def uninstall(self, volume: Volume, tree: Path) -> None:
-        """Turns a volume back into the ``SyncedTree`` at this path; removes it if the tree's owner is gone."""
-        try:
-            (self._root / volume.name).rename(tree.parent)
-        except FileNotFoundError:
-            self.remove(volume)
-        else:
+        """Turns a volume back into the ``SyncedTree`` at this path."""
+        (self._root / volume.name).rename(tree.parent)
+        sync_directory(self._root)
+
+    def rename(self, volume: Volume, kept: Volume) -> None:
+        """Gives a volume another record with another name, durably. ``open`` undoes it if it was interrupted."""
+        old, new = self._root / volume.name, self._root / kept.name
+        (old / _KEPT_RECORD).write_bytes(encode(kept))
+        sync_file(old / _KEPT_RECORD)
+        sync_directory(old)
+        with ExitStack() as undo:
+            old.rename(new)
+            undo.callback(new.rename, old)
             sync_directory(self._root)
+            (new / _KEPT_RECORD).rename(new / _RECORD)
+            undo.pop_all()
+        sync_directory(new)
 
     def is_taken(self, name: str) -> bool:
         """Whether anything has this name, even if it is not a complete volume."""

@@ -88,6 +88,7 @@ class Inventory:
             stack=volume.labels.get(STACK_LABEL, ""),
             restore_id=volume.restore_id,
             is_imported=volume.is_imported,
+            is_damaged=volume.is_damaged,
             history_note=self._volumes.assigned.history_note(volume.name, volume.created_at),
         )
 

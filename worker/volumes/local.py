@@ -22,6 +22,7 @@ from common.errors import ConflictError, NotFoundError, SystemFailureError, Unav
 from common.events import EventLog
 from common.ids import IdSource
 from common.model.container_spec import Driver, Mount
+from common.model.read_check import ReadResult
 from common.model.volume import VolumeGuard
 from common.system.clock import Clock
 from worker.kernel.fs.directory_trees import tree_size
@@ -76,9 +77,9 @@ class LocalVolumes:
         self._writes = Counter[str]()  # name -> copies into it that are in progress
         self._backed_up: set[str] = set()  # the volumes that a backup or a standby holds now
         self._holder_left = Broadcast(clock)
-        self.staging = Staging(self._disk, self._records, self)
+        self.staging = Staging(self._disk, self._records, self, clock)
         self.standbys = StandbyStore(Path(root))
-        self.membership = Membership(self._records, self.standbys)
+        self.membership = Membership(self._records, self.standbys, clock)
         self.assigned = self._records.assigned
         self.changed = self._records.changed
         """Notified when a named volume, the assignments, or the users of a moving or stale volume change."""
@@ -183,6 +184,16 @@ class LocalVolumes:
                 async with self._records.lock(name):
                     await self._records.reload(name)
         return found
+
+    async def read_check(self, volumes: Mapping[str, float]) -> ReadResult:
+        """Reads a sample of these volumes, which must have these creation times."""
+        from worker.volumes.read_check import read_volumes  # noqa: PLC0415 - rarely needed
+
+        try:
+            await self.contents(volumes)  # so that the inventory reports one that has disappeared
+            return await on_disk(read_volumes, self._disk, volumes)
+        except SystemFailureError as error:
+            return ReadResult(error=str(error))
 
     async def size(self, name: str) -> int:
         """Size of a volume's files; -1 if its content is not on this disk.
@@ -472,13 +483,10 @@ class LocalVolumes:
                     self._running[name] = used
                 else:
                     await on_disk(self._disk.unmount, volume)
-                if self._is_orphan(volume) and await self._has_data(volume):
+                if self._is_orphan(volume) and await self._records.has_data(volume.name):
                     with suppress(SystemFailureError):  # a full disk: it is kept in memory
                         await self._records.keep(volume)
                 await self._remove_unheld(name)
-
-    async def _has_data(self, volume: Volume) -> bool:
-        return (await on_disk(self._disk.contents, (volume.name,)))[volume.name] is Content.DATA
 
     def _is_orphan(self, volume: Volume) -> bool:
         """Whether it is anonymous, and nothing keeps it."""

@@ -1,19 +1,27 @@
 """Applies the swarm's decisions to the node's volumes: assignments, the outcome of moves, and leaving the swarm."""
 
+import logging
 from dataclasses import replace
+from functools import partial
 
 from common.aio.isolated_task import run_whole
 from common.model.volume import MovePhase
-from common.protocol.volume_messages import VolumeAssignments
-from worker.volumes.records import VolumeRecords
+from common.protocol.volume_messages import AssignedMove, Leftovers, VolumeAssignments
+from common.system.clock import Clock
+from worker.volumes.deletion import delete_copy, kept_labels, kept_name
+from worker.volumes.records import VolumeRecords, on_disk
 from worker.volumes.standby_store import StandbyStore
+from worker.volumes.volume import Volume
+
+_log = logging.getLogger(__name__)
 
 
 class Membership:
     """The volumes of a node as a member of a swarm."""
 
-    def __init__(self, records: VolumeRecords, standbys: StandbyStore) -> None:
+    def __init__(self, records: VolumeRecords, standbys: StandbyStore, clock: Clock) -> None:
         self._records, self._assigned, self._standbys = records, records.assigned, standbys
+        self._clock = clock
 
     def assign(self, node_id: str, assignments: VolumeAssignments) -> None:
         """Applies the assignments of a manager, in memory."""
@@ -35,8 +43,18 @@ class Membership:
         await self.save()
         await self.end_moves(keeps_unlisted=True)
 
+    def leftovers(self) -> list[str]:
+        """The failed moves whose volumes wait for the managers' decision."""
+        moves = self._assigned.moves.values()
+        failed = (move for move in moves if move.phase is MovePhase.FAILED)
+        return [
+            move.id
+            for move in failed
+            if any(one and one.move_id == move.id for one in map(self._records.find, move.volumes))
+        ]
+
     async def end_moves(self, *, keeps_unlisted: bool = False) -> None:
-        """Keeps the volumes that completed moves have installed, and removes those of failed moves.
+        """Keeps the volumes that completed moves have installed, and removes or sets aside those of failed moves.
 
         Raises:
             SystemFailureError: the disk failed.
@@ -52,10 +70,30 @@ class Membership:
             return
         move = self._assigned.moves.get(volume.move_id)
         if move is not None and move.phase is MovePhase.FAILED:
-            if volume.standby_id:
-                tree = self._standbys.directory(volume.standby_id).tree(name)
-                await self._records.uninstall(volume, tree)
-            else:
-                await self._records.remove(volume)
+            await self._end_failed_move(volume, move)
         elif keeps_unlisted if move is None else move.phase is MovePhase.DONE:
             await self._records.rewrite(replace(volume, move_id="", standby_id=""))
+
+    async def _end_failed_move(self, volume: Volume, move: AssignedMove) -> None:
+        """It has all writes of the source, whose loss may be why the move has failed."""
+        name, remove = volume.name, partial(self._records.remove, volume)
+        if volume.standby_id:
+            directory = self._standbys.directory(volume.standby_id)
+            if await on_disk(directory.trees.is_dir):
+                await self._records.uninstall(volume, directory.tree(name))
+                return
+        if move.leftovers is Leftovers.WAIT:
+            return
+        is_confirmed = move.leftovers is Leftovers.DELETE or not await self._records.has_data(name)
+        what = f"the copy of volume {name} from a failed move"
+        if not await delete_copy(what, remove, is_confirmed=is_confirmed):
+            kept = Volume(
+                name=kept_name(name, "leftover", self._clock.now(), self._records.by_name),
+                created_at=volume.created_at,
+                labels=kept_labels(volume.labels),
+                is_kept=True,
+                restore_id=move.id,
+            )
+            async with self._records.lock(kept.name):
+                await self._records.set_aside(volume, kept)
+            _log.warning("no newer data is confirmed for %s: kept it as volume %s", what, kept.name)

@@ -14,7 +14,7 @@ from common.errors import ConflictError, SwarmdError, SystemFailureError
 from common.events import EventLog
 from common.system.clock import Clock
 from worker.volumes.assigned import AssignedVolumes
-from worker.volumes.disk import SyncedTree, VolumeDisk
+from worker.volumes.disk import Content, SyncedTree, VolumeDisk
 from worker.volumes.volume import Volume
 
 T = TypeVar("T")
@@ -125,6 +125,19 @@ class VolumeRecords:
         """Removes a volume, and returns its content to the place that it was installed from."""
         await on_disk(self._disk.uninstall, volume, tree)
         await self._forget(volume)
+
+    async def set_aside(self, volume: Volume, kept: Volume) -> None:
+        """Turns a volume into ``kept``."""
+        self.assigned.note_set_aside(kept.name)
+        await self.save_assignments()
+        await on_disk(self._disk.rename, volume, kept)
+        self._volumes[kept.name] = kept
+        self.log_event("create", kept.name)
+        await self._forget(volume)
+
+    async def has_data(self, name: str) -> bool:
+        """Whether a volume without options has any entry."""
+        return (await on_disk(self._disk.contents, (name,)))[name] is Content.DATA
 
     async def _forget(self, volume: Volume) -> None:
         self._volumes.pop(volume.name, None)

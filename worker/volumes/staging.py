@@ -1,21 +1,17 @@
 """Staging directories for moves, imports and restores, and their atomic installation as volumes."""
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
-from typing import Final, Protocol
+from functools import partial
+from typing import Protocol
 
 from common.aio.isolated_task import run_whole
 from common.errors import ConflictError
-from worker.volumes.disk import Content, SyncedTree, VolumeDisk
+from common.system.clock import Clock
+from worker.volumes.deletion import delete_copy, kept_labels, kept_name
+from worker.volumes.disk import SyncedTree, VolumeDisk
 from worker.volumes.records import VolumeRecords, on_disk
 from worker.volumes.volume import Volume, check_name
-
-_OWNER_LABELS: Final = ("com.docker.stack.", "com.docker.compose.")
-
-
-def without_owner(labels: Mapping[str, str]) -> dict[str, str]:
-    """The labels for data that is set aside, which must not be removed with its stack or project."""
-    return {key: one for key, one in labels.items() if not key.startswith(_OWNER_LABELS)}
 
 
 class VolumeUsers(Protocol):
@@ -33,8 +29,10 @@ class VolumeUsers(Protocol):
 class Staging:
     """A tree is written to a ``directory``, and becomes a volume through ``install``."""
 
-    def __init__(self, disk: VolumeDisk, records: VolumeRecords, users: VolumeUsers) -> None:
-        self._disk, self._records, self._users = disk, records, users
+    def __init__(
+        self, disk: VolumeDisk, records: VolumeRecords, users: VolumeUsers, clock: Clock
+    ) -> None:
+        self._disk, self._records, self._users, self._clock = disk, records, users, clock
 
     @asynccontextmanager
     async def directory(self, key: str) -> AsyncIterator[str]:
@@ -88,7 +86,7 @@ class Staging:
             )
         if replaces or (volume.move_id and self._records.assigned.is_replaceable(name)):
             return
-        if await self._has_data(name):
+        if await self._records.has_data(name):
             raise ConflictError(f"volume {name} already exists and is not empty")
 
     async def kept_record(self, name: str, keeps_as: str) -> Volume | None:
@@ -100,18 +98,15 @@ class Staging:
             SystemFailureError: the disk failed.
         """
         existing = self._records.find(name)
-        if not keeps_as or existing is None or not await self._has_data(name):
+        if not keeps_as or existing is None or not await self._records.has_data(name):
             return None
         check_name(keeps_as)
         if await on_disk(self._disk.is_taken, keeps_as):
             raise ConflictError(
                 f"cannot keep the data of volume {name}: volume {keeps_as} already exists"
             )
-        labels = without_owner(existing.labels)
+        labels = kept_labels(existing.labels)
         return Volume(name=keeps_as, created_at=existing.created_at, labels=labels, is_kept=True)
-
-    async def _has_data(self, name: str) -> bool:
-        return (await on_disk(self._disk.contents, (name,)))[name] is Content.DATA
 
     async def install(
         self,
@@ -125,7 +120,8 @@ class Staging:
 
         It replaces an empty volume, for a move also a replaceable stale copy, and with ``replaces`` any data, unless a
         running container uses it. After a crash either the old volume or the new one exists. Cancellation waits until
-        it has finished. With ``keeps_as``, replaced data becomes a volume of that name in the same step.
+        it has finished. With ``keeps_as``, replaced data becomes a volume of that name in the same step. A move or
+        an activation also keeps it if the new data is empty or cannot be read.
 
         Raises:
             InvalidInputError: the name is invalid.
@@ -141,4 +137,20 @@ class Staging:
             await self._records.reload(volume.name)
             await self.check_install(volume, replaces=replaces)
             kept = await self.kept_record(volume.name, keeps_as)
-            await run_whole(self._records.install(staged, volume, kept))
+            # An import is the user's request, and a restore has just read its backup.
+            is_automatic = bool(volume.move_id) or isinstance(staged, SyncedTree)
+            if is_automatic and kept is None and await self._records.has_data(volume.name):
+                await self._replace(staged, volume)
+            else:
+                await self._install(staged, volume, kept)
+
+    async def _replace(self, staged: str | SyncedTree, volume: Volume) -> None:
+        name, path = volume.name, staged if isinstance(staged, str) else str(staged.path)
+        replace = partial(self._install, staged, volume, None)
+        if not await delete_copy(f"the stale copy of volume {name}", replace, newer_data=path):
+            keeps_as = kept_name(name, "replaced", self._clock.now(), self._records.by_name)
+            async with self._records.lock(keeps_as):
+                await self._install(staged, volume, await self.kept_record(name, keeps_as))
+
+    async def _install(self, staged: str | SyncedTree, volume: Volume, kept: Volume | None) -> None:
+        await run_whole(self._records.install(staged, volume, kept))

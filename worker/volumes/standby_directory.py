@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from common.encoding.codec import CodecError, decode
-from common.system.files import sync_directory
+from common.encoding.codec import CodecError, decode, encode
+from common.system.files import replace_durably, sync_directory
 
 RECORD: Final = "generation"
 
@@ -30,11 +30,18 @@ class Generation:
 
 
 class StandbyDirectory:
-    """Without a ``record`` the trees are incomplete. With one, they are a generation once ``journal`` is replayed."""
+    """With a ``record``, the trees are a generation once ``journal`` is replayed.
+
+    Without one they are incomplete, or damaged if the record has become ``damaged``. A journal repairs those too.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.record = path / RECORD
+        self.damaged = path / "damaged"
+        self.draft = path / "draft"
+        """The record of an early sync without its digests. It has the labels if no other record can be read."""
+        self.trees = path / "trees"
         self.incoming = path / "incoming"
         """The journal before its commit."""
         self.journal = path / "journal"
@@ -43,20 +50,51 @@ class StandbyDirectory:
 
     def tree(self, name: str) -> Path:
         """The content of a volume. Its parent becomes the volume's directory."""
-        return self.path / "trees" / name / "_data"
+        return self.trees / name / "_data"
+
+    def tree_names(self, skips_empty: bool) -> list[str]:  # noqa: FBT001 - called through ``on_disk``
+        """The volumes that have a tree."""
+        names = sorted(one.name for one in self.trees.iterdir()) if self.trees.exists() else ()
+        trees = ((name, self.tree(name)) for name in names)
+        return [
+            name
+            for name, tree in trees
+            if tree.is_dir() and (not skips_empty or any(tree.iterdir()))
+        ]
+
+    def was_complete(self) -> bool:
+        """Whether it has had a generation."""
+        return self.record.exists() or self.damaged.exists()
 
     def generation(self) -> Generation | None:
-        """The last committed generation; None if there is none, or its record is damaged."""
-        if not self.record.exists():
+        """The last committed generation; None if there is none, or the standby is damaged."""
+        if not self.was_complete():
             return None
         newer = self.journal / RECORD
-        try:
-            return decode(Generation, (newer if newer.exists() else self.record).read_bytes())
-        except CodecError:
-            return None
+        return _read(newer if newer.exists() else self.record)
+
+    def last_known(self) -> Generation | None:
+        """What can still be read about the trees of a standby without a generation."""
+        return _read(self.damaged) or _read(self.draft)
+
+    def remember(self, draft: Generation) -> None:
+        """Stores the labels before any tree is written."""
+        if _read(self.draft) is None:
+            replace_durably(self.draft, encode(draft))
 
     def invalidate(self) -> None:
-        """Marks the trees as incomplete, durably. The next sync repairs them."""
+        """Marks the trees as damaged, durably, if they were a generation. The next sync repairs them."""
+        if self.record.exists():
+            self.record.replace(self.damaged)
         if self.path.exists():
-            self.record.unlink(missing_ok=True)
             sync_directory(self.path)
+        if (self.journal / RECORD).exists():
+            (self.journal / RECORD).unlink()
+            sync_directory(self.journal)
+
+
+def _read(path: Path) -> Generation | None:
+    try:
+        return decode(Generation, path.read_bytes())
+    except (FileNotFoundError, CodecError):
+        return None

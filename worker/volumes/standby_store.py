@@ -1,6 +1,6 @@
 """Where the standbys of this node are: beside its volumes, so that a rename installs one."""
 
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 
 from common.aio.key_locks import KeyLocks
@@ -34,12 +34,14 @@ class StandbyStore:
         return {path.name for path in (self.root / STANDBYS).glob("*")}
 
     def remove(self, standby_id: str) -> None:
-        """Removes a standby. Blocks."""
-        directory = self.directory(standby_id)
-        directory.invalidate()
+        """Removes a standby. After a crash no part of it is left to be kept as a damaged volume. Blocks."""
+        path, gone = self.directory(standby_id).path, self.root / f".gone-.standby-{standby_id}"
         remove_tree(str(self.indexes(standby_id)))
-        remove_tree(str(directory.path))
-        sync_directory(directory.path.parent)
+        remove_tree(str(gone))
+        with suppress(FileNotFoundError):
+            path.rename(gone)
+            sync_directory(path.parent)
+        remove_tree(str(gone))
 
 
 def _checked(standby_id: str) -> str:

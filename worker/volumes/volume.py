@@ -39,6 +39,8 @@ class Volume:
     """``volume import`` installed it."""
     standby_id: str = ""
     """With ``move_id``: the standby that it was taken from, and returns to if the move fails."""
+    is_damaged: bool = False
+    """It was a standby that was damaged or incomplete."""
 
     @property
     def shown_labels(self) -> Mapping[str, str]:

@@ -3,22 +3,33 @@
 from common.model.node import share_address
 from common.model.standby import Standby
 from common.protocol.volume_messages import AssignedActivation, AssignedStandby
-from manager.data.recovery.retirement import is_superseded
 from manager.store.state import State
 from manager.volumes.assignments import images_of, tasks_of_standby
+from manager.volumes.deletion import judge
 from manager.volumes.standbys import is_used_by_recovery
 
 
 def standby_assignments(state: State, node_id: str) -> tuple[AssignedStandby, ...]:
-    """Only the target gets the images, with their registry credentials.
-
-    A target that was away must not find the order to delete what has become the last copy since.
-    """
+    """Only the target gets the images, with their registry credentials."""
     standbys = (*state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id))
     return tuple(
-        _assigned(state, one, is_target=one.target_id == node_id)
+        _deleting(state, one)
+        if one.is_deleting
+        else _assigned(state, one, is_target=one.target_id == node_id)
         for one in sorted(standbys, key=lambda one: one.id)
-        if not one.is_deleting or is_superseded(state, one)
+    )
+
+
+def _deleting(state: State, standby: Standby) -> AssignedStandby:
+    """The order to delete it; without a confirmation, a standby that has no source and stays as it is."""
+    verdict = judge(state, standby)
+    volumes = () if verdict.may_delete else standby.deleting
+    return AssignedStandby(
+        id=standby.id,
+        volumes={volume.name: volume.created_at for volume in volumes},
+        source_id="",
+        target_id=standby.target_id,
+        empty_volumes=verdict.empty,
     )
 
 

@@ -18,7 +18,11 @@ from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
 from manager.dispatcher.backup_reports import part_updates
 from manager.dispatcher.progress_reports import move_updates, restore_updates, standby_updates
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.dispatcher.volume_reports import inventory_updates
+from manager.dispatcher.volume_reports import (
+    inventory_updates,
+    leftover_updates,
+    read_check_updates,
+)
 from manager.store.state import State
 from manager.volumes.assignments import affected_nodes, volume_assignments
 from manager.volumes.claims import tracks_volumes
@@ -60,7 +64,14 @@ def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[Stat
         *part_updates(state, node_id, reports.parts),
         *restore_updates(state, node_id, reports.restores),
         *standby_updates(state, node_id, reports.standbys),
+        *read_check_updates(state, node_id, reports.read_checks),
+        *leftover_updates(state, node_id, reports.leftovers),
     ]
+
+
+def _work_entries(reports: MoveReports) -> int:
+    work = (reports.moves, reports.parts, reports.restores, reports.standbys)
+    return max(map(len, (*work, reports.read_checks, reports.leftovers)))
 
 
 KIND: Final = AssignmentKind(
@@ -77,7 +88,7 @@ KIND: Final = AssignmentKind(
         ),
         ReportKind(
             message=MoveReports,
-            entries=lambda one: max(map(len, (one.moves, one.parts, one.restores, one.standbys))),
+            entries=_work_entries,
             entries_max=MOVE_REPORTS_MAX,
             updates=_work_updates,
         ),

@@ -1,21 +1,26 @@
 """Problems of volumes, and the last copies of histories that have ended."""
 
 from collections.abc import Collection, Iterator
+from functools import partial
 from typing import Final
 
 from common.model.engine_json import rfc3339_seconds
 from common.model.history import Origin
+from common.model.standby import Standby
 from common.model.volume import StaleReason, copy_id
 from common.text.spans import exact_span
+from common.text.wording import named
 from manager.data.restores.problems import restore_problems
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.filtered import FilteredState
 from manager.store.state import State
-from manager.volumes.claims import host_of, is_node_lost
+from manager.volumes.claims import host_of, is_node_lost, name_of_node
+from manager.volumes.deletion import Outcome, judge
 from manager.volumes.histories import history_id, records_histories
-from manager.volumes.inventory import HistoryData, InStandby, Inventory, Source, VolumeData
+from manager.volumes.inventory import HistoryData, InStandby, Inventory, OnNode, Source, VolumeData
 from manager.volumes.losses import loss_of, source_text
 from manager.volumes.problems import services_of, volume_problems
+from manager.volumes.standbys import copied_group, source_copies, wanted_interval
 
 _USABLE: Final = ("volume-abandoned", "volume-blocked")
 """With these problems the service still runs. They are critical only while its data is on a lost node."""
@@ -39,6 +44,53 @@ def copy_problems(state: State, services: set[str] | None, now: float) -> Iterat
                 else swarmctl("volume inspect", found.volume),
                 reasons=(found.reason,),
             )
+    for standby in state.standbys.values():
+        users = (
+            name for copy in source_copies(state, standby) for name in services_of(state, copy)
+        )
+        if not standby.is_deleting and (services is None or not services.isdisjoint(users)):
+            yield from _standby_problems(state, standby)
+
+
+def _standby_problems(state: State, standby: Standby) -> Iterator[Problem]:
+    """A standby that is damaged, or that stays only because no newer data is confirmed."""
+    host, name = name_of_node(state, standby.target_id), standby.names[0]
+    what = f"the standby of {named('volume', standby.names)} on {host}"
+    problem = partial(
+        Problem,
+        type=ObjectType.VOLUME,
+        id=copy_id(name, standby.target_id),
+        name=name,
+        severity=Severity.WARNING,
+        command=swarmctl("volume ls --all-nodes"),
+    )
+    if standby.target.is_damaged:
+        reason = (
+            f"{what} is damaged, so no recovery or failover can use it until a sync has repaired it; "
+            f"if it ends before that, its files are kept as volume {name}-damaged-standby-DATE-TIME"
+        )
+        yield problem(kind="standby-damaged", state=f"standby damaged on {host}", reasons=(reason,))
+    has_failed = any(
+        one.result and one.result.error for one in state.read_checks_by_subject.of(standby.id)
+    )
+    if (has_failed or _is_unwanted(state, standby)) and not isinstance(state, FilteredState):
+        verdict = judge(state, standby)
+        if verdict.outcome is Outcome.UNCONFIRMED:
+            yield problem(
+                kind="standby-kept",
+                state=f"standby kept on {host}",
+                reasons=(f"{what} is no longer needed, but is not deleted: {verdict.reason}",),
+                is_note=not has_failed,
+            )
+
+
+def _is_unwanted(state: State, standby: Standby) -> bool:
+    """Whether its volumes need no standby, or a newer one has replaced it."""
+    group = copied_group(state, standby)
+    others = state.standbys_by_volume.of(standby.names[0])
+    later = (one for one in others if one.source_id == standby.source_id and one.is_complete)
+    is_replaced = any(one.created_at > standby.created_at for one in later)
+    return is_replaced or group is None or wanted_interval(group) is None
 
 
 def failover_problems(state: State, services: set[str] | None) -> Iterator[Problem]:
@@ -97,9 +149,15 @@ def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
                     state="last copy",
                     severity=Severity.WARNING,
                     command=swarmctl("volume history", volume.name),
-                    reasons=(reason,),
+                    reasons=(reason, *_damage(source)),
                     is_note=_has_ended_on_purpose(volume, data),
                 )
+
+
+def _damage(source: Source) -> tuple[str, ...]:
+    stale = source.copy.stale if isinstance(source, OnNode) else None
+    is_damaged = stale is not None and stale.is_damaged
+    return ("it was a damaged or incomplete standby: check its files",) if is_damaged else ()
 
 
 def _has_ended_on_purpose(volume: VolumeData, data: HistoryData) -> bool:

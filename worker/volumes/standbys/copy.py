@@ -46,6 +46,14 @@ class StandbyCopy:
                 return None
         return found
 
+    async def is_damaged(self, volumes: Mapping[str, float]) -> bool:
+        """For a standby without a ``generation``: whether it has had one that no move has turned into volumes."""
+        found = ((self._volumes.find(name), at) for name, at in volumes.items())
+        is_moved = any(one is not None and one.created_at == at for one, at in found)
+        if is_moved and await self.generation() is not None:
+            return False
+        return await on_disk(self._directory.was_complete)
+
     async def check_updatable(self, names: Collection[str]) -> None:
         """Raises ``ConflictError`` if a sync over these volumes would destroy the standby."""
         for name in names:

@@ -2,18 +2,17 @@
 
 import logging
 from collections.abc import Callable
-from datetime import UTC, datetime
-from itertools import count
 
 from common.aio.isolated_task import run_whole
 from common.errors import SwarmdError
+from common.model.stack import STACK_LABEL
+from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
+from worker.volumes.deletion import delete_copy, kept_labels, kept_name
 from worker.volumes.local import LocalVolumes, Volume
+from worker.volumes.read_check import has_files
 from worker.volumes.records import on_disk
-from worker.volumes.staging import without_owner
-from worker.volumes.standby_directory import Generation
 from worker.volumes.standbys.copy import StandbyCopy
-from worker.volumes.volume import NAME_LENGTH_MAX
 
 _log = logging.getLogger(__name__)
 
@@ -23,54 +22,78 @@ async def remove_standby(
     volumes: LocalVolumes,
     clock: Clock,
     is_assigned: Callable[[], bool],
-    *,
-    is_deleting: bool,
+    order: Callable[[], AssignedStandby | None],
 ) -> bool:
-    """Returns False, and logs why, if it is still there.
+    """Returns False, and logs why, if it is still there. ``order`` gives the present order to delete it.
 
     Only the managers can tell that it is not the last copy, and their silence does not: they may have lost its record.
     """
     copy = StandbyCopy(standby_id, volumes, clock)
+
+    async def remove() -> None:
+        await run_whole(on_disk(volumes.standbys.remove, standby_id))
+
     try:
         async with volumes.standbys.lock(standby_id):
-            generation = await copy.generation()
             if is_assigned():
                 return True
-            if generation is not None and not is_deleting:
-                await copy.recover()
-                await _keep(copy, generation, volumes)
-            await run_whole(on_disk(volumes.standbys.remove, standby_id))
+            is_confirmed = await _is_confirmed(copy, volumes, order())
+            if not await delete_copy(f"standby {standby_id}", remove, is_confirmed=is_confirmed):
+                await _keep(copy, volumes, clock)
+                await remove()
     except SwarmdError as error:
         _log.warning("cannot remove standby %s: %s", standby_id, error)
         return False
     return True
 
 
-def kept_suffix(data_at: float) -> str:
-    """What is appended to the name of a volume that is kept. The managers recognize it."""
-    return f"-standby-{datetime.fromtimestamp(data_at, UTC):%Y%m%d-%H%M%S}"
+async def _is_confirmed(
+    copy: StandbyCopy, volumes: LocalVolumes, order: AssignedStandby | None
+) -> bool:
+    """An empty volume is no newer state of one with files: its disk may have lost them."""
+    if order is None:
+        return False
+    directory = volumes.standbys.directory(copy.id)
+    for name in order.empty_volumes:
+        await _recover(copy)
+        if await copy.has_tree(name) and await on_disk(has_files, directory.tree(name)):
+            _log.warning("the current copy of volume %s is empty, but its standby is not", name)
+            return False
+    return True
 
 
-async def _keep(copy: StandbyCopy, generation: Generation, volumes: LocalVolumes) -> None:
-    suffix = kept_suffix(generation.started_at)
-    for name, tree in generation.trees.items():
-        if await copy.has_tree(name):
-            volume = Volume(
-                name=_unused_name(name, suffix, volumes),
-                created_at=generation.started_at,
-                labels=without_owner(tree.labels),
-                is_kept=True,
-                restore_id=copy.id,
-            )
-            await copy.install(name, volume)
-            _log.warning(
-                "the standby of volume %s is no longer assigned: kept it as volume %s",
-                name,
-                volume.name,
-            )
+async def _recover(copy: StandbyCopy) -> None:
+    """A journal that turns out to be damaged leaves trees to keep."""
+    try:
+        await copy.recover()
+    except SwarmdError as error:
+        if await copy.generation() is not None:
+            raise
+        _log.warning("standby %s: %s", copy.id, error)
 
 
-def _unused_name(name: str, suffix: str, volumes: LocalVolumes) -> str:
-    suffixes = (f"{suffix}-{number}" if number > 1 else suffix for number in count(1))
-    names = (name[: NAME_LENGTH_MAX - len(one)] + one for one in suffixes)
-    return next(one for one in names if volumes.find(one) is None)
+async def _keep(copy: StandbyCopy, volumes: LocalVolumes, clock: Clock) -> None:
+    """Turns the trees into volumes; of a damaged or incomplete standby, those that have any entry."""
+    await _recover(copy)
+    directory, generation = volumes.standbys.directory(copy.id), await copy.generation()
+    known = generation or await on_disk(directory.last_known)
+    data_at = known.started_at if known else clock.now()
+    kind = "standby" if generation else "damaged-standby"
+    for name in await on_disk(directory.tree_names, generation is None):
+        # If its stack is unknown, this label keeps every stack's credential out.
+        labels = known.trees[name].labels if known and name in known.trees else {STACK_LABEL: ""}
+        volume = Volume(
+            name=kept_name(name, kind, data_at, {one.name for one in volumes.all()}),
+            created_at=data_at,
+            labels=kept_labels(labels),
+            is_kept=True,
+            restore_id=copy.id,
+            is_damaged=generation is None,
+        )
+        await copy.install(name, volume)
+        _log.warning(
+            "the %s of volume %s has ended without confirmed newer data: kept it as volume %s",
+            "standby" if generation else "damaged or incomplete standby",
+            name,
+            volume.name,
+        )

@@ -85,12 +85,17 @@ class StandbyTarget(StandbyAttempt):
 
     async def _disk_state(self) -> dict[str, object]:
         """A standby that cannot be read cannot be activated either."""
+        volumes = self.assigned.volumes
         try:
-            found = await self._copy.generation(self.assigned.volumes)
+            found = await self._copy.generation(volumes)
+            is_damaged = found is None and await self._copy.is_damaged(volumes)
         except SwarmdError as error:
             log_failure(f"reading standby {self.assigned.id}", error)
-            found = None
-        return {"has_data": found is not None, "size_bytes": found.size_bytes if found else 0}
+            found, is_damaged = None, True
+        if is_damaged and not self.progress.is_damaged:
+            _log.warning("the standby of %s is damaged: its files are kept", ", ".join(volumes))
+        size_bytes = found.size_bytes if found else 0
+        return {"has_data": found is not None, "size_bytes": size_bytes, "is_damaged": is_damaged}
 
     async def _once(self, work_id: str, work: Callable[[], Awaitable[None]]) -> None:
         """Runs a sync or an activation that has not ended yet, and reports its outcome."""

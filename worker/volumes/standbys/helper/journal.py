@@ -149,7 +149,9 @@ def invalidated(directory: StandbyDirectory, damage: str) -> SystemFailureError:
     """Invalidates a damaged standby, and returns the error to report."""
     directory.invalidate()
     remove_tree(str(directory.journal))
-    return SystemFailureError(f"the standby is damaged and will be rebuilt: {damage}")
+    return SystemFailureError(
+        f"the standby is damaged, and is kept until a sync repairs it: {damage}"
+    )
 
 
 def _apply_rounds(directory: StandbyDirectory, names: Container[str], paced_seconds: float) -> str:

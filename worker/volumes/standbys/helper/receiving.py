@@ -50,14 +50,25 @@ class SyncReceiver:
             OSError: the disk failed.
         """
         replay(self._trees)
+        self._directory.remember(draft)
         if previous := self._directory.generation():
-            self._update(previous, draft)
+            if damage := self._trees.mismatch(previous, self._heartbeat):
+                raise invalidated(self._directory, damage)
+            self._update(draft)
+        elif self._directory.was_complete():
+            # Not in place: if the source is lost meanwhile, what is intact must still be of one instant.
+            self._scan(draft)
+            sync_filesystem(str(self._directory.path))
+            self._update(draft)
         else:
             self._build(draft)
 
-    def _update(self, previous: Generation, draft: Generation) -> None:
-        if damage := self._trees.mismatch(previous, self._heartbeat):
-            raise invalidated(self._directory, damage)
+    def _scan(self, draft: Generation) -> None:
+        for name in draft.trees:
+            self._directory.tree(name).mkdir(parents=True, exist_ok=True)
+            self._trees.scan(name, self._heartbeat)
+
+    def _update(self, draft: Generation) -> None:
         journal = JournalWriter(self._directory, self._space)
         for name in self._rounds():
             journal.add_round(name, self._changes(name))
@@ -67,9 +78,7 @@ class SyncReceiver:
 
     def _build(self, draft: Generation) -> None:
         """There is no generation to protect, so it writes in place, and continues where an earlier sync ended."""
-        for name in draft.trees:
-            self._directory.tree(name).mkdir(parents=True, exist_ok=True)
-            self._trees.scan(name, self._heartbeat)
+        self._scan(draft)
         for name in self._rounds():
             with (
                 open_tree(self._directory, name) as root,

@@ -66,6 +66,7 @@ class Trees:
         replace_durably(
             self.directory.record, encode(replace(generation, size_bytes=self.size_bytes))
         )
+        self.directory.damaged.unlink(missing_ok=True)
 
     def scan(self, name: str, heartbeat: Callable[[], None]) -> bytes:
         """Updates the index of a volume from the files that have changed; returns its digest."""
