@@ -30,3 +30,11 @@ def autoscaler_overrides(service: str, replicas: int) -> str:
         f"the autoscaler overrides the replicas of service {service}, which stay at {replicas}: "
         f"use `swarmctl service update --autoscale MIN:MAX {service}`, or `--autoscale off`"
     )
+
+
+def kept_standby(volume: str, host: str) -> str:
+    """The warning for a user who has removed a volume with a standby."""
+    return (
+        f"the standby on {host} is the last copy of volume {volume}, and is kept as volume "
+        f"{volume}-standby-DATE-TIME until you remove that"
+    )

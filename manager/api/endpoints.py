@@ -232,6 +232,7 @@ def endpoint_table(
         Endpoint("POST /swarmd/volumes/{name}/use", volumes.use, DEPLOY, change("volume use"), CURRENT),
         Endpoint("GET /swarmd/volumes/{name}/histories", histories.list, VIEW, quiet("volume history"), CURRENT),
         Endpoint("POST /swarmd/volumes/{name}/forget", histories.forget, ADMIN_ONLY, change("volume forget"), CURRENT),
+        Endpoint("GET /swarmd/nodes/{id}/empty-starts", nodes.empty_starts, ADMIN_ONLY, quiet("node inspect"), CURRENT),
         Endpoint("POST /swarmd/nodes/{id}/recover", recoveries.recover, ADMIN_ONLY, change("node recover"), CURRENT),
         Endpoint("GET /swarmd/volume-moves/{id}", volumes.inspect_move,
                  ANY_ROLE, quiet("volume-move inspect"), CURRENT),

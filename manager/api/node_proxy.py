@@ -30,7 +30,7 @@ from common.protocol.byte_stream import ByteStream
 from manager.api.client_store import ClientStore
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
-from manager.api.volumes import forget_on_removed_node
+from manager.api.volumes import end_standby, forget_on_removed_node
 from manager.security.audit.forwarded import ForwardedResponse
 from manager.security.audit.trail import Trail, trail_of
 from manager.store.state import State
@@ -65,16 +65,12 @@ def node_proxy(node: SwarmNode) -> Middleware:
         return handler(request) if is_local else for_node(request, handler, wanted)
 
     async def for_node(request: web.Request, handler: _Handler, wanted: str) -> web.StreamResponse:
+        if (response := await _remove_record(node, request, wanted)) is not None:
+            return response
         if wanted == node.node_id:
             return await handler(request)
         manager = manager_of(node)
         caller = caller_of(request)
-        may_forget = request.method == "DELETE" and caller.is_admin
-        volume = _VOLUME.fullmatch(request.path) if may_forget else None
-        if volume and await forget_on_removed_node(
-            ClientStore(node, request), volume["name"], wanted
-        ):
-            return web.Response(status=204)
         found = manager.store.state.find_node(wanted)
         if found.id == node.node_id:
             return await handler(request)
@@ -98,6 +94,18 @@ def node_proxy(node: SwarmNode) -> Middleware:
             tunnels -= own
 
     return proxy
+
+
+async def _remove_record(node: SwarmNode, request: web.Request, wanted: str) -> web.Response | None:
+    """Answers a ``volume rm`` of what only the managers know: a copy on a removed node, or a standby."""
+    volume = _VOLUME.fullmatch(request.path) if request.method == "DELETE" else None
+    if volume is None or node.manager is None:
+        return None
+    store, name = ClientStore(node, request), volume["name"]
+    if store.caller.is_admin and await forget_on_removed_node(store, name, wanted):
+        return web.Response(status=204)
+    may_remove = store.caller.is_admin or store.caller.is_confined
+    return await end_standby(store, name, wanted) if may_remove else None
 
 
 def _on_node(state: State, caller: Caller, node: Node) -> Caller:

@@ -46,6 +46,7 @@ from manager.orchestrator.node_loss import orphaned
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY
+from manager.volumes.empty_starts import empty_starts
 from manager.volumes.warnings import abandonment_warnings
 
 REMOVE_ATTEMPTS_MAX: Final = 10
@@ -76,6 +77,13 @@ class Nodes:
         manager = manager_of(self._node)
         node = manager.store.state.find_node(request.match_info["id"])
         return json_response(render_node(node, manager.managers().get(node.id)))
+
+    async def empty_starts(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/nodes/{id}/empty-starts``. Not a flag of the removal, which older managers would ignore."""
+        state = manager_of(self._node).store.state
+        found = empty_starts(state, state.find_node(request.match_info["id"]).id)
+        volumes = [{"Name": name, "Services": services} for name, services in found.items()]
+        return json_response({"Volumes": volumes})
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /nodes/{id}/update``."""

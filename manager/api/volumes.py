@@ -15,6 +15,7 @@ from common.ids import id_source
 from common.model.engine_json import parse, rfc3339
 from common.model.fields import called
 from common.model.node import node_name
+from common.model.service import Service
 from common.model.standby import Standby
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from common.system.clock import Clock
@@ -36,8 +37,9 @@ from manager.volumes.claims import (
 )
 from manager.volumes.histories import history_id, stale_data_at
 from manager.volumes.problems import copy_state, services_of
+from manager.volumes.standby_settings import records_settings
 from manager.volumes.standbys import needs_recovery
-from manager.volumes.warnings import service_warnings
+from manager.volumes.warnings import WARNINGS_MAX, service_warnings
 
 LISTED_MAX: Final = 100_000
 """Copies in one response."""
@@ -171,6 +173,34 @@ async def forget_on_removed_node(store: ClientStore, name: str, node: str) -> bo
     return True
 
 
+async def end_standby(store: ClientStore, name: str, node: str) -> web.Response | None:
+    """``volume rm`` for a node that has only a standby of the volume; None for any other."""
+    state = store.state
+    if not (state.standbys_by_volume.of(name) and records_settings(state)):
+        return None
+    from manager.data.standbys import idle  # noqa: PLC0415 - only with standbys
+
+    ended: tuple[Sequence[Change], Sequence[str]] | None = None
+
+    def decide() -> Sequence[Change]:
+        nonlocal ended
+        ended = idle.end(state, name, state.find_node(node))
+        return ended[0] if ended else ()
+
+    await update_in_sequence(store, decide)
+    return None if ended is None else json_response({"Warnings": ended[1]})
+
+
+def removal_response(state: State, service: Service) -> web.Response:
+    """Docker's empty response to the removal of a service, unless standbys of its volumes stay."""
+    if not state.standbys:
+        return web.Response()
+    from manager.data.standbys import idle  # noqa: PLC0415 - only with standbys
+
+    warnings = idle.removal_warnings(state, service.spec.name)[:WARNINGS_MAX]
+    return json_response({"Warnings": warnings}) if warnings else web.Response()
+
+
 async def _body(request: web.Request, state: State) -> _Request:
     body = parse(_Request, body_object(await read_json(request)), "the request")
     if not body.node:
@@ -247,6 +277,7 @@ def _render_standby(state: State, standby: Standby, name: str) -> Json:
         else -1,
         "FrozenSeconds": standby.source.frozen_seconds,
         "IsCopying": bool(standby.sync_id),
+        "SourceID": standby.source_id,
     }
 
 

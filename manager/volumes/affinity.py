@@ -32,6 +32,7 @@ from manager.volumes.claims import (
     why_unusable,
 )
 from manager.volumes.groups import can_meet
+from manager.volumes.losses import awaited_text, is_awaited
 from manager.volumes.standbys import needs_recovery
 
 
@@ -72,15 +73,13 @@ def affinity_of_claim(
     """The affinity of a slot that has a claim; None if the claim no longer binds it."""
     must_wait = is_node_lost(state, claimed.node_id) and needs_recovery(state, claimed)
     if must_wait and is_abandoned(state, claimed):
-        host = host_of(state, claimed)
-        waits = f"volume {volume.name} is on node {host}, which was given up: run `swarmctl node recover {host}`"
-        return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=waits)
+        return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=awaited_text(state, claimed))
     if has_options(claimed) or is_abandoned(state, claimed) or was_never_created(state, claimed):
         return None
     unusable = why_unusable(state.nodes[claimed.node_id])
     if unusable == DOWN and is_replaced_while_down(service) and not must_wait:
         return None
-    if not wants_one_copy(service, volume) and _is_crowded_out(state, task, claimed):
+    if not (must_wait or wants_one_copy(service, volume)) and _is_crowded_out(state, task, claimed):
         return None
     if unusable and not volume.writes and (others := _other_copies(state, service, claimed)):
         return Affinity(name=volume.name, bond=Bond.FOUND, copies=others)
@@ -114,9 +113,32 @@ def affinity_without_claim(
     state: State, service: Service, spec: TaskSpec, volume: NamedVolume
 ) -> Affinity:
     """The affinity of a slot that no claim binds. It is the same for all such slots with this volume."""
-    name, copies = volume.name, state.volumes.named(volume.name)
     if volume.options_digest:
-        return Affinity(name=name, bond=Bond.EXTERNAL)
+        return Affinity(name=volume.name, bond=Bond.EXTERNAL)
+    affinity = _among_available(state, service, spec, volume)
+    for lost in state.volumes.named(volume.name):
+        if is_awaited(state, lost) and not _has_other_data(state, spec, volume, affinity, lost):
+            waits = awaited_text(state, lost)
+            if any(copy is not lost for copy in affinity.copies):
+                waits += f"; or choose another copy with `swarmctl volume use {lost.name} NODE`"
+            return Affinity(name=volume.name, bond=Bond.FOUND, waits=waits)
+    return affinity
+
+
+def _has_other_data(
+    state: State, spec: TaskSpec, volume: NamedVolume, affinity: Affinity, lost: VolumeCopy
+) -> bool:
+    """Whether the slot would use another copy even if the lost one were available, or only reads one."""
+    node = state.nodes.get(lost.node_id)
+    is_excluded = node is not None and not suits(spec, node)
+    is_apart = affinity.bond is Bond.CLAIMED or is_excluded or not volume.writes
+    return is_apart and any(copy is not lost for copy in affinity.copies)
+
+
+def _among_available(
+    state: State, service: Service, spec: TaskSpec, volume: NamedVolume
+) -> Affinity:
+    name, copies = volume.name, state.volumes.named(volume.name)
     unusable = {copy.node_id for copy in copies if copy.stale or is_missing(copy) or copy.move_id}
     incoming = {move.target_id for move in state.volumes.moves_of(name) if move.is_active}
     free = Affinity(name=name, bond=Bond.FREE, excluded=frozenset(unusable | incoming))
@@ -182,10 +204,13 @@ class _OneCopySlot:
         if external := self._eligible(filter(has_options, current)):
             # On any other node the task gets a local volume, which it then follows.
             return replace(self.free, preferred=_nodes(external))
-        candidates = self._eligible(filled)
         if is_replaced_while_down(self.service) or _is_spread(state, self.service, name):
-            return replace(self.free, preferred=_nodes(candidates or self._eligible(current)))
-        if candidates:
+            preferred = _nodes(self._eligible(filled) or self._eligible(current))
+            # A mere preference would start it empty while the node is full or paused.
+            filled = [copy for copy in filled if _is_left_with_standby(state, copy)]
+            if not filled:
+                return replace(self.free, preferred=preferred)
+        if candidates := self._eligible(filled):
             return self._one_of(Bond.FOUND, candidates)
         waits = _out_of_reach(state, self.spec, name, filled) if filled and not is_separated else ""
         return replace(self.free, preferred=_nodes(self._eligible(current)), waits=waits)
@@ -226,6 +251,11 @@ def _out_of_reach(state: State, spec: TaskSpec, name: str, copies: Sequence[Volu
         f"not let it run: use `swarmctl volume move {name} NODE`, or "
         f"`swarmctl volume use --empty {name} NODE` to start without the data"
     )
+
+
+def _is_left_with_standby(state: State, copy: VolumeCopy) -> bool:
+    """Whether it has had a standby, and its services were removed or renamed."""
+    return needs_recovery(state, copy) and not any(live_users(state, copy))
 
 
 def _is_spread(state: State, service: Service, name: str) -> bool:

@@ -161,7 +161,23 @@ def made_current(
     current = replace(copy, facts=facts, stale=None, is_created=True, former_users=(), lost_at=0.0)
     if not records_histories(state):
         return current
+    # Services that were removed, or renamed, have replaced no copy.
+    others = (one for one in state.volumes.named(copy.name) if one.users and not one.stale)
+    earlier = replaced or next((one for one in others if one.has_had_standby), None)
+    if earlier is not None and not (copy.users and copy.standby_seconds):
+        current = with_standby_of(current, earlier)
     return replace(current, history=_chosen_history(copy, replaced, now), chosen_at=now)
+
+
+def with_standby_of(copy: VolumeCopy, earlier: VolumeCopy) -> VolumeCopy:
+    """A copy that takes the place of another, with its standby settings."""
+    return replace(
+        copy,
+        standby_seconds=earlier.standby_seconds,
+        has_had_standby=earlier.has_had_standby or copy.has_had_standby,
+        standby_labels=earlier.standby_labels,
+        failover_service_id=earlier.failover_service_id,
+    )
 
 
 def _chosen_history(copy: VolumeCopy, replaced: VolumeCopy | None, now: float) -> History:

@@ -99,7 +99,7 @@ class Locator:
             return Located(location=_without_stale_copies(state, task))
         if not cluster.has_adopted_volumes:
             return Located(location=_waiting("the swarm is recording where its volumes are"))
-        affinities = [self._affinity(service, task, volume) for volume in volumes]
+        affinities = [self.affinity(service, task, volume) for volume in volumes]
         located = _combine(state, service, task, affinities)
         if located.location.excluded and (host := _abandoned_host(state, task, volumes)):
             reason = f"`swarmctl node recover {host}` restores its data; {located.location.reason}"
@@ -127,7 +127,8 @@ class Locator:
             decides_for_job=decides_for_job,
         )
 
-    def _affinity(self, service: Service, task: Task, volume: NamedVolume) -> Affinity:
+    def affinity(self, service: Service, task: Task, volume: NamedVolume) -> Affinity:
+        """Where one of its volumes lets the task run."""
         state = self._state
         claimed = state.volumes.claimed(volume.name, user_of(task, volume))
         affinity = claimed and affinity_of_claim(state, service, task, volume, claimed)

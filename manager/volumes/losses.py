@@ -12,16 +12,19 @@ from manager.volumes.claims import (
     has_data,
     has_options,
     host_of,
+    is_abandoned,
     is_node_lost,
     is_outdated,
     live_users,
+    mounted_volume,
     name_of_node,
     one_copy_slots,
+    wants_one_copy,
 )
 from manager.volumes.histories import history_id
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.volumes.needs import needs_of_copy
-from manager.volumes.standbys import is_available, standbys_of
+from manager.volumes.standbys import is_available, needs_recovery, standbys_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,9 +75,46 @@ def slots_of(state: State, copy: VolumeCopy) -> tuple[VolumeUser, ...]:
         return tuple(one_copy)
     if not known and not (has_data(copy) and needs_of_copy(state, copy)):
         return ()
-    claims = {slot: state.volumes.claimed(copy.name, slot) for slot in (*known, *one_copy)}
+    slots = (*known, *one_copy, *_renamed_replicas(state, copy))
+    claims = {slot: state.volumes.claimed(copy.name, slot) for slot in slots}
     shared = [None, *(claims[slot] for slot in known)]
     return tuple(slot for slot, claimed in claims.items() if claimed in shared)
+
+
+def _renamed_replicas(state: State, copy: VolumeCopy) -> list[VolumeUser]:
+    """The slots that succeed those of a removed service, in services that have a copy on each node."""
+    if any(live_users(state, copy)) or not needs_recovery(state, copy):
+        return []
+    return [
+        VolumeUser(service=service.spec.name, slot=user.slot)
+        for service in state.volumes.services_mounting(copy.name)
+        if (volume := mounted_volume(service, copy.name)) and not wants_one_copy(service, volume)
+        for user in copy.users
+    ]
+
+
+def waiting_users(state: State, copy: VolumeCopy) -> list[LiveUser]:
+    """The slots of existing services that have claimed the copy, or will. They wait for it while its node is down."""
+    if copy.stale or has_options(copy):
+        return []
+    slots = slots_of(state, copy)
+    own = tuple(one for one in slots if state.volumes.claimed(copy.name, one) in (None, copy))
+    return [one for one in live_users(state, replace(copy, users=own)) if not one.is_scaled_away]
+
+
+def is_awaited(state: State, copy: VolumeCopy) -> bool:
+    """Whether the copy is lost, and no empty volume may take its place until the user decides."""
+    is_lost = is_node_lost(state, copy.node_id) and needs_recovery(state, copy)
+    return is_lost and bool(waiting_users(state, copy))
+
+
+def awaited_text(state: State, copy: VolumeCopy) -> str:
+    """What a task waits for if its volume ``is_awaited``."""
+    fate = "was given up" if is_abandoned(state, copy) else "is down"
+    return (
+        f"volume {copy.name} is on node {host_of(state, copy)}, which {fate}: run "
+        f"`{recovery_command(state, copy)}`, with --empty {copy.name} to start without the data"
+    )
 
 
 def source_text(state: State, source: Source, now: float) -> str:
@@ -109,10 +149,12 @@ def recovery_advice(state: State, loss: Loss, now: float) -> str:
     command = recovery_command(state, loss.copy)
     if isinstance(state, FilteredState):  # it hides the backups
         return f"an administrator can run `{command}`"
+    waits = is_awaited(state, loss.copy)
+    give_up = f"; with --empty {loss.copy.name} it gives the data up" if waits else ""
     if text := unavailable_standby(state, loss):
-        return f"run `{command}`; {text}"
+        return f"run `{command}`{give_up}; {text}"
     if loss.sources:
-        return f"`{command}` restores it from {source_text(state, loss.sources[0], now)}"
+        return f"`{command}` restores it from {source_text(state, loss.sources[0], now)}{give_up}"
     return (
         f"it has no backup or other copy; `{command} --empty {loss.copy.name}` continues "
         "without its data"

@@ -1,5 +1,8 @@
 """Basic questions about standbys. ``manager.data.standbys`` makes the decisions."""
 
+from collections.abc import Iterable
+from typing import Final
+
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
 from common.model.service import Service
 from common.model.standby import Standby
@@ -8,14 +11,36 @@ from common.services.disconnect import stop_after_seconds
 from common.services.service_volumes import NamedVolume
 from common.services.standby_labels import max_loss_seconds, standby_seconds
 from manager.store.state import State
-from manager.volumes.claims import follows_volumes, has_options, is_missing, is_node_lost
+from manager.volumes.claims import (
+    LiveUser,
+    follows_volumes,
+    has_options,
+    is_missing,
+    is_node_lost,
+    live_users,
+)
 from manager.volumes.groups import VolumeGroup, group_of
 from manager.volumes.histories import history_id
 
+REMOVED_SECONDS: Final = 60.0
+"""How long the standby of a removed volume keeps its name: a script may be removing each copy that it has listed."""
+
 
 def wanted_interval(group: VolumeGroup) -> float | None:
-    """The shortest interval that a user of the volumes has asked for; None if they need no standby."""
-    labels = (user.service.spec.labels for user in group.users if not user.is_scaled_away)
+    """The interval of the volumes' standby; None if they need none. Without a label, the recorded one continues."""
+    recorded = (copy.standby_seconds for copy in group.copies if not copy.stale)
+    return labelled_interval(group.users) or min(filter(None, recorded), default=None)
+
+
+def wants_standby(state: State, copy: VolumeCopy) -> bool:
+    """Whether the copy itself, and not only another one of its group, is to have a standby."""
+    users = tuple(live_users(state, copy))
+    return bool(wanted_interval(VolumeGroup(node_id=copy.node_id, copies=(copy,), users=users)))
+
+
+def labelled_interval(users: Iterable[LiveUser]) -> float | None:
+    """The shortest interval that the services of these slots ask for."""
+    labels = (user.service.spec.labels for user in users if not user.is_scaled_away)
     return min(filter(None, map(standby_seconds, labels)), default=None)
 
 
@@ -39,16 +64,11 @@ def complete_standby(state: State, copy: VolumeCopy) -> Standby | None:
     return next((one for one in standbys_of(state, copy) if one.is_complete), None)
 
 
-def wants_standby(state: State, copy: VolumeCopy) -> bool:
-    """Whether a service that has claimed the copy asks for a standby."""
-    services = filter(None, map(state.service_named, {user.service for user in copy.users}))
-    return any(standby_seconds(service.spec.labels) for service in services)
-
-
 def needs_recovery(state: State, copy: VolumeCopy) -> bool:
-    """Whether only a recovery may take its slots to another node. That holds before the first sync too."""
+    """Whether only a recovery may take its slots to another node. That holds before the first sync, and for good."""
     is_local = copy.is_created and not has_options(copy)
-    return (is_local and wants_standby(state, copy)) or complete_standby(state, copy) is not None
+    is_protected = is_local and (copy.has_had_standby or wants_standby(state, copy))
+    return is_protected or complete_standby(state, copy) is not None
 
 
 def unprepared_writer(service: Service, volume: NamedVolume) -> str:
@@ -78,20 +98,39 @@ def source_copies(state: State, standby: Standby) -> list[VolumeCopy]:
     return [copy for one, copy in pairs if copy and history_id(copy) == one.history.id]
 
 
+def idle_copies(state: State, standby: Standby) -> list[VolumeCopy]:
+    """The copies that no service uses, and for which this is the best standby. It stays for them."""
+    return [
+        copy
+        for copy in source_copies(state, standby)
+        if not any(live_users(state, copy))
+        and wants_standby(state, copy)
+        and standbys_of(state, copy)[:1] == [standby]
+    ]
+
+
 def copied_group(state: State, standby: Standby) -> VolumeGroup | None:
-    """The group that syncs copy; None if its volumes have changed, or the standby was activated."""
+    """The group that syncs copy; None if its volumes have changed, or the standby was activated.
+
+    If no service uses any of them, the standby keeps them together, and the group has no users.
+    """
     copies = source_copies(state, standby)
     if standby.activation is not None or len(copies) < len(standby.volumes):
         return None
     group = group_of(state, copies[0])
-    return group if group.users and group.names == standby.names else None
+    if group.users:
+        return group if group.names == standby.names else None
+    if any(copy.stale or any(live_users(state, copy)) for copy in copies):
+        return None
+    return VolumeGroup(node_id=standby.source_id, copies=tuple(copies), users=())
 
 
 def base_for_move(state: State, group: VolumeGroup, target_id: str) -> Standby | None:
     """The standby from which a move to that node can start."""
     for standby in standbys_of(state, group.copies[0]):
         is_between = (standby.source_id, standby.target_id) == (group.node_id, target_id)
-        if is_between and standby.is_complete and copied_group(state, standby):
+        is_whole = standby.is_complete and standby.names == group.names
+        if is_between and is_whole and copied_group(state, standby):
             return standby
     return None
 

@@ -1,10 +1,11 @@
 """swarmctl node: the nodes of the swarm."""
 
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from cli.swarmctl.client import current_client
-from cli.swarmctl.errors import failure
+from cli.swarmctl.client import ApiError, current_client, is_unknown_endpoint
+from cli.swarmctl.errors import CommandError, failure
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import argument, command, option, repeatable, switch
 from cli.swarmctl.flags.list_flags import (
@@ -129,8 +130,43 @@ def _change(name: str, fields: dict[str, Any]) -> bool:
     spec = {**node["Spec"], **fields}
     if spec == node["Spec"]:
         return False
+    begins_drain = spec["Availability"] == "drain" != node["Spec"]["Availability"]
+    if begins_drain and node["Status"]["State"] == "down":
+        from common.services.volume_labels import leaves_volumes  # noqa: PLC0415 - `node ls` starts without it
+
+        if not leaves_volumes(spec.get("Labels") or {}):
+            confirm_empty_starts(name, node["ID"], "drained")
     update_node(node, spec)
     return True
+
+
+def confirm_empty_starts(name: str, key: str, done: str) -> None:
+    """On a terminal, asks before a node is given up whose services would start without their data."""
+    if not _is_interactive():
+        return  # the response to the change has the warnings
+    try:
+        volumes = current_client().get(f"/swarmd/nodes/{key}/empty-starts")["Volumes"]
+    except ApiError as error:
+        if is_unknown_endpoint(error):
+            return
+        raise
+    if not volumes:
+        return
+    import click  # noqa: PLC0415 - slow to load
+
+    echo(f"WARNING! These services will start without the data that they have on {name}:", err=True)
+    for volume in volumes:
+        echo(f"  - {', '.join(volume['Services'])} (volume {volume['Name']})", err=True)
+    echo(
+        f"To keep it, first run `swarmctl node recover {name}`, or drain the node while it is up.",
+        err=True,
+    )
+    if not click.confirm("Continue?", default=False, prompt_suffix=" ", err=True):
+        raise CommandError(f"Node {name} was not {done}.")
+
+
+def _is_interactive() -> bool:
+    return all(stream and stream.isatty() for stream in (sys.stdin, sys.stderr))
 
 
 def update_node(node: dict[str, Any], spec: dict[str, Any], **more: str) -> None:
@@ -176,10 +212,15 @@ def update(
 def rm(nodes: tuple[str, ...], *, force: bool) -> None:
     """Remove one or more nodes from the swarm.
 
-    If a lost node had volumes, run "node recover NODE" first, or its services start with empty volumes.
+    If a lost node had volumes, run "node recover NODE" first. Otherwise its services start with empty volumes, unless
+    those have had a standby. On a terminal, the command names these services and asks for confirmation.
     """
 
     def remove(name: str) -> None:
+        if _is_interactive():
+            node = current_client().get(f"/nodes/{name}")
+            if force or node["Status"]["State"] != "ready":  # or else it is refused
+                confirm_empty_starts(name, node["ID"], "removed")
         show_warnings(
             current_client().delete(f"/nodes/{name}", **({"force": "1"} if force else {}))
         )

@@ -5,7 +5,7 @@ from typing import Any
 
 from cli.swarmctl import legacy_status
 from cli.swarmctl.client import current_client
-from cli.swarmctl.commands.node import node_id, update_node
+from cli.swarmctl.commands.node import confirm_empty_starts, node_id, update_node
 from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags.declaration import argument, command, option, switch
 from cli.swarmctl.follow import Operation, follow
@@ -75,6 +75,7 @@ def _drain(name: str, deadline: str | None, *, moves_volumes: bool) -> dict[str,
         labels[volume_labels.DRAIN_VOLUMES] = volume_labels.WAIT
     spec = {**node["Spec"], "Availability": "drain", "Labels": labels}
     if moves_volumes and node["Status"]["State"] == "down":
+        confirm_empty_starts(name, node["ID"], "drained")
         update_node(node, spec, **{"abandon-volumes": "1"})
     elif spec != {"Labels": {}, **node["Spec"]}:
         update_node(node, spec)

@@ -23,6 +23,7 @@ from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_
 from cli.swarmctl.prune import PRUNE_FLAGS, prune_one
 from cli.swarmctl.volume_copies import volume_records
 from common.system.stopwatch import now
+from common.text.wording import kept_standby
 
 _Pairs = tuple[tuple[str, str], ...]
 _CLUSTER = (
@@ -205,13 +206,34 @@ def inspect(names: tuple[str, ...], format_: str | None) -> None:
     NODE,
 )
 def rm(names: tuple[str, ...], *, force: bool) -> None:
-    """Remove one or more volumes."""
+    """Remove one or more volumes.
+
+    On the node of a standby whose service was removed, this ends the standby.
+    """
 
     def one(name: str) -> None:
-        current_client().delete(f"/volumes/{name}", **({"force": "1"} if force else {}))
+        client = current_client()
+        show_warnings(client.delete(f"/volumes/{name}", **({"force": "1"} if force else {})))
         echo(name)
+        _warn_of_kept_standbys(name=name)
 
     exit_on_failure(each(names, one)[1])
+
+
+def _warn_of_kept_standbys(**wanted: str) -> None:
+    """Names the standbys of volumes that this node no longer has."""
+    client = current_client()
+    try:
+        standbys = volume_records(client, stale="1", **wanted).get("Standbys")
+        if not standbys:
+            return
+        own = client.get("/info")["Swarm"]["NodeID"]
+        present = {item["Name"] for item in client.get("/volumes").get("Volumes") or ()}
+    except ApiError:
+        return  # only a manager knows them; its `status` has the same note
+    for standby in standbys:
+        if standby.get("SourceID") == own and standby["DataAt"] and standby["Name"] not in present:
+            echo(f"WARNING: {kept_standby(standby['Name'], standby['Node'])}", err=True)
 
 
 @command(
@@ -228,3 +250,5 @@ def prune(filters: tuple[str, ...], *, all_: bool, force: bool) -> None:
         warning="all local volumes not used by at least one container" if all_ else None,
         **({"all": ["1"]} if all_ else {}),
     )
+    if all_:
+        _warn_of_kept_standbys()

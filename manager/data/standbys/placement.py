@@ -15,9 +15,12 @@ from manager.store.state import State
 from manager.volumes.claims import is_missing, is_node_lost
 from manager.volumes.groups import VolumeGroup, groups_on, suits_all
 from manager.volumes.histories import history_id, history_of
+from manager.volumes.standby_settings import recorded, records_settings
 from manager.volumes.standbys import (
+    REMOVED_SECONDS,
     copied_group,
     has_lost_source,
+    idle_copies,
     is_used_by_move,
     is_used_by_recovery,
     source_copies,
@@ -33,18 +36,27 @@ AVOIDED_MAX: Final = 32
 
 
 def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
-    """The next changes. Standbys are created one at a time, so that each counts for the placement of the next."""
+    """The next changes. Standbys are created one at a time, so that each counts for the placement of the next.
+
+    Volumes without a service keep their standby, but get no new one: only constraints tell which nodes may read them.
+    """
     standbys = list(state.standbys_by_source.of(node_id))
-    if changes := tuple(filter(None, (_relocated(state, one) for one in standbys))):
+    relocated = filter(None, (_relocated(state, one) for one in standbys))
+    if changes := (*_recorded_settings(state, node_id), *relocated):
         return Decision(changes=changes)
     cluster = state.cluster()
     if cluster is None or not cluster.has_adopted_volumes:
         return Decision(look_again_at=now + RECHECK_SECONDS)
     if not _is_ready(state, node_id):  # its standbys may be all that is left
         unusable = (one for one in standbys if _is_passed_over(state, one))
-        return Decision(changes=tuple(retire(state, one) for one in unusable))
+        return Decision(
+            changes=tuple(retire(state, one) for one in unusable),
+            look_again_at=None if records_settings(state) else now + RECHECK_SECONDS,
+        )
+    if changes := tuple(_removal_marks(state, standbys, now)):
+        return Decision(changes=changes)
     groups = [group for group in groups_on(state, node_id) if wanted_interval(group)]
-    kept = {one.id for one in standbys if _is_indispensable(state, one)}
+    kept = {one.id for one in standbys if _stays(state, one, now)}
     for group in groups:
         wanted = _wanted(state, group, now, new_id)
         for one in wanted:
@@ -55,6 +67,19 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
         changes=tuple(retire(state, one) for one in standbys if one.id not in kept),
         look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
     )
+
+
+def _recorded_settings(state: State, node_id: str) -> Iterator[Change]:
+    for copy in state.volumes.on_node(node_id) if records_settings(state) else ():
+        if (after := recorded(state, copy)) != copy:
+            yield Update(object=after)
+
+
+def _removal_marks(state: State, standbys: Sequence[Standby], now: float) -> Iterator[Change]:
+    for standby in standbys if records_settings(state) else ():
+        is_removed = not all(state.volumes.copy(name, standby.source_id) for name in standby.names)
+        if is_removed != bool(standby.removed_at):
+            yield Update(object=replace(standby, removed_at=now if is_removed else 0.0))
 
 
 def _is_passed_over(state: State, standby: Standby) -> bool:
@@ -92,9 +117,13 @@ def _relocated(state: State, standby: Standby) -> Change | None:
     return Update(object=replace(moved, sync_id="", fenced_at=0.0))
 
 
-def _is_indispensable(state: State, standby: Standby) -> bool:
+def _stays(state: State, standby: Standby, now: float) -> bool:
+    """Whether it stays, even if no group of services wants it."""
     is_used = is_used_by_move(state, standby) or is_used_by_recovery(state, standby)
-    return is_used or has_lost_source(state, standby)
+    is_just_removed = standby.removed_at and 0 <= now - standby.removed_at < REMOVED_SECONDS
+    return bool(
+        is_used or is_just_removed or has_lost_source(state, standby) or idle_copies(state, standby)
+    )
 
 
 def _wanted(state: State, group: VolumeGroup, now: float, new_id: NewId) -> list[Standby]:

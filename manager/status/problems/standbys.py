@@ -5,9 +5,10 @@ from typing import Final
 
 from common.model.service import Service
 from common.model.standby import FREEZES_KEPT, Standby
+from common.model.volume import copy_id
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
-from manager.data.standbys import failover, placement, syncs, targets
+from manager.data.standbys import failover, idle, placement, syncs, targets
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -41,13 +42,15 @@ class StandbyCheck:
         self._seen: set[str] = set()
 
     def service_problems(self, service: Service) -> Iterator[Problem]:
-        """The problems of the standbys that a service has asked for."""
+        """The problems of the standbys of a service's volumes."""
         state = self._state
         for copy in state.volumes.of_service(service.spec.name):
             if copy.id in self._seen or not copy.is_created or has_options(copy):
                 continue
             group = group_of(state, copy)
             self._seen.update(one.id for one in group.copies)
+            if all(user.is_scaled_away for user in group.users):
+                continue
             interval = wanted_interval(group)
             if is_node_lost(state, group.node_id):
                 yield from self._waiting_failover(group)
@@ -56,6 +59,22 @@ class StandbyCheck:
                 yield from self._of_standby(group, actual)
                 yield from self._slow(group, interval, actual)
                 yield from self._impossible_failover(group, actual)
+
+    def idle_notes(self) -> Iterator[Problem]:
+        """The standbys of volumes that no service uses."""
+        for standby in self._state.standbys.values():
+            if reason := idle.idle_text(self._state, standby):
+                yield Problem(
+                    type=ObjectType.VOLUME,
+                    id=copy_id(standby.names[0], standby.target_id),
+                    name=standby.names[0],
+                    kind="standby-idle",
+                    state="standby without a service",
+                    severity=Severity.WARNING,
+                    command=swarmctl("volume ls --all-nodes"),
+                    reasons=(reason,),
+                    is_note=True,
+                )
 
     def _of_standby(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:
         state = self._state

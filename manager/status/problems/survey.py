@@ -129,7 +129,8 @@ class Survey:
 
     def _check_standbys(self, only: Sequence[Service] | None) -> Iterator[None]:
         services = self._state.services.values() if only is None else only
-        if not (asking := [one for one in services if standby_seconds(one.spec.labels)]):
+        asking = [one for one in services if self._may_have_standby(one)]
+        if not (asking or self._state.standbys):
             return
         from manager.status.problems.standbys import StandbyCheck  # noqa: PLC0415 - only with standbys
 
@@ -137,6 +138,14 @@ class Survey:
         for service in asking:
             self._add(check.service_problems(service))
             yield
+        if only is None:
+            self._add(check.idle_notes())
+
+    def _may_have_standby(self, service: Service) -> bool:
+        copies = self._state.volumes.of_service(service.spec.name)
+        return bool(standby_seconds(service.spec.labels)) or any(
+            one.standby_seconds for one in copies
+        )
 
     def _check_service(self, service: Service) -> Iterator[None]:
         check = ServiceCheck(service, self._state, self._now)

@@ -107,3 +107,11 @@ async def test_a_service_that_leaves_its_anonymous_volumes_gets_a_warning(swarm:
     await swarm.add(app, task(of=app, node_id="n1"))
     (warning,) = (await swarm.get("/swarmd/services/app/warnings"))["Warnings"]
     assert warning.startswith("service app leaves n1: any anonymous volumes stay there")
+
+
+async def test_the_services_that_would_start_empty_are_listed_without_a_change(swarm) -> None:
+    before = swarm.store.state.objects()
+    expected = {"Volumes": [{"Name": "data", "Services": ["db"]}]}
+    assert await swarm.get("/swarmd/nodes/n1/empty-starts") == expected
+    assert await swarm.get("/swarmd/nodes/n2/empty-starts") == {"Volumes": []}
+    assert swarm.store.state.objects() == before

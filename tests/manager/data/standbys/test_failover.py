@@ -368,11 +368,8 @@ async def test_an_automatic_rollback_warns_of_the_protection_that_it_removes(bef
 
 
 async def test_a_lease_alone_is_warned_of_and_its_data_is_reported_until_the_user_chooses():
-    async with site(FAILOVER) as one:
-        await one.world.change_spec("db", labels=LEASE)
-        standby, failover, data, _ = service_warnings(one.state, one.state.services["db"])
-        assert "no longer has a standby" in standby
-        assert "no longer has a failover" in failover
+    async with site(LEASE) as one:
+        data, _ = service_warnings(one.state, one.state.services["db"])
         assert "elsewhere without the data of volume data" in data
         await one.advance(20)
         await one.lose()

@@ -13,7 +13,7 @@ from manager.data.standbys.assignments import standby_assignments
 from manager.dispatcher.progress_reports import standby_updates
 from manager.images.grants import needs_image
 from manager.status.metrics.swarm_series import SwarmSeries
-from manager.store.changes import Delete, Update
+from manager.store.changes import Update
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.stories.volume_commands import mount_of
 from tests.support.standby_site import FAILOVER, STANDBY, site
@@ -180,7 +180,7 @@ async def test_a_new_volume_joins_the_others():
         assert [each.names for each in one.state.standbys.values()] == [("data", "files", "wal")]
 
 
-@pytest.mark.parametrize("cause", ["label", "off", "service", "constraint"])
+@pytest.mark.parametrize("cause", ["label", "off", "constraint"])
 @pytest.mark.parametrize("is_lost", [False, True])
 async def test_an_unwanted_standby_is_deleted_unless_it_is_the_last_copy(cause, is_lost):
     async with site() as one:
@@ -190,8 +190,6 @@ async def test_an_unwanted_standby_is_deleted_unless_it_is_the_last_copy(cause, 
             await one.world.change_spec("db", labels={})
         elif cause == "off":
             await one.world.change_spec("db", labels=dict.fromkeys(STANDBY, "off"))
-        elif cause == "service":
-            await one.world.store.propose([Delete(table="service", id="db")])
         else:
             await change_template(one, placement=Placement(constraints=("node.hostname!=w2",)))
         await one.advance(30)

@@ -1,0 +1,92 @@
+"""Idle standbys: those of volumes that no service uses. ``volume rm`` on the standby's node ends one."""
+
+import shlex
+from dataclasses import replace
+
+from common.errors import ConflictError
+from common.labels.table import VOLUME_STANDBY
+from common.model.node import Node, node_name
+from common.model.standby import Standby
+from common.model.volume import StaleReason, VolumeCopy
+from common.text.wording import and_more, kept_standby, named
+from manager.store.changes import Change, Update
+from manager.store.state import State
+from manager.volumes.claims import is_node_lost, name_of_node
+from manager.volumes.histories import history_of
+from manager.volumes.inventory import HistoryData
+from manager.volumes.problems import services_of
+from manager.volumes.set_aside import original_name
+from manager.volumes.standbys import REMOVED_SECONDS, idle_copies, source_copies
+
+
+def end(state: State, name: str, node: Node) -> tuple[list[Change], list[str]] | None:
+    """``volume rm`` of a volume that the node has only as a standby; returns the changes and warnings, or None.
+
+    It deletes no data: placement retires the standby, once none of its volumes asks for it.
+
+    Raises:
+        ConflictError: a service uses the volume.
+    """
+    standbys = [one for one in state.standbys_by_volume.of(name) if one.target_id == node.id]
+    if not standbys or state.volumes.copy(name, node.id) is not None:
+        return None
+    host = node_name(node)
+    copies = {copy.id: copy for one in standbys for copy in source_copies(state, one)}.values()
+    own = [copy for copy in copies if copy.name == name and not copy.stale]
+    if services := sorted({one for copy in own for one in _services(state, copy)}):
+        raise ConflictError(
+            f"volume {name} on node {host} is the standby of {named('service', services)}",
+            hint=f"`swarmctl service update --{VOLUME_STANDBY.flag} off {services[0]}` ends it",
+        )
+    warnings = []
+    others = sorted(one.name for one in copies if one.standby_seconds and one.name != name)
+    if own and others:
+        warnings.append(f"the standby on {host} stays until you also remove {and_more(others)}")
+    if not own:
+        warnings.append(kept_standby(name, host))
+    elif any(is_node_lost(state, copy.node_id) for copy in own):
+        warnings.append(f"the standby on {host} stays while it may be the last copy")
+    ended = (replace(copy, standby_seconds=0.0) for copy in own if copy.standby_seconds)
+    return [Update(object=copy) for copy in ended], warnings
+
+
+def _services(state: State, copy: VolumeCopy) -> list[str]:
+    """Including a renamed one that has no claim yet."""
+    return services_of(state, copy) or services_of(state, replace(copy, users=()))
+
+
+def idle_text(state: State, standby: Standby) -> str:
+    """Says that the standby outlasts the services of its volumes, and how to end it; "" if it does not."""
+    names = [copy.name for copy in idle_copies(state, standby)]
+    if not names:
+        return ""
+    host = name_of_node(state, standby.target_id)
+    return (
+        f"the standby of {named('volume', names)} stays on {host} without a service: "
+        f"`{shlex.join(['swarmctl', 'volume', 'rm', '--node', host, *names])}` ends it"
+    )
+
+
+def removal_warnings(state: State, service_name: str) -> list[str]:
+    """For a service that was just removed."""
+    copies = state.volumes.of_service(service_name)
+    standbys = {one.id: one for copy in copies for one in state.standbys_by_volume.of(copy.name)}
+    return sorted(filter(None, (idle_text(state, one) for one in standbys.values())))
+
+
+def is_of_removed_volume(state: State, data: HistoryData) -> bool:
+    """Whether a history is only the standby of a volume that the user has removed, or what its node made of that.
+
+    A volume of the same name may have been created since. One that has replaced lost data has a parent.
+    """
+    return all(one.standby.removed_at for one in data.standbys) and all(
+        _has_outlasted_volume(state, one.copy) for one in data.copies
+    )
+
+
+def _has_outlasted_volume(state: State, kept: VolumeCopy) -> bool:
+    if kept.stale is None or kept.stale.reason is not StaleReason.STANDBY:
+        return False
+    removed_at = kept.stale.since - 2 * REMOVED_SECONDS  # by the node's clock, so with slack
+    histories = filter(None, map(history_of, state.volumes.named(original_name(kept.name))))
+    return all(not one.parent_id and one.began_at > removed_at for one in histories)

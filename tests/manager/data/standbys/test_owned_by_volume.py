@@ -1,0 +1,280 @@
+"""A standby belongs to its volume, and such a volume never starts empty by itself. All loops run in virtual time."""
+
+from dataclasses import replace
+
+import pytest
+
+from common.errors import ConflictError
+from common.features import PROTECTION
+from common.model.node import Availability, NodeState
+from common.model.service import Replicated
+from manager.api.volumes import forget_on_removed_node
+from manager.data.moves import requests
+from manager.data.standbys import idle
+from manager.status.problems.survey import Survey
+from manager.store.changes import Delete, Update
+from manager.volumes import upkeep
+from manager.volumes.empty_starts import empty_starts
+from manager.volumes.standby_settings import inherited_standby_warnings
+from manager.volumes.warnings import abandonment_warnings, service_warnings
+from tests.manager.data.recovery.test_node_recovery import NEW, OLD
+from tests.support.standby_site import FAILOVER, LEASE, STANDBY, site
+
+OFF = dict.fromkeys(STANDBY, "off")
+REPLACE = {"swarmd.disconnect.replace": "true"}
+
+
+async def remove(one, key="db"):
+    await one.world.store.propose([Delete(table="service", id=key)])
+    await one.advance(15)
+
+
+async def succeed(one, name="pg", labels=None, replicas=1):
+    """Replaces db by a service with the id "new"."""
+    spec = one.state.services["db"].spec
+    await remove(one)
+    mode = Replicated(replicas=replicas)
+    await one.world.create("new", replace(spec, name=name, labels=labels or {}, mode=mode))
+    await one.advance(15)
+
+
+async def remove_volume(one, name):
+    one.world.disks.remove(one.ids["w1"], name)
+    await one.world.poke_disks(one.ids["w1"])
+    await one.advance(1)
+
+
+async def remove_standby(one, name):
+    changes, warnings = idle.end(one.state, name, one.state.find_node("w2"))
+    if changes:
+        await one.world.store.propose(changes)
+    await one.advance(5)
+    return warnings
+
+
+def notes(one):
+    survey = Survey(one.state, {}, one.made.clock.now(), has_quorum=True)
+    list(survey.steps())
+    return {note.kind: note.reasons[0] for note in survey.notes}
+
+
+def warnings(one):
+    return list(inherited_standby_warnings(one.state, one.state.services["new"]))
+
+
+# -------------------------------------------------------------------- the standby belongs to the volume
+
+
+@pytest.mark.parametrize("name", ["db", "pg"])
+async def test_a_successor_without_labels_keeps_the_standby_and_is_told_of_the_failover(name):
+    async with site(FAILOVER) as one:
+        before = list(one.state.standbys)
+        await succeed(one, name)
+        await one.made.write("b")
+        await one.advance(70)
+        assert (list(one.state.standbys), one.standbys()) == (before, {"w2": NEW})
+        standby, failover = warnings(one)
+        assert standby.startswith("the standby of volumes data and wal continues")
+        assert failover.startswith(f"service {name} has no failover")
+        assert {standby, failover} <= set(service_warnings(one.state, one.state.services["new"]))
+        one.agents.unreachable.add(one.ids["w2"])
+        await one.advance(200)
+        assert list(one.reasons()) == ["standby-late"]
+        await one.world.change_spec("new", labels=STANDBY)
+        assert warnings(one) == [failover]
+        await one.world.change_spec("new", labels=dict.fromkeys(FAILOVER.keys() - LEASE, "off"))
+        await one.advance(5)
+        assert (one.standbys(), warnings(one)) == ({}, [])
+
+
+@pytest.mark.parametrize(
+    ("replicas", "first", "then"), [(1, OFF, OFF), (0, {}, OFF), (0, STANDBY, {})]
+)
+async def test_a_successor_ends_it_even_without_a_task(replicas, first, then):
+    async with site() as one:
+        await succeed(one, labels=first, replicas=replicas)
+        assert (bool(one.standbys()), warnings(one)[1:]) == (first != OFF, [])
+        await one.world.change_spec("new", labels=then)
+        await one.advance(5)
+        assert (one.standbys(), one.kept("w2")) == ({}, [])
+
+
+async def test_an_off_that_was_overruled_does_not_end_it_during_a_rename():
+    async with site() as one:
+        await one.made.create("reader", "data:ro", "wal:ro", labels=OFF)
+        await succeed(one)
+        assert one.standbys() == {"w2": OLD}
+
+
+@pytest.mark.parametrize("how", ["move", "recovery", "choice"])
+async def test_it_follows_the_data_without_a_label(how):
+    async with site(others=("w2", "w3")) as one:
+        await succeed(one)
+        if how == "move":
+            await one.move("w2")
+        elif how == "recovery":
+            await one.lose()
+            assert await one.recover() == ""
+        else:
+            await one.lose()
+            for name in ("data", "wal"):
+                node, now = one.state.find_node("w2"), one.made.clock.now()
+                changes, _ = requests.use(one.state, name, node, now, may_be_empty=True)
+                await one.world.store.propose(changes)
+        await one.advance(70)
+        (standby,) = (each for each in one.state.standbys.values() if each.is_complete)
+        assert (standby.source_id, standby.names) == (one.ids["w2"], ("data", "wal"))
+
+
+async def test_without_a_service_it_stays_until_each_of_its_volumes_is_removed_there():
+    async with site(others=("w2", "w3")) as one:
+        with pytest.raises(ConflictError, match="is the standby of service db"):
+            await remove_standby(one, "data")
+        await remove(one)
+        await one.advance(100)
+        text = (
+            "the standby of volumes data and wal stays on w2 without a service: "
+            "`swarmctl volume rm --node w2 data wal` ends it"
+        )
+        assert (one.standbys(), one.reasons()) == ({"w2": OLD}, {})
+        assert (notes(one), idle.removal_warnings(one.state, "db")) == (
+            {"standby-idle": text},
+            [text],
+        )
+        assert [idle.end(one.state, "data", one.state.find_node(x)) for x in ("w1", "w3")] == [
+            None
+        ] * 2
+        assert await remove_standby(one, "data") == [
+            "the standby on w2 stays until you also remove wal"
+        ]
+        assert one.standbys() == {"w2": OLD}
+        assert await remove_standby(one, "wal") == []
+        assert (len(one.state.standbys), one.kept("w2"), notes(one)) == (0, [], {})
+
+
+async def test_no_node_gets_the_data_of_a_service_whose_constraints_are_gone():
+    async with site(others=("w2", "w3"), on="node.hostname!=w3") as one:
+        await remove(one)
+        await one.lose("w2", removes=True)
+        await one.advance(30)
+        assert not one.state.standbys
+        await one.made.create("db", "data", "wal")
+        await one.advance(20)
+        assert one.standbys() == {"w3": OLD}
+
+
+async def test_a_cleanup_costs_no_data_and_leaves_no_problem():
+    async with site() as one:
+        await remove(one)
+        for name in ("data", "wal"):
+            await remove_volume(one, name)
+            (warning,) = await remove_standby(one, name)
+            assert f"is kept as volume {name}-standby-DATE-TIME" in warning
+            assert one.reasons() == {}
+        await one.made.create("db", "data", "wal")
+        await one.advance(70)
+        assert (len(one.state.standbys), one.kept("w2")) == (0, OLD)
+        assert (one.reasons(), list(notes(one))) == ({}, ["volume-last-copy"])
+        assert list(one.rows().values()) == [[]]
+
+
+async def test_nothing_is_recorded_while_a_manager_could_misread_it():
+    async with site({}) as one:
+        cluster = one.state.cluster()
+        features = tuple(name for name in cluster.features if name != PROTECTION)
+        await one.world.store.propose([Update(object=replace(cluster, features=features))])
+        await one.world.change_spec("db", labels=STANDBY)
+        await one.advance(20)
+        assert one.standbys() == {"w2": OLD}
+        assert not any(each.has_had_standby for each in one.state.copies.values())
+        await one.world.upgrade()
+        await one.advance(11)
+        assert {each.standby_seconds for each in one.state.copies.values()} == {60}
+
+
+# ------------------------------------------------------------------------------ it never starts empty
+
+
+async def give_up_node(one, how):
+    if how == "drain":
+        await one.change_node("w1", availability=Availability.DRAIN)
+    elif how == "removal":
+        await one.world.remove_node(one.ids["w1"])
+    await one.advance(70)
+
+
+@pytest.mark.parametrize(
+    ("labels", "how", "name", "replicas"),
+    [
+        (LEASE, "", "", 1),
+        (REPLACE, "", "", 1),
+        ({}, "removal", "", 1),
+        ({}, "drain", "", 2),
+        (LEASE, "", "pg", 1),
+        ({}, "drain", "pg", 1),
+        ({}, "removal", "pg", 2),
+    ],
+)
+async def test_after_its_standby_has_ended_only_the_user_gives_the_data_up(
+    labels, how, name, replicas
+):
+    async with site(FAILOVER, ("w2", "w3")) as one:
+        await one.world.change_spec("db", labels=labels)
+        await one.advance(20)
+        assert one.standbys() == {}
+        assert "without the data" not in str(service_warnings(one.state, one.state.services["db"]))
+        await one.lose()
+        if name:
+            await succeed(one, name, labels, replicas=0)
+        key = "new" if name else "db"
+        assert empty_starts(one.state, one.ids["w1"]) == {}
+        await give_up_node(one, how)
+        await one.world.change_spec(key, mode=Replicated(replicas=replicas))
+        await one.advance(20)
+        assert one.rows(key) == {}
+        assert all("swarmctl node recover w1" in text for text in one.made.reasons(key))
+        assert "`swarmctl node recover w1 --empty wal`" in one.reasons()["volume-lost"]
+        if how == "removal":
+            with pytest.raises(ConflictError, match="waits for volume data"):
+                await forget_on_removed_node(one.world.store, "data", "w1")
+            copy = one.state.volumes.copy("data", one.ids["w1"])
+            assert not upkeep.decide(one.state, copy, 1e12).changes
+        assert await one.recover(empty=("data", "wal")) == ""
+        assert list(one.rows(key).values()) == [[]] * replicas
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+async def test_a_renamed_service_waits_for_the_recovery_from_the_standby(replicas):
+    async with site(others=("w2", "w3")) as one:
+        await one.lose(removes=True)
+        await succeed(one, replicas=replicas)
+        assert one.rows("new") == {}
+        assert "with --empty wal it gives the data up" in one.reasons()["volume-lost"]
+        assert (await one.recover(), one.rows("new")["1@w2"]) == ("", OLD)
+
+
+async def test_a_renamed_service_with_a_lease_does_not_avoid_a_node_that_takes_no_tasks():
+    async with site() as one:
+        await one.change_node("w1", availability=Availability.PAUSE)
+        await succeed(one, labels=LEASE)
+        assert one.rows("new") == {"1@w1": OLD}
+
+
+@pytest.mark.parametrize("how", ["drain", "removal"])
+async def test_the_services_that_are_named_are_those_that_start_empty(how):
+    async with site(others=()) as one:
+        await one.made.create("files", "uploads")
+        await one.made.create("old", "mail")
+        await one.made.create("cache", "tmp", labels={"swarmd.volume.pin": "false"})
+        await one.made.write("b")
+        await one.join("w2")
+        await one.set_state("w1", NodeState.DOWN)
+        await remove(one, "old")
+        await one.made.create("renamed", "mail")
+        assert empty_starts(one.state, one.ids["w1"]) == {"mail": ["renamed"], "uploads": ["files"]}
+        told = "\n".join(abandonment_warnings(one.state, one.state.find_node("w1"), 0.0))
+        assert "will be empty when renamed starts" in told
+        assert "db waits for volume data" in told
+        await give_up_node(one, how)
+        started = {name: one.rows(name) for name in ("db", "files", "renamed")}
+        assert started == {"db": {}, "files": {"1@w2": []}, "renamed": {"1@w2": []}}
