@@ -35,7 +35,7 @@ def end(state: State, name: str, node: Node) -> tuple[list[Change], list[str]] |
     own = [copy for copy in copies if copy.name == name and not copy.stale]
     if services := sorted({one for copy in own for one in _services(state, copy)}):
         raise ConflictError(
-            f"volume {name} on node {host} is the standby of {named('service', services)}",
+            f"volume {name} is used by {named('service', services)}, and node {host} has only its standby",
             hint=f"`swarmctl service update --{VOLUME_STANDBY.flag} off {services[0]}` ends it",
         )
     warnings = []

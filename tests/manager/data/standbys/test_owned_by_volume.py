@@ -128,7 +128,7 @@ async def test_it_follows_the_data_without_a_label(how):
 
 async def test_without_a_service_it_stays_until_each_of_its_volumes_is_removed_there():
     async with site(others=("w2", "w3")) as one:
-        with pytest.raises(ConflictError, match="is the standby of service db"):
+        with pytest.raises(ConflictError, match="used by service db, and node w2 has only its"):
             await remove_standby(one, "data")
         await remove(one)
         await one.advance(100)
