@@ -107,6 +107,8 @@ class Standby(Stored):
     """The former ``volumes`` of one that is to be deleted. It then has neither volumes nor a source."""
     check_id: str = ""
     """While it is to be deleted: the check by which the holders of newer data confirm that they can read it."""
+    removed_at: Timestamp = 0.0
+    """Since when one of its volumes is gone from a source that is up."""
 
     @property
     def is_deleting(self) -> bool:

@@ -124,6 +124,10 @@ class VolumeCopy(Stored):
     """The interval of its standby, which outlives the services that asked for it; 0.0: it is to have none."""
     has_had_standby: bool = False
     """No task then starts with an empty volume in its place, unless the user gives the data up."""
+    standby_labels: Mapping[str, Seconds] = field(default_factory=dict)
+    """The intervals that its services asked for when it was last recorded, by their ids; 0.0: "off"."""
+    failover_service_id: str = ""
+    """The service that last asked for its failover. Only for a warning: a failover needs the labels."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -73,6 +73,7 @@ from manager.api.service_images import (
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
 from manager.api.stacks import release_id_of
 from manager.api.version_check import check_in_sequence, update_in_sequence
+from manager.api.volumes import removal_response
 from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
 from manager.orchestrator.tasks import is_allocated, satisfies_placement
@@ -275,7 +276,7 @@ class Services:
             )
         else:
             await store.propose(changes)
-        return web.Response()
+        return removal_response(store.state, service)
 
 
 def _spec_and_warnings(

@@ -23,6 +23,11 @@ def set_aside_at(name: str) -> float:
         return 0.0
 
 
+def original_name(name: str) -> str:
+    """The name without that suffix."""
+    return _SUFFIX.sub("", name)
+
+
 def is_standby_name(name: str) -> bool:
     """Whether it is a name that a node gives to a standby."""
     found = _SUFFIX.search(name)

@@ -17,11 +17,11 @@ from manager.volumes.claims import (
     tasks_of_users,
     was_never_created,
 )
-from manager.volumes.histories import records_histories
+from manager.volumes.histories import records_histories, with_standby_of
 from manager.volumes.history_notes import with_outdated_mark
 from manager.volumes.inventory import Inventory
 from manager.volumes.locks import is_being_recovered
-from manager.volumes.losses import slots_of
+from manager.volumes.losses import is_awaited, slots_of
 from manager.volumes.migrations import undone_marks
 
 STALE_SECONDS = 7 * 24 * 3600.0
@@ -43,6 +43,8 @@ def decide(state: State, copy: VolumeCopy, now: float) -> Decision:
         forget_at = (
             copy.updated_at + REMOVED_NODE_SECONDS if _is_worth_remembering(state, copy) else now
         )
+        if is_awaited(state, copy):  # without the record its services would start empty
+            forget_at = now + RECHECK_SECONDS
         is_due = forget_at <= now and not copy.move_id
         return (
             Decision(changes=(_delete(copy),))
@@ -110,7 +112,7 @@ def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:
     # A stale copy that is in use again has begun a history of its own.
     if old.facts is not None and (stale or not old.stale):
         heir = changed(
-            heir,
+            with_standby_of(heir, old),
             history=old.history,
             chosen_at=old.chosen_at,
             former_users=old.former_users,

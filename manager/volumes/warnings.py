@@ -32,17 +32,18 @@ from manager.volumes.claims import (
     is_abandoned,
     is_node_lost,
     is_replaced_while_down,
-    live_users,
     pinned_volume,
     same_directory,
     single_writers,
     tracks_volumes,
     wants_one_copy,
 )
+from manager.volumes.empty_starts import empty_starts
 from manager.volumes.groups import suits_all
 from manager.volumes.histories import records_histories
 from manager.volumes.inventory import Inventory
-from manager.volumes.losses import loss_of, recovery_advice
+from manager.volumes.losses import loss_of, recovery_advice, waiting_users
+from manager.volumes.standby_settings import inherited_standby_warnings
 from manager.volumes.standbys import has_lost_source, needs_recovery, unprepared_writer
 
 WARNINGS_MAX = 20
@@ -75,18 +76,18 @@ def _about_anonymous(state: State, service: Service) -> list[str]:
 
 def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
     """What the services lose whose volumes are on a node that is given up."""
-    found, inventory = [], Inventory(state)
+    found, inventory, empty = [], Inventory(state), empty_starts(state, node.id)
     for copy in state.volumes.on_node(node.id):
-        services = sorted({user.service.spec.name for user in live_users(state, copy)})
+        services = sorted({user.service.spec.name for user in waiting_users(state, copy)})
         if same_directory(state, copy) is not None:
             continue
         loss = loss_of(state, inventory, copy) if records_histories(state) else None
         advice = f"; {recovery_advice(state, loss, now)}" if loss else ""
-        if services and needs_recovery(state, copy):
-            found.append(f"{and_more(services)} waits for volume {copy.name}{advice}")
-        elif services and copy.is_created:
-            start = f"when {and_more(services)} starts on another node"
+        if copy.name in empty:
+            start = f"when {and_more(empty[copy.name])} starts on another node"
             found.append(f"{_loss(state, copy)} {start}{advice}")
+        elif services and copy.is_created:
+            found.append(f"{and_more(services)} waits for volume {copy.name}{advice}")
         elif loss is not None:
             found.append(f"the data of volume {copy.name} stays on {node_name(node)}{advice}")
         elif (
@@ -126,6 +127,7 @@ def data_warnings(state: State, service: Service) -> list[str]:
     names = sorted({copy.name for copy in state.volumes.of_service(service.spec.name)})
     copies = (copy for name in names for copy in state.volumes.named(name))
     unrecovered = unrecovered_warnings(state, copies)
+    unrecovered += inherited_standby_warnings(state, service)
     return [*unrecovered, *removed_standby_warnings(service), *deploy_warnings(state, service)]
 
 
@@ -193,7 +195,8 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
 def _about_lease(state: State, service: Service, volume: NamedVolume) -> Iterator[str]:
     leaves = DISCONNECT_STOP_AFTER.name in service.spec.labels and is_replaced_while_down(service)
     is_writer = volume.writes and service.job_status is None and not _is_tied_to_one_node(service)
-    if leaves and is_writer and is_enabled(state.cluster(), STANDBY):
+    waits = any(needs_recovery(state, copy) for copy in state.volumes.named(volume.name))
+    if leaves and is_writer and not waits and is_enabled(state.cluster(), STANDBY):
         yield (
             f"if its node is lost, --{DISCONNECT_STOP_AFTER.flag} starts service {service.spec.name} "
             f"elsewhere without the data of volume {volume.name}: add --{VOLUME_STANDBY.flag} 1m, or "

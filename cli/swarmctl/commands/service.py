@@ -19,7 +19,7 @@ from cli.swarmctl.flags.log_flags import LOGS, log_query
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import completions, job_kind, last_run, list_note
-from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list
+from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_warnings
 from cli.swarmctl.output.tasks import show_tasks
 from common.system.stopwatch import now
 
@@ -222,5 +222,5 @@ def rm(services: tuple[str, ...]) -> None:
 
 
 def _remove(name: str) -> None:
-    current_client().delete(f"/services/{name}")
+    show_warnings(current_client().delete(f"/services/{name}"))
     echo(name)

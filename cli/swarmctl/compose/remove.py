@@ -16,6 +16,7 @@ from cli.swarmctl.errors import failure
 from cli.swarmctl.follow import Operation, follow
 from cli.swarmctl.output.job_text import job_kind
 from cli.swarmctl.output.status_screen import StatusScreen
+from cli.swarmctl.output.table import show_warnings
 from common.operation import OperationState
 
 _NOUNS: Final = ("service", "secret", "config", "network")
@@ -44,7 +45,7 @@ def remove_stack(client: Client, name: str, screen: Screen, *, waits: bool) -> b
         label = _name(item)
         screen.say(f"Removing {noun} {label}")
         try:
-            client.delete(f"/{noun}s/{item.get('ID') or item['Id']}")
+            show_warnings(client.delete(f"/{noun}s/{item.get('ID') or item['Id']}"))
         except ApiError as error:
             failed.append(f"failed to remove {noun} {label}: {error}")
     if waits and found:

@@ -27,7 +27,7 @@ from manager.store.decision import Decision
 from manager.store.state import State
 from manager.volumes.claims import is_evacuated, name_of_node, tasks_mounting
 from manager.volumes.groups import VolumeGroup, group_of, suits_all
-from manager.volumes.histories import branched, history_of, records_histories
+from manager.volumes.histories import branched, history_of, records_histories, with_standby_of
 from manager.volumes.locks import running_users
 from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
 from manager.volumes.standbys import base_for_move
@@ -204,7 +204,7 @@ def _switch(state: State, move: VolumeMove, source: VolumeCopy, now: float) -> I
     )
     if records_histories(state):
         history = branched(copy, source, now, now) if staying else history_of(source)
-        copy = replace(copy, history=history, chosen_at=now)
+        copy = replace(with_standby_of(copy, source), history=history, chosen_at=now)
     yield Update(object=copy) if replaced else Create(object=copy)
 
 

@@ -98,17 +98,19 @@ def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
                     severity=Severity.WARNING,
                     command=swarmctl("volume history", volume.name),
                     reasons=(reason,),
-                    is_note=_has_ended_on_purpose(volume, data),
+                    is_note=_has_ended_on_purpose(state, volume, data),
                 )
 
 
-def _has_ended_on_purpose(volume: VolumeData, data: HistoryData) -> bool:
-    """Only backups are left, as after ``volume rm`` or a restore, and no service went on with an empty volume."""
+def _has_ended_on_purpose(state: State, volume: VolumeData, data: HistoryData) -> bool:
+    """Only backups or a standby are left, as after ``volume rm`` or a restore, and no service has started empty."""
+    from manager.data.standbys.idle import is_of_removed_volume  # noqa: PLC0415 - rarely needed
+
     successors = (one.history for one in volume.histories.values())
     is_lost = any(
         one.parent_id == data.history.id and one.origin is Origin.EMPTY for one in successors
     )
-    return not (data.copies or data.standbys or is_lost)
+    return not is_lost and is_of_removed_volume(state, data)
 
 
 def _is_recoverable(state: State, inventory: Inventory, data: HistoryData) -> bool:
