@@ -8,7 +8,9 @@ from common.model.volume import StaleReason
 
 _STEM_CHARS_MAX: Final = 220
 """Of the original name, so that the suffix fits."""
-_SUFFIX: Final = re.compile(r"-(replaced|standby|leftover)-([12][0-9]{7})-([0-9]{6})(-[0-9]+)?$")
+_SUFFIX: Final = re.compile(
+    r"(?:-damaged(?=-standby))?-(replaced|standby|leftover)-([12][0-9]{7})-([0-9]{6})(-[0-9]+)?$"
+)
 
 
 def set_aside_name(name: str, now: float) -> str:
@@ -23,6 +25,11 @@ def set_aside_at(name: str) -> float:
         return datetime.fromisoformat(f"{found[2]}T{found[3]}Z").timestamp() if found else 0.0
     except ValueError:  # the digits are no date
         return 0.0
+
+
+def original_name(name: str) -> str:
+    """The name without that suffix."""
+    return _SUFFIX.sub("", name)
 
 
 def set_aside_reason(name: str) -> StaleReason:
