@@ -11,7 +11,7 @@ from common.model.fields import Seconds, Timestamp
 from common.model.history import History, HistoryNote
 from common.model.meta import Stored
 
-SET_ASIDE_LABEL: Final = "swarmd.set-aside"
+SET_ASIDE_LABEL: Final = "swarmd-set-aside"
 """Marks a volume that swarmd has made of data that it could not delete. It is not removed with its stack."""
 
 

@@ -210,10 +210,10 @@ def _leftovers(state: State, move: VolumeMove) -> Leftovers:
         return Leftovers.WAIT
     if not is_due(move):
         return Leftovers.WAIT if is_enabled(state.cluster(), PROTECTION) else Leftovers.KEEP
-    verdict = judge(state, move)
-    if verdict.may_delete:
+    confirmation = judge(state, move)
+    if confirmation.may_delete:
         return Leftovers.DELETE
-    return Leftovers.KEEP if verdict.must_keep else Leftovers.WAIT
+    return Leftovers.KEEP if confirmation.must_keep else Leftovers.WAIT
 
 
 def tasks_of_standby(state: State, standby: Standby) -> Iterator[Task]:

@@ -59,7 +59,7 @@ class Outcome(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class Confirmation:
     """The answer of ``judge``."""
 
     outcome: Outcome
@@ -79,45 +79,45 @@ class Verdict:
         return self.outcome in (Outcome.LAST_COPY, Outcome.UNCONFIRMED)
 
 
-def judge(state: State, subject: Subject | Replacement) -> Verdict:
+def judge(state: State, subject: Subject | Replacement) -> Confirmation:
     """Permits a deletion only if, for each volume, a holder of newer data has read that since the decision."""
     if isinstance(subject, Replacement):
         return _judge_replacement(state, subject)
     if isinstance(subject, VolumeCopy) and not has_data(subject):
-        return Verdict(Outcome.CONFIRMED)  # there is nothing to lose
+        return Confirmation(Outcome.CONFIRMED)  # there is nothing to lose
     holders = _holders(state, subject)
     if not all(holders.values()):
-        return Verdict(Outcome.LAST_COPY)
-    verdicts = [
+        return Confirmation(Outcome.LAST_COPY)
+    confirmations = [
         max(
             (_judge_holder(state, subject, copy) for copy in copies),
             key=lambda one: (one.outcome.value, not one.empty),
         )
         for copies in holders.values()
     ]
-    worst = min(verdicts, key=lambda one: one.outcome.value)
-    empty = tuple(name for one in verdicts for name in one.empty)
-    return Verdict(worst.outcome, worst.reason, empty)
+    worst = min(confirmations, key=lambda one: one.outcome.value)
+    empty = tuple(name for one in confirmations for name in one.empty)
+    return Confirmation(worst.outcome, worst.reason, empty)
 
 
-def _judge_holder(state: State, subject: Subject, holder: VolumeCopy) -> Verdict:
+def _judge_holder(state: State, subject: Subject, holder: VolumeCopy) -> Confirmation:
     if why := _why_cannot_confirm(state, holder.node_id):
-        return Verdict(Outcome.UNCONFIRMED, why)
+        return Confirmation(Outcome.UNCONFIRMED, why)
     check = _check_of(state, subject, holder)
     if check is None or check.result is None or not _is_current(state, check):
-        return Verdict(Outcome.PENDING)
+        return Confirmation(Outcome.PENDING)
     host = name_of_node(state, holder.node_id)
     if check.result.error:
         reason = f"node {host} cannot read the newer data: {check.result.error}"
-        return Verdict(Outcome.UNCONFIRMED, reason)
+        return Confirmation(Outcome.UNCONFIRMED, reason)
     if holder.name not in check.result.empty:
-        return Verdict(Outcome.CONFIRMED)
+        return Confirmation(Outcome.CONFIRMED)
     if isinstance(subject, Standby) and not _why_cannot_confirm(state, subject.target_id):
-        return Verdict(Outcome.CONFIRMED, empty=(holder.name,))
-    return Verdict(Outcome.UNCONFIRMED, f"volume {holder.name} on node {host} is empty")
+        return Confirmation(Outcome.CONFIRMED, empty=(holder.name,))
+    return Confirmation(Outcome.UNCONFIRMED, f"volume {holder.name} on node {host} is empty")
 
 
-def _judge_replacement(state: State, replacement: Replacement) -> Verdict:
+def _judge_replacement(state: State, replacement: Replacement) -> Confirmation:
     """The holder is the node that deletes: it reads the new data just before it installs that.
 
     Only the source of a move is known to be an earlier state of other data. That is uncertain for a move from before a
@@ -135,11 +135,13 @@ def _judge_replacement(state: State, replacement: Replacement) -> Verdict:
             is_later = is_certain and data.volume(copy.name).history.id == key
             is_later = is_later and data.data_at > since
             if is_later and not supports(state.nodes[data.target_id], PROTECTION):
-                return Verdict(Outcome.UNCONFIRMED, _why_cannot_confirm(state, data.target_id))
+                return Confirmation(Outcome.UNCONFIRMED, _why_cannot_confirm(state, data.target_id))
         case InBackup():
             is_later = is_certain and data.history.id == key and data.data_at > since
             is_later = is_later and (bool(data.volume.size_bytes) or not has_data(copy))
-    return Verdict(Outcome.CONFIRMED if is_later and is_left_by_move(copy) else Outcome.LAST_COPY)
+    return Confirmation(
+        Outcome.CONFIRMED if is_later and is_left_by_move(copy) else Outcome.LAST_COPY
+    )
 
 
 def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy]]:
@@ -225,14 +227,15 @@ def decide(state: State, subject_id: str, now: float, new_id: NewId) -> Decision
     is_waiting = subject is not None and is_due(subject) and _is_ready(state, _node_of(subject))
     # The placement requests and cancels the checks of a standby that is still in service.
     are_needed = is_waiting or (isinstance(subject, Standby) and not subject.is_deleting)
+    ends = [_end_of(state, one) for one in checks]
     if ended := [
         one
-        for one in checks
-        if not (are_needed and _is_current(state, one) and one.created_at <= now < _end_of(one))
+        for one, end in zip(checks, ends, strict=True)
+        if not (are_needed and _is_current(state, one) and one.created_at <= now < end)
     ]:
         return Decision(changes=tuple(map(_delete, ended)))
     if subject is None or not is_waiting:
-        return Decision(look_again_at=min(map(_end_of, checks), default=None))
+        return Decision(look_again_at=min(ends, default=None))
     return Decision(
         changes=request_checks(state, subject, new_id), look_again_at=now + RECHECK_SECONDS
     )
@@ -264,9 +267,10 @@ def _is_current(state: State, check: ReadCheck) -> bool:
     return _is_ready(state, check.node_id) and check.created_at >= rolled_back_at(state)
 
 
-def _end_of(check: ReadCheck) -> float:
+def _end_of(state: State, check: ReadCheck) -> float:
     result = check.result or ReadResult()
-    return check.created_at + (FAILED_CHECK_SECONDS if result.error else CHECK_SECONDS)
+    has_failed = result.error or (result.empty and check.subject_id not in state.standbys)
+    return check.created_at + (FAILED_CHECK_SECONDS if has_failed else CHECK_SECONDS)
 
 
 def _node_of(subject: Subject) -> str:

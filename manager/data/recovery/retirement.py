@@ -19,9 +19,9 @@ def retire_unwanted(
     for standby in standbys:
         if standby.id in wanted:
             changes += cancel_checks(state, standby)
-        elif (verdict := judge(state, standby)).may_delete:
+        elif (confirmation := judge(state, standby)).may_delete:
             changes.append(start_deletion(standby))
-        elif verdict.outcome is Outcome.LAST_COPY:
+        elif confirmation.outcome is Outcome.LAST_COPY:
             changes.append(detach(standby))
         else:
             changes += request_checks(state, standby, new_id)

@@ -22,14 +22,14 @@ def standby_assignments(state: State, node_id: str) -> tuple[AssignedStandby, ..
 
 def _deleting(state: State, standby: Standby) -> AssignedStandby:
     """The order to delete it; without a confirmation, a standby that has no source and stays as it is."""
-    verdict = judge(state, standby)
-    volumes = () if verdict.may_delete else standby.deleting
+    confirmation = judge(state, standby)
+    volumes = () if confirmation.may_delete else standby.deleting
     return AssignedStandby(
         id=standby.id,
         volumes={volume.name: volume.created_at for volume in volumes},
         source_id="",
         target_id=standby.target_id,
-        empty_volumes=verdict.empty,
+        empty_volumes=confirmation.empty,
     )
 
 

@@ -74,12 +74,12 @@ def _standby_problems(state: State, standby: Standby) -> Iterator[Problem]:
         one.result and one.result.error for one in state.read_checks_by_subject.of(standby.id)
     )
     if (has_failed or _is_unwanted(state, standby)) and not isinstance(state, FilteredState):
-        verdict = judge(state, standby)
-        if verdict.outcome is Outcome.UNCONFIRMED:
+        confirmation = judge(state, standby)
+        if confirmation.outcome is Outcome.UNCONFIRMED:
             yield problem(
                 kind="standby-kept",
                 state=f"standby kept on {host}",
-                reasons=(f"{what} is no longer needed, but is not deleted: {verdict.reason}",),
+                reasons=(f"{what} is no longer needed, but is not deleted: {confirmation.reason}",),
                 is_note=not has_failed,
             )
 
@@ -150,7 +150,7 @@ def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
                     severity=Severity.WARNING,
                     command=swarmctl("volume history", volume.name),
                     reasons=(reason, *_damage(source)),
-                    is_note=_has_ended_on_purpose(state, volume, data),
+                    is_note=not _damage(source) and _has_ended_on_purpose(state, volume, data),
                 )
 
 

@@ -120,9 +120,9 @@ def test_sources_are_the_earlier_states_of_a_history(history, times):
 def test_a_move_does_not_overwrite_the_last_copy_of_another_history():
     current = copy("n2", DB, history=EMPTY)
     objects = mounting("data"), copy("n1", history=FIRST, stale=MOVED), current
-    with pytest.raises(ConflictError, match="it has a stale copy"):
-        moves.move(tracking(*objects), current, new_node("n1"), "m")
-    assert moves.move(tracking(*objects, backup(20, FIRST)), current, new_node("n1"), "m")
+    for records in ((), (backup(20, FIRST),)):  # a backup cannot confirm that it is readable
+        with pytest.raises(ConflictError, match="it has a stale copy"):
+            moves.move(tracking(*objects, *records), current, new_node("n1"), "m")
 
 
 def test_a_move_overwrites_a_copy_from_before_its_history_branched():

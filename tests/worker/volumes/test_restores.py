@@ -119,7 +119,7 @@ def data(volumes: LocalVolumes) -> dict[str, list[str]]:
     return {one.name: content(volumes.path(one.name)) for one in volumes.all()}
 
 
-async def test_replaced_data_is_kept_without_its_stack_and_is_not_pruned(tmp_path) -> None:
+async def test_replaced_data_is_kept_with_its_stack_label_and_is_not_pruned(tmp_path) -> None:
     labels = {"com.docker.stack.namespace": "shop", "com.docker.compose.project": "shop", "b": "2"}
     async with volume_nodes(tmp_path) as (a, *_):
         old = await a.volumes.create("db", labels=labels)
@@ -132,8 +132,9 @@ async def test_replaced_data_is_kept_without_its_stack_and_is_not_pruned(tmp_pat
 
         assert (await pruned(a), data(a.volumes)) == ((), AFTER)
         assert a.volumes.get("db").labels == labels
+        kept = {"com.docker.stack.namespace": "shop", "b": "2", "swarmd-set-aside": "true"}
         assert a.volumes.get("db-old") == Volume(
-            name="db-old", created_at=old.created_at, labels={"b": "2"}, is_kept=True
+            name="db-old", created_at=old.created_at, labels=kept, is_kept=True
         )
 
 

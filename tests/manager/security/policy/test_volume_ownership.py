@@ -92,5 +92,5 @@ async def test_only_an_administrator_gives_up_what_a_recovery_has_kept(swarm, re
         await add_copy(swarm, name, "", NODE_ID, stale=stale)
     await add_copy(swarm, "shop_far", "", stale=stale)
     scope = on_node(swarm.root.store.state, deployer(), NODE_ID).scope
-    is_kept = reason in (StaleReason.RECOVERED, StaleReason.STANDBY)
+    is_kept = reason in (StaleReason.RECOVERED, StaleReason.STANDBY, StaleReason.LEFTOVER)
     assert scope.undecided_volumes == (("shop_old",) if is_kept else ())

@@ -445,6 +445,19 @@ def test_a_damaged_journal_invalidates_the_standby(pair, monkeypatch, damage):
     assert pair.recover() is None
 
 
+def test_a_repair_that_loses_its_source_changes_nothing(pair):
+    (pair.db / "file").write_text("old")
+    pair.run_sync()
+    pair.directory.record.write_bytes(b"")
+    (pair.db / "file").write_text("new")
+    before, sent = pair.copy(), pair.record_sync(lambda: None)
+    assert (pair.copy(), pair.directory.damaged.exists()) == (pair.original(), False)
+    pair.rewind()
+    with pytest.raises(SwarmdError):
+        pair.receive(playing(sent[:-1]))
+    assert (pair.recover(), pair.directory.was_complete(), pair.copy()) == (None, True, before)
+
+
 OPENING = (TreeDigest(b""), TreeDigest(b""))
 BEGIN, END = (Round("db"), wire.Totals(0, 0)), (wire.End(b""), wire.Confirm())
 UNSTORABLE = wire.Leave(replace(hostile.LEAVE.metadata, xattrs={b"unknown.name": b""}))

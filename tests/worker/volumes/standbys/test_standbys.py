@@ -12,7 +12,7 @@ import pytest
 
 from common.errors import ConflictError, NotFoundError
 from common.model.standby import StandbyProgress
-from common.model.volume import MovePhase, TransferStage
+from common.model.volume import SET_ASIDE_LABEL, MovePhase, TransferStage
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import (
     AssignedActivation,
@@ -254,7 +254,8 @@ async def test_a_damaged_standby_is_reported_and_repaired(tmp_path, sent):
         (leader.directory.tree("db") / "file").write_text("bad")
         damaged = await leader.run_sync()
         assert ("is damaged" in damaged.error, damaged.has_data) == (True, False)
-        assert (await leader.run_sync()).has_data
+        repaired = await leader.run_sync()
+        assert (damaged.is_damaged, repaired.is_damaged, repaired.has_data) == (True, False, True)
         assert leader.copied() == {"one"}
         assert sum(sent) < LARGE_BYTES / 20
 
@@ -322,7 +323,10 @@ async def test_a_standby_that_no_manager_knows_is_kept_as_volumes(tmp_path, leav
 
         for name, volume in zip(NAMES, b.volumes.all(), strict=True):
             assert re.fullmatch(rf"{name}-standby-\d{{8}}-\d{{6}}", volume.name)
-            assert (b.read(volume.name), volume.labels) == ("one", {"tier": "1"})
+            assert (b.read(volume.name), volume.labels) == (
+                "one",
+                LABELS | {SET_ASIDE_LABEL: "true"},
+            )
             assert volume.restore_id == "s1"
         assert b.volumes.standbys.ids() == set()
 
