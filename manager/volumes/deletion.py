@@ -136,7 +136,7 @@ def _judge_replacement(state: State, replacement: Replacement) -> Confirmation:
             is_later = is_later and data.data_at > since
             if is_later and not supports(state.nodes[data.target_id], PROTECTION):
                 return Confirmation(Outcome.UNCONFIRMED, _why_cannot_confirm(state, data.target_id))
-        case InBackup():
+        case _:
             is_later = is_certain and data.history.id == key and data.data_at > since
             is_later = is_later and (bool(data.volume.size_bytes) or not has_data(copy))
     return Confirmation(
@@ -156,7 +156,7 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
             }
         case VolumeCopy():
             found = {subject.name: inventory.of(subject.name).successors(subject)}
-        case VolumeMove():
+        case _:
             found = {name: _source(state, subject, name) for name in subject.volumes}
     return {name: copies[:HOLDERS_MAX] for name, copies in found.items()}
 

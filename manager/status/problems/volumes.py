@@ -20,7 +20,7 @@ from manager.volumes.histories import history_id, records_histories
 from manager.volumes.inventory import HistoryData, InStandby, Inventory, OnNode, Source, VolumeData
 from manager.volumes.losses import loss_of, source_text
 from manager.volumes.problems import services_of, volume_problems
-from manager.volumes.standbys import copied_group, source_copies, wanted_interval
+from manager.volumes.standbys import copied_group, idle_copies, source_copies, wanted_interval
 
 _USABLE: Final = ("volume-abandoned", "volume-blocked")
 """With these problems the service still runs. They are critical only while its data is on a lost node."""
@@ -86,6 +86,8 @@ def _standby_problems(state: State, standby: Standby) -> Iterator[Problem]:
 
 def _is_unwanted(state: State, standby: Standby) -> bool:
     """Whether its volumes need no standby, or a newer one has replaced it."""
+    if idle_copies(state, standby):
+        return False
     group = copied_group(state, standby)
     others = state.standbys_by_volume.of(standby.names[0])
     later = (one for one in others if one.source_id == standby.source_id and one.is_complete)

@@ -11,6 +11,7 @@ from common.model.read_check import ReadResult
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeMove
 from common.protocol.volume_messages import Leftovers
 from manager.dispatcher.volume_reports import leftover_updates, read_check_updates
+from manager.status.problems.volumes import copy_problems
 from manager.store.changes import Update
 from manager.volumes import deletion, upkeep
 from manager.volumes.assignments import volume_assignments
@@ -85,8 +86,9 @@ async def test_a_standby_waits_for_the_upgrade_of_its_source():
         await install(one, "w1", RELEASE_3)
         await turn_off(one)
         assert (one.standbys(), len(one.state.read_checks)) == ({"w2": OLD}, 0)
-        (standby,) = one.state.standbys.values()
-        assert "w1 runs a release that cannot confirm" in deletion.judge(one.state, standby).reason
+        (note,) = copy_problems(one.state, None, one.made.clock.now())
+        assert note.is_note
+        assert "is not deleted: node w1 runs a release that cannot confirm" in note.reasons[0]
         await install(one, "w1", SUPPORTED)
         assert (one.agents.stored[one.ids["w2"]], one.kept("w2")) == ({}, [])
 
