@@ -33,6 +33,7 @@ ALLOWED = {
     },
     "the text is from a daemon that sends nothing else": {
         "common/error_codes.py:received_code",
+        "common/model/task_errors.py:is_cut_off",
     },
     "the stored record has only the text, which is written in the same module": {
         "common/model/task_errors.py:has_exited",

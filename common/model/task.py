@@ -173,6 +173,8 @@ class TaskStatus:
     """The kernel's OOM killer ended it. Only in reports, as ``output``."""
     output: TaskOutput | None = field(default=None, metadata=NOT_IN_JSON)
     """Only in reports: the leader moves it to the service's failure history."""
+    cut_off_in: TaskState | None = field(default=None, metadata=NOT_IN_JSON)
+    """The state that it had reached when its lease expired. Stored with the feature ``protection``."""
 
 
 class ReplaceReason(StrEnum):
@@ -277,6 +279,11 @@ def was_refused(task: Task) -> bool:
     if state is TaskState.FAILED and not task.running_at and container is not None:
         return container.exit_code == NOT_STARTED
     return state is TaskState.REJECTED
+
+
+def was_cut_off(task: Task) -> bool:
+    """Whether its node has stopped the task, or never started it, because its lease expired."""
+    return task.status.state is TaskState.SHUTDOWN and task.status.cut_off_in is not None
 
 
 def restarts_after_success(task: Task) -> bool:

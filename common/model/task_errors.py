@@ -8,6 +8,10 @@ from typing import Final
 _EXITED: Final = "task: non-zero exit"
 _START_FAILED: Final = "starting container failed"
 _WAITING: Final = "waiting for task {} to stop"
+CUT_OFF: Final = (
+    "task: the node was disconnected from the managers for longer than swarmd.disconnect.stop-after"
+)
+_CUT_OFF_IN_0_1_0: Final = "task: the node has had no manager for longer than"
 CONTAINER_REMOVED: Final = b"swarmd: the log of this task is gone: its container was removed\n"
 """An agent sends this line in place of such a log; the manager adds the lines that it has saved."""
 
@@ -20,6 +24,11 @@ def exited(exit_code: int, cause: str) -> str:
 def has_exited(err: str) -> bool:
     """Whether the error is ``exited``. A task that was stopped, or never started, has an exit code too."""
     return err.startswith(_EXITED)
+
+
+def is_cut_off(err: str) -> bool:
+    """Whether the error is ``CUT_OFF``. Only for agents up to release 0.3.0, which report no ``cut_off_in``."""
+    return err.startswith((CUT_OFF, _CUT_OFF_IN_0_1_0))
 
 
 def start_failed(cause: str) -> str:

@@ -4,11 +4,14 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from common.encoding.codec import encode
+from common.features import PROTECTION, is_enabled
+from common.model import task_errors
 from common.model.copy import changed
 from common.model.node import Node, NodeDescription, NodeState, NodeStatus
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, may_run
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
+from common.services.disconnect import is_leased
 from manager.dispatcher.failures import AdmitOutput, failure_of
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
 from manager.dispatcher.status_writer import StatusUpdate
@@ -143,20 +146,32 @@ def effective_updates(
 def _observation(
     node_id: str, task_id: str, reported: TaskStatus, admit: AdmitOutput = lambda _: False
 ) -> Callable[[State], Change | None]:
-    status = reported
-    if reported.output is not None or reported.is_out_of_memory:
-        status = changed(reported, output=None, is_out_of_memory=False)
-
     def change(seen: State) -> Change | None:
         task = seen.tasks.get(task_id)
-        if task is None or task.node_id != node_id or status.state < task.status.state:
+        if task is None or task.node_id != node_id:
             return None
+        status = whole = _with_lease_expiry(seen, task, reported)
+        if status.state < task.status.state:
+            return None
+        if status.output is not None or status.is_out_of_memory:
+            status = changed(status, output=None, is_out_of_memory=False)
         if changed(status, applied_at=task.status.applied_at) == task.status:
             return None
-        failure = failure_of(seen, task, reported, admit)
+        failure = failure_of(seen, task, whole, admit)
         return ObserveTask(task_id=task_id, node_id=node_id, status=status, failure=failure)
 
     return change
+
+
+def _with_lease_expiry(seen: State, task: Task, status: TaskStatus) -> TaskStatus:
+    """A stop by the lease as it is stored. Agents up to release 0.3.0 report it as a failure."""
+    has_failed = status.state in (TaskState.FAILED, TaskState.REJECTED)
+    if has_failed and is_leased(task) and task_errors.is_cut_off(status.err):
+        reached = TaskState.RUNNING if status.state is TaskState.FAILED else TaskState.READY
+        status = changed(status, state=TaskState.SHUTDOWN, cut_off_in=reached)
+    if status.cut_off_in is None or (is_leased(task) and is_enabled(seen.cluster(), PROTECTION)):
+        return status
+    return changed(status, cut_off_in=None)
 
 
 def _bounded(status: TaskStatus) -> TaskStatus:

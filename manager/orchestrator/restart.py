@@ -4,7 +4,8 @@ A restart is a new task in the same slot. It is made at once, with the desired s
 it, and is raised to RUNNING when its delay is over and what ran before has stopped. How often a slot was restarted
 is read off the tasks that it still holds (``history`` keeps enough of them), so that it survives a change of leader.
 
-A task that its node refused is no failure of the service: it is replaced at once, on another node.
+A task that its node refused is no failure of the service: it is replaced at once, on another node. Nor is a stop by
+the lease, which the service has not chosen: the task is replaced whatever the policy says.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,8 +13,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from common.model.cluster import DEFAULT_TASK_HISTORY
 from common.model.node import Node, is_open
 from common.model.policies import RestartCondition, RestartPolicy
-from common.model.task import Task, TaskState, was_refused
+from common.model.task import Task, TaskState, was_cut_off, was_refused
 from common.services.disconnect import must_end_first
+from common.services.standby_labels import fencing_lease
 from manager.orchestrator.node_loss import will_report_stop
 from manager.orchestrator.slots import Slot, age, ended_by_itself
 from manager.store.decision import NEVER
@@ -42,6 +44,8 @@ def is_settled(slot: Slot) -> bool:
 
 def should_restart(ended: Task, slot: Slot, policy: RestartPolicy | None = None) -> bool:
     """Whether the slot gets a new task after the end or loss of this one; by default by the task's own policy."""
+    if was_cut_off(ended) or _awaits_failover(ended):
+        return True
     policy = policy or policy_of(ended)
     if policy.condition == RestartCondition.NONE:
         return False
@@ -52,10 +56,22 @@ def should_restart(ended: Task, slot: Slot, policy: RestartPolicy | None = None)
     return _ends(ended, slot.tasks, policy.window_seconds) <= policy.max_attempts
 
 
+def _awaits_failover(task: Task) -> bool:
+    """Whether a server's lease has expired on a lost node, and its labels ask for it to continue on the standby."""
+    is_lost = task.status.state is TaskState.ORPHANED and task.job_iteration is None
+    return is_lost and fencing_lease(task.service_labels) is not None
+
+
+def was_cut_off_before_start(task: Task) -> bool:
+    """Whether the lease expired before the task could start. Its node may not have reported the start."""
+    reached = task.status.cut_off_in
+    return was_cut_off(task) and reached is not None and reached < TaskState.STARTING
+
+
 def _ends(ended: Task, tasks: Iterable[Task], window_seconds: float | None) -> int:
     """The number of failed attempts with the same spec in the slot, within the window if there is one.
 
-    A lost node and a requested stop do not count as failed attempts.
+    A lost node, an expired lease and a requested stop do not count as failed attempts.
     """
     since = _end(ended) - window_seconds if window_seconds else 0.0
     return sum(
@@ -111,11 +127,15 @@ def is_passed_on(refusals: Sequence[Task], nodes: Mapping[str, Node]) -> bool:
 
 
 def _delay(task: Task, before: list[Task], nodes: Mapping[str, Node]) -> float:
-    """The delay of the restart policy after a failure; none after an update or the loss of a node."""
+    """The delay of the restart policy after a failure; none after an update or the loss of a node.
+
+    A node whose lease stays expired ends each new task at once, so a task that it never started is delayed too.
+    """
     if not before:
         return 0.0
     predecessor = max(before, key=age)
-    came_after_its_end = ended_by_itself(predecessor) and _end(predecessor) <= task.created_at
+    is_delayed = ended_by_itself(predecessor) or was_cut_off_before_start(predecessor)
+    came_after_its_end = is_delayed and _end(predecessor) <= task.created_at
     if not came_after_its_end or (predecessor.spec, predecessor.image_digest) != (
         task.spec,
         task.image_digest,

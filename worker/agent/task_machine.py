@@ -7,7 +7,7 @@ a final state stays. Messages and errors are Docker's, since users and tools rea
                                 │ error                                              │ error, exit, unhealthy     │
                                 ▼                                                    ▼                            ▼
                              REJECTED                                              FAILED               COMPLETE, FAILED
-    from any of them, when no longer wanted: (stop) ─▶ SHUTDOWN
+    from any of them, when no longer wanted or when the lease has expired: (stop) ─▶ SHUTDOWN
 """
 
 from dataclasses import dataclass, replace
@@ -52,9 +52,6 @@ HOST_SHUT_DOWN: Final = "the node was shut down"
 KILLED: Final = frozenset({137, 143})
 """Exit codes after SIGKILL and SIGTERM: what the program wrote last is not the reason."""
 LOST_WITH_NODE: Final = "its node lost power or was restarted"
-CUT_OFF: Final = (
-    "task: the node was disconnected from the managers for longer than swarmd.disconnect.stop-after"
-)
 
 
 # --------------------------------------------------------------------------- what can come next
@@ -178,7 +175,7 @@ def decide(view: TaskView) -> Decision:
         return _stop_if_running(view) or Wait()
     if task.desired_state >= TaskState.SHUTDOWN or is_final(task.status):
         return _stop_if_running(view) or _become(view, TaskState.SHUTDOWN, "shutdown")
-    if view.is_cut_off and not is_failing(status):
+    if status.cut_off_in is not None or (view.is_cut_off and not is_failing(status)):
         return _cut_off(view)
     return _advance(view, task)
 
@@ -363,11 +360,13 @@ def _with_output(view: TaskView, end: Become) -> Decision:
 
 
 def _cut_off(view: TaskView) -> Decision:
-    """Another copy may be started elsewhere before long: this one stops, or never starts."""
+    """Another copy may be started elsewhere before long: this one stops, or never starts. That is no failure."""
     status = view.status
-    if status.state in (TaskState.STARTING, TaskState.RUNNING):
-        return _become(view, status.state, status.message, err=CUT_OFF)
-    return _stop_if_running(view) or _fail(view, CUT_OFF)
+    view = replace(view, status=replace(status, cut_off_in=status.state))
+    if status.state in (TaskState.STARTING, TaskState.RUNNING) and not is_failing(status):
+        return _become(view, status.state, status.message, err=task_errors.CUT_OFF)
+    ended = _become(view, TaskState.SHUTDOWN, "shutdown", err=task_errors.CUT_OFF)
+    return _stop_if_running(view) or ended
 
 
 def _forget(view: TaskView) -> Decision:

@@ -89,14 +89,17 @@ def without_kept_back(value: Any) -> Any:
             )
         case Task():
             ports = value.status.port_status and replace(value.status.port_status, at_addresses=())
+            container = value.status.container_status
             status = replace(
                 value.status,
+                container_status=container and replace(container, image_volumes=()),
                 places=(),
                 port_status=ports,
                 start_period_seconds=0.0,
                 needs_predecessor_stopped=False,
                 is_out_of_memory=False,
                 output=None,
+                cut_off_in=None,
             )
             spec = with_registry_auth(value.spec, "")
             return replace(

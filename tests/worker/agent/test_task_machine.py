@@ -17,10 +17,10 @@ from common.model.task import (
     TaskState,
     TaskStatus,
 )
+from common.model.task_errors import CUT_OFF
 from worker.agent.task_machine import (
     ATTEMPTS_MAX,
     CONTAINER_GONE,
-    CUT_OFF,
     HOST_SHUT_DOWN,
     LOST_WITH_NODE,
     PULL_ATTEMPTS_MAX,
@@ -89,8 +89,8 @@ def container(
 
 
 CUT_OFF_CASES: dict[str, tuple[TaskState, ContainerState | None, Decision | TaskState]] = {
-    "one that waits never begins": (TaskState.ACCEPTED, None, TaskState.REJECTED),
-    "nor one that is prepared": (TaskState.READY, ContainerState.CREATED, TaskState.REJECTED),
+    "one that waits never begins": (TaskState.ACCEPTED, None, TaskState.SHUTDOWN),
+    "nor one that is prepared": (TaskState.READY, ContainerState.CREATED, TaskState.SHUTDOWN),
     "one that starts is failing": (TaskState.STARTING, ContainerState.CREATED, TaskState.STARTING),
     "one that runs is failing": (TaskState.RUNNING, ContainerState.RUNNING, TaskState.RUNNING),
     "one whose agent died early is stopped": (TaskState.READY, ContainerState.RUNNING, STOP),
@@ -139,12 +139,13 @@ def test_without_a_manager_for_too_long(
     if isinstance(expected, TaskState):
         assert isinstance(decided, Become)
         assert (decided.status.state, decided.status.err) == (expected, CUT_OFF)
+        assert decided.status.cut_off_in is state
     else:
         assert decided == expected
 
 
-def test_what_is_failing_for_it_is_stopped_and_fails_though_a_manager_is_back() -> None:
-    failing = status(TaskState.RUNNING, err=CUT_OFF)
+def test_what_is_cut_off_is_shut_down_though_a_manager_is_back() -> None:
+    failing = replace(status(TaskState.RUNNING, err=CUT_OFF), cut_off_in=TaskState.RUNNING)
     running = TaskView(
         task=task(), status=failing, container=container(ContainerState.RUNNING), now=NOW
     )
@@ -152,7 +153,8 @@ def test_what_is_failing_for_it_is_stopped_and_fails_though_a_manager_is_back() 
     ended = replace(running, container=container(ContainerState.EXITED), last_lines=())
     decided = decide(ended)
     assert isinstance(decided, Become)
-    assert (decided.status.state, decided.status.err) == (TaskState.FAILED, CUT_OFF)
+    assert (decided.status.state, decided.status.err) == (TaskState.SHUTDOWN, CUT_OFF)
+    assert decided.status.cut_off_in is TaskState.RUNNING
 
 
 def status(state: TaskState, message: str = "", err: str = "") -> TaskStatus:

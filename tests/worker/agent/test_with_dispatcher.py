@@ -81,7 +81,7 @@ async def test_a_task_with_a_lease_runs_as_long_as_managers_answer_and_stops_aft
         assert world.containers.of("t2").state is ContainerState.RUNNING
         world.reachable = True
         await world.clock.advance(10)
-        assert world.state("t1") is TaskState.FAILED
+        assert world.state("t1") is TaskState.SHUTDOWN
         assert "swarmd.disconnect.stop-after" in world.err("t1")
         assert world.state("t2") is TaskState.RUNNING
 
@@ -112,7 +112,7 @@ async def test_after_too_long_an_agent_stops_it_at_once_though_a_manager_answers
         await world.clock.advance(100)
         async with world.agent():
             assert "stop t1 0" in world.calls
-            assert world.state("t1") is TaskState.FAILED
+            assert world.state("t1") is TaskState.SHUTDOWN
 
 
 async def test_the_exit_of_a_container_is_reported(world: World) -> None:
