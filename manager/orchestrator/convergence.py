@@ -44,6 +44,7 @@ from manager.orchestrator.tasks import (
 )
 from manager.store.decision import soonest
 from manager.store.state import State
+from manager.volumes.migrations import is_being_repeated, is_undone_since, undone_text
 from manager.volumes.placed_tasks import placed_tasks
 
 FAILURES_MAX: Final = 3
@@ -140,7 +141,7 @@ def tasks_of_last_run(state: State, service: Service) -> list[Task]:
 def _judge_job(state: State, service: Service, goal: Goal, now: float) -> Convergence:
     """A run has its own limits, but a plain job may be retried or wait for a node forever."""
     if current_revision(service).outcome is Outcome.SUCCEEDED:
-        return SUCCEEDED
+        return _judge_completed(state, service, goal, now)
     if kind_of(service) is not Kind.JOB:
         return PENDING
     tasks = tasks_of_last_run(state, service)
@@ -153,6 +154,15 @@ def _judge_job(state: State, service: Service, goal: Goal, now: float) -> Conver
         if key in open_slots and counts[key] >= FAILURES_MAX:
             return Convergence(Outcome.FAILED, f"{task.status.err} ({counts[key]} attempts)")
     return judge_run_progress(state, service, tasks, goal.since, now)
+
+
+def _judge_completed(state: State, service: Service, goal: Goal, now: float) -> Convergence:
+    """The data may have lost a migration since. The end of a recovery changes no service, so it is polled."""
+    if is_being_repeated(state, service):
+        return replace(PENDING, look_again_at=now + RETRY_SECONDS)
+    if is_undone_since(state, service, goal.since):
+        return Convergence(Outcome.FAILED, f"{undone_text(service)}: deploy again")
+    return SUCCEEDED
 
 
 def judge_run_progress(
@@ -175,7 +185,7 @@ def judge_run_progress(
     )
     progress = max(since, moved_at(state, service, now), max(moments, default=0.0))
     deadline = progress + update_deadline_seconds(service.spec.labels)
-    if now < deadline or waits_for_update(service, state.service_named):
+    if now < deadline or waits_for_update(service, state):
         return replace(PENDING, look_again_at=deadline if now < deadline else None)
     newest = [max(failures, key=age)] if failures else waiting
     return _overdue(service, waits_for(service, state) or _why_waiting(newest))

@@ -4,22 +4,27 @@ Tasks of a waiting service are created with the desired state READY: their nodes
 services that they depend on are started, healthy or completed. Tasks that run already are left alone.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Protocol
+from collections.abc import Callable, Collection, Iterable
 
-from common.model.node import Node
 from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState, keeps_running, was_refused
 from common.services.depends_on import Condition, Dependency, known_dependencies
 from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run
 from common.services.revisions import current_revision, is_paused, is_under_way, revisions_of
 from common.services.scaling import wants_no_tasks
-from manager.orchestrator.deploys import Stacks, gate_of, migrations_before
+from manager.orchestrator.deploys import gate_of, migrations_before
 from manager.orchestrator.runs import have_all_completed
 from manager.orchestrator.slot_rollouts import has_completed
 from manager.orchestrator.slots import ended_by_itself, is_wanted
 from manager.orchestrator.tasks import is_dirty
 from manager.store.indexes import dependencies_of
+from manager.store.state import State
+from manager.volumes.migrations import (
+    awaited_migrations,
+    is_being_repeated,
+    is_undone_since,
+    waiting_text,
+)
 
 FindService = Callable[[str], Service | None]
 
@@ -30,26 +35,14 @@ _NOT_YET = {
 }
 
 
-class Swarm(Stacks, Protocol):
-    """What dependencies are judged by: the store's state."""
-
-    @property
-    def nodes(self) -> Mapping[str, Node]:
-        """By id."""
-        ...
-
-    def tasks_of_service(self, service_id: str) -> Collection[Task]:
-        """All of its tasks."""
-        ...
-
-
 def waits_for(
-    service: Service, swarm: Swarm, *, is_restart: bool = False, now: float | None = None
+    service: Service, swarm: State, *, is_restart: bool = False, now: float | None = None
 ) -> str:
     """Why new tasks of the service do not start yet, as a sentence for users; "" if they may.
 
     A task of a revision that already serves ``is_restart``: it waits neither for the update of a dependency, nor for
-    another run of a migration. ``now`` is needed to see a deploy that has no release (``deploys``).
+    another run of a migration, unless a recovery repeats it. ``now`` is needed to see a deploy that has no release
+    (``deploys``).
     """
     found = known_dependencies(service.spec.labels)
     if not found or is_restart:
@@ -61,13 +54,26 @@ def waits_for(
     # An update that has paused for its migration must not release the services that wait for it.
     outcomes = (current_revision(one).outcome for one in migrations_before(service, swarm))
     is_migrating = any(outcome is not Outcome.SUCCEEDED for outcome in outcomes)
-    if reason := unmet(found, swarm, is_deploy=is_migrating):
+    if reason := unmet(found, swarm, is_deploy=is_migrating) or _lost_migration(service, swarm):
         return reason
     gate = gate_of(service, swarm, now)
     return gate.reason if gate else ""
 
 
-def _is_own_migration(dependency: Dependency, job: Service, swarm: Swarm) -> bool:
+def _lost_migration(service: Service, swarm: State) -> str:
+    """A rollout does not continue on data that has gone back to before its migration since it began.
+
+    A later revision may be meant for the older data.
+    """
+    revision = current_revision(service)
+    if revision.outcome is not Outcome.PENDING or revision.restores:
+        return ""
+    awaited = awaited_migrations(swarm, service.spec.labels)
+    lost = (one for one in awaited if is_undone_since(swarm, one, revision.created_at))
+    return next(map(waiting_text, lost), "")
+
+
+def _is_own_migration(dependency: Dependency, job: Service, swarm: State) -> bool:
     """Whether a scheduled job's revision without ``awaits_dependencies`` may still have to wait for this migration.
 
     Release 0.2.0 never sets it. A revision's own migration is the one that was current when the job got the revision.
@@ -83,7 +89,7 @@ def _is_own_migration(dependency: Dependency, job: Service, swarm: Swarm) -> boo
 
 
 def unmet(
-    found: Iterable[Dependency], swarm: Swarm, *, is_restart: bool = False, is_deploy: bool = False
+    found: Iterable[Dependency], swarm: State, *, is_restart: bool = False, is_deploy: bool = False
 ) -> str:
     """The first of the dependencies that is not met, as a sentence; "" if all are.
 
@@ -91,9 +97,13 @@ def unmet(
     """
     for dependency in found:
         name, condition = dependency.service, dependency.condition
-        if not dependency.required or (is_restart and condition is Condition.COMPLETED):
+        if not dependency.required:
             continue
         other = swarm.service_named(name)
+        if condition is Condition.COMPLETED and other and is_being_repeated(swarm, other):
+            return waiting_text(other)
+        if condition is Condition.COMPLETED and is_restart:
+            continue
         if other is None:
             return f"waiting for service {name}, which does not exist"
         if dependency.restart and is_under_way(other) and not is_restart:
@@ -106,10 +116,13 @@ def unmet(
     return ""
 
 
-def waits_for_update(service: Service, find: FindService) -> bool:
-    """Whether an update or a run of one of the service's dependencies is under way, which has its own limits."""
-    others = (find(one.service) for one in known_dependencies(service.spec.labels) if one.required)
-    return any(other and (is_under_way(other) or pending_run(other)) for other in others)
+def waits_for_update(service: Service, swarm: State) -> bool:
+    """Whether an update, a run or a recovery of one of its dependencies is under way, which has its own limits."""
+    names = (one.service for one in known_dependencies(service.spec.labels) if one.required)
+    return any(
+        is_under_way(other) or pending_run(other) or is_being_repeated(swarm, other)
+        for other in filter(None, map(swarm.service_named, names))
+    )
 
 
 def awaits_completion(service: Service, name: str) -> bool:
@@ -136,7 +149,7 @@ def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ..
     return ()
 
 
-def _is_met(condition: Condition, service: Service, swarm: Swarm, *, takes_old: bool) -> bool:
+def _is_met(condition: Condition, service: Service, swarm: State, *, takes_old: bool) -> bool:
     if service.job_status is None and wants_no_tasks(service):
         return True
     tasks = swarm.tasks_of_service(service.id)

@@ -9,7 +9,7 @@ from common.labels.table import JOB_TIMEOUT, UPDATE_DEADLINE
 from common.model.node import Node, is_down, node_name
 from common.model.policies import RestartCondition, RestartPolicy
 from common.model.service import Outcome, ReplicatedJob, Run, Service
-from common.model.task import Task, TaskState, slot_name, was_refused
+from common.model.task import Task, TaskState, slot_name, was_cut_off, was_refused
 from common.services.disconnect import must_end_first
 from common.services.jobs import (
     Kind,
@@ -35,6 +35,7 @@ from manager.orchestrator.restart import (
     policy_of,
     should_restart,
     start_at,
+    was_cut_off_before_start,
 )
 from manager.orchestrator.schedules import due_revision, on_due_revision, serving_revision
 from manager.orchestrator.slot_rollouts import deadline_after
@@ -140,9 +141,7 @@ class _Look:
             unfinished += is_open
         free = list(islice(self._free(slots), self._room(unfinished)))
         if is_pending and not unfinished and not free and self._has_enough():
-            last = self._progress.last_completed
-            after = runs.ended(self._service, self._now, last)
-            return merged([Decision(changes=(Update(object=after),)), *decisions])
+            return merged([Decision(changes=(Update(object=self._completed()),)), *decisions])
         due, failure = self._limit(earlier) if is_pending else (None, None)
         if failure is not None:
             return self._fail(failure)
@@ -166,6 +165,12 @@ class _Look:
         if self._total is None:
             return bool(self._progress.done)
         return self._progress.first_open > self._total
+
+    def _completed(self) -> Service:
+        last, volumes = self._progress.last_completed, self._view.interrupting_volumes
+        if volumes:
+            return runs.repeated(self._service, self._now, last, volumes)
+        return runs.ended(self._service, self._now, last)
 
     def _fail(self, failure: _Failure) -> Decision:
         after = runs.ended(self._service, self._now, failure.task, failure.reason)
@@ -316,8 +321,11 @@ class _Look:
         """A task that never started has done nothing, so another node may try whatever the policy says."""
         if self._one_off is not None:
             return False  # another task would run without its client
-        if not was_assigned(last):
+        if not was_assigned(last) or was_cut_off_before_start(last):
             return True
+        if was_cut_off(last):  # it has certainly stopped, but a job may forbid a second start
+            is_once = policy_of(last).condition is RestartCondition.NONE
+            return self._kind is Kind.MIGRATION or not is_once
         may_have_run = self._kind is Kind.MIGRATION and last.status.state is TaskState.FAILED
         if (
             was_refused(last)

@@ -3,7 +3,7 @@
 A run is started by the same write that records why, so a change of leader neither repeats nor loses one.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -26,12 +26,15 @@ from common.services.jobs import (
 )
 from common.services.revisions import current_revision, revision_numbered, revisions_of
 from common.services.schedule import next_instant
+from common.text.wording import named
 from manager.orchestrator.history import REASON_LENGTH_MAX
 from manager.orchestrator.slots import age, has_failed, is_running
 from manager.orchestrator.spec_changes import does_same_work
 from manager.orchestrator.tasks import is_dirty
 
 RUNS_MAX: Final = 10
+REPETITIONS_MAX: Final = 3
+"""Of a migration whose volumes go back in time during each run: a node could report that forever."""
 CLOCK_CORRECTION_SECONDS: Final = 3 * 3600.0
 """If the clock is set back by more, the schedule starts from the new time, as with cron."""
 _NO_STATUS: Final = JobStatus()
@@ -179,6 +182,20 @@ def ended(service: Service, now: float, task: Task | None, failure: str = "") ->
     if not failure and _completions(service):
         after = _with_status(after, undone_by=())
     return _with_outcome(after, outcome, failure)
+
+
+def repeated(service: Service, now: float, task: Task | None, volumes: Sequence[str]) -> Service:
+    """A migration whose run has completed, but may have lost steps with these volumes. Its revision stays pending."""
+    *earlier, run = _status(service).runs
+    reason = f"{named('volume', volumes)} went back in time while it ran"
+    before = earlier[-REPETITIONS_MAX:]
+    if (
+        sum(one.outcome is Outcome.SUPERSEDED and one.exit_code == 0 for one in before)
+        == REPETITIONS_MAX
+    ):
+        return ended(service, now, task, reason)
+    after = _superseded(service, now, reason[:REASON_LENGTH_MAX])
+    return _begun(_with_last_run(after, exit_code=0), now, run.cause)
 
 
 def adopted(service: Service, tasks: Collection[Task], now: float) -> Service:

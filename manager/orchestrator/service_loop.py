@@ -10,6 +10,7 @@ from common.labels.table import DEPENDS_ON
 from common.model.cluster import Cluster
 from common.model.node import Availability, Node, NodeState
 from common.model.policies import RestartCondition, UpdateOrder
+from common.model.recovery import Recovery
 from common.model.service import Outcome, Replicated, RunCause, Service
 from common.model.stack import Release
 from common.model.task import Task, TaskState
@@ -37,13 +38,20 @@ from manager.orchestrator.slots import (
     was_just_assigned,
 )
 from manager.orchestrator.tasks import update_order
-from manager.orchestrator.views import ServiceViews, decided, needs_budget, stack_key
+from manager.orchestrator.views import (
+    RECOVERIES_KEY,
+    ServiceViews,
+    decided,
+    needs_budget,
+    stack_key,
+)
 from manager.store.changes import Create, Update
 from manager.store.decision import Decision, Deferred, NewId, soonest
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.locks import LOCK_KINDS, locked_services, why_locked_out
+from manager.volumes.migrations import interrupting_volumes
 from manager.volumes.placed_tasks import affected_users
 
 _EMPTY = Replicated(replicas=0)
@@ -98,11 +106,12 @@ class ServiceLoop:
                 return self.keys(state) if is_news else ()
             case VolumeCopy() | VolumeMove():
                 return self._note_users(state, affected_users(state, changed))
-            case _:
+            case other:
                 locked = list(locked_services(state, changed))
                 for service_id in locked:
                     self._changed.note_service(service_id)
-                return locked
+                is_recovery = isinstance(other, Recovery)
+                return self._and_waiting(locked, RECOVERIES_KEY) if is_recovery else locked
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision | Deferred:
         """Reconciles a service or some of its slots."""
@@ -167,7 +176,11 @@ class ServiceLoop:
                     progress.note(change.object.id)
             return decision
 
-        view = replace(self._views.of(state, service, now), tasks=progress.open_tasks(state.tasks))
+        view = replace(
+            self._views.of(state, service, now),
+            tasks=progress.open_tasks(state.tasks),
+            interrupting_volumes=interrupting_volumes(state, service, now),
+        )
         return decided(view, decide, note_created)
 
     # ------------------------------------------------------------------------------------ changes

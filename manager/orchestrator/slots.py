@@ -210,6 +210,8 @@ class ServiceView:
     """Set during a rollout that is judged by its responses."""
     blocks_updates: bool = False
     """No further slot is updated now (``error_rate_check``)."""
+    interrupting_volumes: tuple[str, ...] = ()
+    """Of a migration: the volumes that have gone back in time during its pending run."""
 
     @property
     def deadline_seconds(self) -> float:

@@ -23,6 +23,8 @@ from manager.store.state import State
 from manager.volumes.placed_tasks import placed_tasks, work_per_task
 
 View = TypeVar("View", ServiceView, HistoryView)
+RECOVERIES_KEY = "recovery/"
+"""Stands for all recoveries among the names of the services that others wait for."""
 _NETWORK_ID = re.compile(r"[0-9a-z]{25}")
 """Other targets are names of node-local networks."""
 
@@ -49,16 +51,15 @@ class ServiceViews:
         reason = why(now=now)
         gate = gate_of(service, state, now) if reason else None
         stack = stack_key(service.spec.labels.get(STACK_LABEL, ""))
-        self.waiting.note(service.id, (*dependencies_of(service), stack) if reason else ())
+        awaited = (*dependencies_of(service), stack, RECOVERIES_KEY) if reason else ()
+        self.waiting.note(service.id, awaited)
         return ServiceView(
             service=service,
             tasks=state.tasks_of_service(service.id),
             nodes=state.nodes,
             waits_for=reason,
             blocks_restarts=bool(reason and why(is_restart=True)),
-            waits_for_update=bool(
-                reason and (gate or waits_for_update(service, state.service_named))
-            ),
+            waits_for_update=bool(reason and (gate or waits_for_update(service, state))),
             waits_until=gate.until if gate else None,
             volumes=placed_tasks(state, service),
             can_run=partial(can_run, state),

@@ -10,6 +10,7 @@ from common.model.engine_json import rfc3339_seconds
 from common.model.node import Node, is_down, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
+from common.services.jobs import pending_run
 from common.text.wording import and_more, named
 from manager.data.recovery.activation import is_installed
 from manager.data.recovery.sources import (
@@ -182,16 +183,21 @@ def services_of(group: RecoveredGroup) -> set[str]:
 
 
 def migrations_to_repeat(state: State, groups: Sequence[RecoveredGroup]) -> list[str]:
-    """The names of the migrations that the recovered data lacks."""
+    """The names of the migrations that the recovered data lacks, in whole or in part."""
     inventory, names = Inventory(state), set[str]()
     arriving = {one.name for group in groups if group.is_open for one in group.volumes}
     for group in groups:
         for migration in migrations_of(state, services_of(group)) if group.target_id else ():
             marks = migration.job_status.undone_by if migration.job_status else ()
-            if not arriving.issuperset(marks) or any(
-                lacks_migration(inventory.of(one.name), one.history_id, one.data_at, migration)
-                for one in group.volumes
-                if group.is_open
+            is_running = group.is_open and pending_run(migration) is not None
+            if (
+                is_running
+                or not arriving.issuperset(marks)
+                or any(
+                    lacks_migration(inventory.of(one.name), one.history_id, one.data_at, migration)
+                    for one in group.volumes
+                    if group.is_open
+                )
             ):
                 names.add(migration.spec.name)
     return sorted(names)

@@ -6,27 +6,36 @@
 A group that fails before its switch keeps its claims, so its services wait for the lost node as they did before.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery
 from common.model.service import Outcome, Service
-from common.model.task import may_run
+from common.model.task import Task, may_run
+from common.services.disconnect import silence_seconds_until_stopped
 from common.services.jobs import last_run, pending_run
 from common.text.wording import named
 from manager.data.recovery import switch
 from manager.data.recovery.activation import activate
 from manager.data.recovery.plan import services_of
-from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
+from manager.data.restores.transitions import KEPT_SECONDS, stop_deadline
 from manager.orchestrator import runs
 from manager.orchestrator.convergence import PENDING, SUCCEEDED, Convergence, Goal, judge, worst
 from manager.orchestrator.slots import is_wanted
 from manager.store.changes import Change, Delete, Update
-from manager.store.decision import Decision, NewId, soonest
+from manager.store.decision import NEVER, Decision, NewId, soonest
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost, live_users
-from manager.volumes.migrations import is_undone, migrations_of, undone_marks, with_dependents
+from manager.volumes.migrations import (
+    is_being_repeated,
+    is_undone,
+    marks_of_switch,
+    migrations_of,
+    undone_marks,
+    with_dependents,
+)
 from manager.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
 from manager.volumes.placed_tasks import placed_tasks
 
@@ -125,9 +134,11 @@ def _switch(
         # After a rollback, a node may report that this switch has already happened.
         return Decision()
     error = switch.failure(state, group)
-    if not error and (task := next(switch.writers(state, recovery, group), None)):
-        if now < recovery.created_at + STOPPING_SECONDS_MAX:
-            return Decision(look_again_at=recovery.created_at + STOPPING_SECONDS_MAX)
+    if not error and (writers := list(switch.writers(state, recovery, group))):
+        deadline = partial(_writer_deadline, state, recovery, group)
+        task = min(writers, key=deadline)
+        if now < (due := deadline(task)):
+            return Decision(look_again_at=due)
         error = f"a task of service {task.service_name} has not stopped"
     if not error and group.standby_id:
         if isinstance(step := activate(state, group, now), Decision):
@@ -138,9 +149,22 @@ def _switch(
     else:
         moves = switch.node_of_switch(group) != group.target_id
         after = replace(group, switched_at=now, move_id=new_id() if moves else "")
-        changes = tuple(switch.switched(state, recovery, after, now))
+        marks = marks_of_switch(state, recovery.node_id, group.volumes if group.target_id else ())
+        changes = (*switch.switched(state, recovery, after, now), *marks)
     groups = tuple(after if one is group else one for one in recovery.groups)
     return Decision(changes=(Update(object=replace(recovery, groups=groups)), *changes))
+
+
+def _writer_deadline(state: State, recovery: Recovery, group: RecoveredGroup, task: Task) -> float:
+    """On a node that is down the expiry of the lease ends the task, however often a new leader restarts that timer.
+
+    The node may return at any time until then. The record is written when groups join it, so it dates each of them.
+    """
+    if is_node_lost(state, task.node_id):
+        return NEVER
+    restore = state.restores.get(group.restore_id)
+    since = max(recovery.updated_at, restore.ended_at if restore else 0.0)
+    return stop_deadline(task, since + (silence_seconds_until_stopped(task) or 0.0))
 
 
 def _mark(state: State, group: RecoveredGroup) -> Decision:
@@ -165,19 +189,42 @@ def _start_migrations(state: State, recovery: Recovery, now: float) -> tuple[Cha
 
 def _prerequisites(state: State, recovery: Recovery, migration: Service, now: float) -> Convergence:
     """A migration need not declare the service that it connects to."""
-    name, goal = migration.spec.name, replace(goal_of(state, recovery), stable_seconds=0.0)
-    later = {one.id for one in with_dependents(state, (name,))}
-    users = _switched_services(state, recovery)
-    results = [_moves(state, recovery.groups)]
-    for other in awaited_services(state, recovery):
-        if other.id in later:
-            continue
-        if other.job_status is None:
-            if other.spec.name in users and migration in migrations_of(state, (other.spec.name,)):
-                results.append(_of_service(state, other, goal, now))
-        elif is_undone(other) and migration in with_dependents(state, (other.spec.name,)):
-            results.append(_of_run(recovery, other) or PENDING)
+    goal = replace(goal_of(state, recovery), stable_seconds=0.0)
+    awaited, results = awaited_services(state, recovery), [_moves(state, recovery.groups)]
+    blocked = _in_cycle(state, recovery, awaited)
+    servers = _servers(state, recovery, awaited, migration)
+    results += (_of_service(state, one, goal, now) for one in servers if one.id not in blocked)
+    results += (
+        _of_run(recovery, one) or PENDING
+        for one in filter(is_undone, awaited)
+        if migration in with_dependents(state, (one.spec.name,))[1:]
+    )
     return worst(results)
+
+
+def _servers(
+    state: State, recovery: Recovery, awaited: Sequence[Service], migration: Service
+) -> Iterator[Service]:
+    """The services whose recovered data a migration may change, and that do not wait for it."""
+    later = {one.id for one in with_dependents(state, (migration.spec.name,))}
+    users = _switched_services(state, recovery)
+    for other in awaited:
+        name = other.spec.name
+        is_server = other.job_status is None and other.id not in later and name in users
+        if is_server and migration in migrations_of(state, (name,)):
+            yield other
+
+
+def _in_cycle(state: State, recovery: Recovery, awaited: Sequence[Service]) -> set[str]:
+    """The ids of the services that wait for migrations, if each of those would in turn wait for one of them."""
+    due = [one for one in awaited if is_being_repeated(state, one)]
+    waiting = {one.id for first in due for one in with_dependents(state, (first.spec.name,))[1:]}
+    for migration in due:
+        if waiting.isdisjoint(
+            one.id for one in (migration, *_servers(state, recovery, awaited, migration))
+        ):
+            return set()
+    return waiting
 
 
 # ------------------------------------------------------------------------------------- the outcome

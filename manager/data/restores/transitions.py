@@ -10,6 +10,7 @@ in a swarm restore, each volume is retried, because giving up would start servic
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -23,6 +24,7 @@ from common.model.restore import (
     VolumeRestore,
 )
 from common.model.task import Task
+from common.services.disconnect import stop_grace_seconds
 from common.services.service_volumes import name_on_node
 from manager.data.restores.placement import (
     Placed,
@@ -45,7 +47,7 @@ CHANGES_PER_LOOK_MAX: Final = 100
 STALL_SECONDS: Final = 3600.0
 """How long a volume may be fetched or installed without any progress."""
 STOPPING_SECONDS_MAX: Final = 600.0
-"""How long tasks may take to stop, and running jobs to finish."""
+"""How long tasks may take to stop beyond their grace period, and running jobs to finish."""
 RETRY_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 300.0
 FAILURES_UNTIL_BLOCKED: Final = 2
@@ -78,6 +80,11 @@ def advance(state: State, restore: Restore, now: float) -> Decision:
 def fail(restore: Restore, error: str, now: float) -> Change:
     """Ends a restore of single volumes. That releases its locks, and the loop then withdraws its volumes."""
     return Update(object=replace(restore, ended_at=now, error=error, environment={}))
+
+
+def stop_deadline(task: Task, since: float) -> float:
+    """When an operation gives up waiting for a task that it has told to stop at that time."""
+    return since + stop_grace_seconds(task.spec.container_spec) + STOPPING_SECONDS_MAX
 
 
 def finished(volume: VolumeRestore, phase: RestorePhase) -> VolumeRestore:
@@ -187,7 +194,9 @@ class _Look:
             return self._stop(users)
         if not users:
             return self.decide()
-        return self._wait_for(users[0], restore.stopped_at, "has not stopped")
+        deadline = partial(stop_deadline, since=restore.stopped_at)
+        task = min(users, key=deadline)
+        return self._wait_for(task, deadline(task), "has not stopped")
 
     def _stop(self, users: Collection[Task]) -> Decision:
         """Neither a job, which may be a migration, nor a backup of the volume is interrupted."""
@@ -195,14 +204,14 @@ class _Look:
             return Decision()  # the backup has its own deadlines
         if job := next((task for task in users if self._is_job(task)), None):
             staged_at = max(volume.updated_at for volume in self._open)
-            return self._wait_for(job, staged_at, "is still running")
+            return self._wait_for(job, staged_at + STOPPING_SECONDS_MAX, "is still running")
         stopped = Update(object=replace(self._restore, stopped_at=self._now))
         return Decision(changes=(stopped, *self._with_present_users()))
 
-    def _wait_for(self, task: Task, since: float, what: str) -> Decision:
-        if self._now < since + STOPPING_SECONDS_MAX:
+    def _wait_for(self, task: Task, deadline: float, what: str) -> Decision:
+        if self._now < deadline:
             changes = tuple(self._with_present_users())
-            return Decision(changes=changes, look_again_at=since + STOPPING_SECONDS_MAX)
+            return Decision(changes=changes, look_again_at=deadline)
         error = f"a task of service {task.service_name} {what}"
         return Decision(changes=(fail(self._restore, error, self._now),))
 
