@@ -6,6 +6,7 @@ from common.model.task import Task
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.volumes.locks import LOCK_KINDS, changes_locks, may_have_locks, why_locked_out
+from manager.volumes.migrations import why_awaits_migration
 
 
 class LockedOutTasks:
@@ -24,7 +25,7 @@ class LockedOutTasks:
     def add(self, task: Task) -> bool:
         """Adds or updates a task; returns whether it is locked out."""
         self.tasks[task.id] = task
-        if reason := why_locked_out(self._state, task):
+        if reason := why_locked_out(self._state, task) or why_awaits_migration(self._state, task):
             self.reasons[task.id], self.unexplained[task.id] = reason, None
         else:
             self.reasons.pop(task.id, None)

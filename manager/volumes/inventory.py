@@ -143,15 +143,6 @@ class VolumeData:
         """The newest backup among the ``sources`` of a history."""
         return next((one for one in self.sources(key) if isinstance(one, InBackup)), None)
 
-    def lacks_writes(self, key: str, moment: float) -> bool:
-        """Whether a history lacks what was written at that time, because it or an ancestor has gone back past it."""
-        left = dict(self.histories)
-        while (data := left.pop(key, None)) and moment < data.history.began_at:
-            if data.history.parent_id and moment > data.history.branched_at:
-                return True
-            key = data.history.parent_id
-        return False
-
     def has_writes(self, key: str, moment: float) -> bool:
         """Whether an available copy or a backup has a history up to that time, even if it has branched since."""
         is_trusted = not rolled_back_at(self._state)

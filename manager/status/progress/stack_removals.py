@@ -6,13 +6,14 @@ from common.model.node import Node, is_down, node_name
 from common.model.stack import STACK_LABEL
 from common.model.task import Task, TaskState
 from common.operation import OperationState, Status
+from common.services.disconnect import stop_grace_seconds
 from common.text.wording import and_more
 from manager.status.progress.kind import OperationKind, Query
 from manager.store.state import State
 from manager.store.watch import Changed
 
 STOP_SECONDS_MAX: Final = 600.0
-"""How long tasks may take to stop; after that the wait fails, and they keep stopping."""
+"""How long tasks may take to stop beyond their grace period; after that the wait fails, and they keep stopping."""
 
 
 def removal_status(state: State, query: Query, now: float) -> Status:
@@ -38,7 +39,8 @@ def removal_status(state: State, query: Query, now: float) -> Status:
     down = sorted(node_name(node) for node in nodes if is_down(node))
     notes = (f"tasks on {and_more(down)} (down) stop only after a reconnect",) if down else ()
     status = Status("stack-removal", query.id, OperationState.RUNNING, notes=notes)
-    if now < (deadline := query.since + STOP_SECONDS_MAX):
+    grace = max(stop_grace_seconds(task.spec.container_spec) for task in left)
+    if now < (deadline := query.since + grace + STOP_SECONDS_MAX):
         return status._replace(waits_for=(f"{count} to stop",), look_again_at=deadline)
     reason = f"{count} {'are' if left[1:] else 'is'} still stopping"
     return status._replace(state=OperationState.FAILED, reason=reason)

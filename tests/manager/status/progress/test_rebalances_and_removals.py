@@ -92,7 +92,7 @@ def of_stack(stack: str = "shop", state: TaskState = TaskState.RUNNING) -> Task:
         (of_stack("blog"), "web", 0, "succeeded: "),
         (of_stack(state=TaskState.SHUTDOWN), "", 0, "succeeded: "),
         (of_stack(state=TaskState.PENDING), "", 0, "succeeded: "),
-        (of_stack(), "", STOP_SECONDS_MAX, "failed: 1 task of stack shop is still stopping"),
+        (of_stack(), "", STOP_SECONDS_MAX + 10, "failed: 1 task of stack shop is still stopping"),
     ],
 )
 def test_a_removal_waits_for_the_containers_of_its_stack(left, only, after, expected) -> None:
