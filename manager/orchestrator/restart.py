@@ -5,7 +5,7 @@ it, and is raised to RUNNING when its delay is over and what ran before has stop
 is read off the tasks that it still holds (``history`` keeps enough of them), so that it survives a change of leader.
 
 A task that its node refused is no failure of the service: it is replaced at once, on another node. Nor is a stop by
-the lease, which the service has not chosen: the task is replaced whatever the policy says.
+the lease, which the service has not chosen: the task is replaced unless the policy forbids a second start.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,7 +15,6 @@ from common.model.node import Node, is_open
 from common.model.policies import RestartCondition, RestartPolicy
 from common.model.task import Task, TaskState, was_cut_off, was_refused
 from common.services.disconnect import must_end_first
-from common.services.standby_labels import fencing_lease
 from manager.orchestrator.node_loss import will_report_stop
 from manager.orchestrator.slots import Slot, age, ended_by_itself
 from manager.store.decision import NEVER
@@ -44,22 +43,16 @@ def is_settled(slot: Slot) -> bool:
 
 def should_restart(ended: Task, slot: Slot, policy: RestartPolicy | None = None) -> bool:
     """Whether the slot gets a new task after the end or loss of this one; by default by the task's own policy."""
-    if was_cut_off(ended) or _awaits_failover(ended):
-        return True
     policy = policy or policy_of(ended)
     if policy.condition == RestartCondition.NONE:
-        return False
+        return was_cut_off_before_start(ended)
+    if was_cut_off(ended):
+        return True
     if policy.condition == RestartCondition.ON_FAILURE and ended.status.state == TaskState.COMPLETE:
         return False
     if not policy.max_attempts:
         return True
     return _ends(ended, slot.tasks, policy.window_seconds) <= policy.max_attempts
-
-
-def _awaits_failover(task: Task) -> bool:
-    """Whether a server's lease has expired on a lost node, and its labels ask for it to continue on the standby."""
-    is_lost = task.status.state is TaskState.ORPHANED and task.job_iteration is None
-    return is_lost and fencing_lease(task.service_labels) is not None
 
 
 def was_cut_off_before_start(task: Task) -> bool:

@@ -13,7 +13,7 @@ from common.services.revisions import current_revision
 from manager.dispatcher.status_reports import observations
 from manager.status.problems.survey import Survey
 from tests.support.restoring import swarm
-from tests.support.standby_site import FAILOVER, LEASE, site
+from tests.support.standby_site import LEASE
 
 NONE = RestartPolicy(condition=RestartCondition.NONE)
 TWICE = RestartPolicy(condition=RestartCondition.ON_FAILURE, max_attempts=1)
@@ -36,14 +36,14 @@ async def report(made, status, seconds=1):
 
 
 @pytest.mark.parametrize(
-    ("policy", "status"), [(NONE, STOPPED), (TWICE, STOPPED), (TWICE, STOPPED_BY_0_3_0)]
+    ("policy", "status"), [(NONE, NOT_STARTED), (TWICE, STOPPED), (TWICE, STOPPED_BY_0_3_0)]
 )
 async def test_a_service_runs_again_at_once_and_has_no_problem(policy, status):
     async with swarm() as made:
         await made.join("w1")
         await made.create("db", labels=LEASE, restart_policy=policy)
         for _ in range(4):
-            await report(made, status)
+            await report(made, status, 6 if status is NOT_STARTED else 1)
             assert list(made.running("db")) == ["1@w1"]
         survey = Survey(made.state, {}, made.clock.now(), has_quorum=True)
         list(survey.steps())
@@ -51,11 +51,12 @@ async def test_a_service_runs_again_at_once_and_has_no_problem(policy, status):
         assert not made.state.failure_histories
 
 
-async def test_a_failover_starts_a_service_whose_restart_condition_is_none():
-    async with site(FAILOVER, restart_policy=NONE) as one:
-        await one.lose()
-        await one.advance(70)
-        assert list(one.rows()) == ["1@w2"]
+async def test_the_restart_condition_none_forbids_a_second_start():
+    async with swarm() as made:
+        await made.join("w1")
+        await made.create("db", labels=LEASE, restart_policy=NONE)
+        await report(made, STOPPED, 10)
+        assert live(made) == []
 
 
 async def test_a_rollout_continues():
