@@ -1,8 +1,8 @@
 """Makes change times reliable for an incremental backup, which skips a file whose change time is unchanged.
 
-A write sets no new time if it goes to a dirty page of a shared mapping, or falls into the same clock tick as the
-previous one. A sync write-protects all pages again. So a file that was last changed before a sync cannot change
-unnoticed afterwards, and only newer files are suspect. These get a new change time before the next pass.
+Data changes without a new time if a write is in flight, goes to a dirty page of a shared mapping, or falls into the
+same clock tick as the previous one. A file that was last changed before a write barrier cannot change unnoticed after
+it, so only newer files are suspect. These get a new change time before the next pass.
 """
 
 import ctypes
@@ -15,10 +15,11 @@ from typing import Final
 from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.filesystems import tracks_mapped_writes
-from worker.kernel.fs.paths import sync_filesystem
+from worker.kernel.fs.pending_writes import PendingWrites
+from worker.volumes.transfer.inodes import HELD, reopen
 
 MARGIN_NS: Final = 2 * 10**9
-"""For writes that were in progress at the sync, and for file systems that store whole seconds."""
+"""For page faults that were in progress at the barrier, and for file systems that store whole seconds."""
 _TICK_SECONDS: Final = 0.02
 _CLOCK_REALTIME_COARSE: Final = 5
 """File times are never behind this clock."""
@@ -30,16 +31,42 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _log = logging.getLogger(__name__)
 
 
-def settle(directory: str) -> int:
-    """Syncs the files before a pass; returns the time for ``touch_suspects``, in nanoseconds. Blocks.
+def settle(directory: str, previous_ns: int = 0) -> int:
+    """Waits for pending writes before a pass; returns the time for ``touch_suspects``, in nanoseconds. Blocks.
 
-    Raises:
-        OSError: the disk failed.
+    ``previous_ns`` is an earlier result. Files that have not changed since then have no pending writes.
     """
     time.sleep(_TICK_SECONDS)  # files that were just touched must not be suspect again
     settled_ns = time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
-    sync_filesystem(directory)
-    return settled_ns
+    unsettled = range(previous_ns - MARGIN_NS, settled_ns)
+    try:
+        with closing_fd(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as root:
+            writes = PendingWrites(root)
+            is_settled = tracks_mapped_writes(root) and all(
+                _settle_file(writes, parent, name, unsettled)
+                for _, parent, names in walk(root, cross_mounts=True)
+                for name in names
+            )
+    except OSError as error:
+        _log.warning("the next backup reads all files of %s again: %s", directory, error)
+        return 0
+    return settled_ns if is_settled else 0
+
+
+def _settle_file(writes: PendingWrites, parent: int, name: bytes, unsettled: range) -> bool:
+    """A file without a barrier gets a new change time, which makes it suspect."""
+    try:
+        status = os.stat(name, dir_fd=parent, follow_symlinks=False)
+        if not stat.S_ISREG(status.st_mode) or status.st_ctime_ns not in unsettled:
+            return True
+        with closing_fd(os.open(name, HELD, dir_fd=parent)) as held:
+            status = os.fstat(held)
+            if not stat.S_ISREG(status.st_mode):  # it was replaced just now
+                return True
+            with closing_fd(reopen(held)) as file:
+                return writes.settle(file, name, status) or _touch(parent, name, status)
+    except FileNotFoundError:
+        return True
 
 
 def touch_suspects(directory: str, settled_ns: int) -> bool:
@@ -62,21 +89,22 @@ def touch_suspects(directory: str, settled_ns: int) -> bool:
 
 
 def _touch_if_suspect(parent: int, name: bytes, settled_ns: int) -> bool:
-    """Sets the access time: every other way to change only the change time races with the application."""
     try:
-        before = os.stat(name, dir_fd=parent, follow_symlinks=False)
-        was_written = min(before.st_ctime_ns, before.st_mtime_ns) >= settled_ns - MARGIN_NS
-        is_suspect = was_written or before.st_ctime_ns >= settled_ns
-        if not (is_suspect and stat.S_ISREG(before.st_mode)):
-            return True
-        for _ in range(int(MARGIN_NS / 1e9 / _TICK_SECONDS)):
-            if _libc.utimensat(parent, name, _ACCESS_TIME_ONLY, _AT_SYMLINK_NOFOLLOW) != 0:
-                number = ctypes.get_errno()
-                raise OSError(number, os.strerror(number), name)
-            after = os.stat(name, dir_fd=parent, follow_symlinks=False)
-            if after.st_ctime_ns != before.st_ctime_ns:
-                return True
-            time.sleep(_TICK_SECONDS)
+        status = os.stat(name, dir_fd=parent, follow_symlinks=False)
+        was_written = min(status.st_ctime_ns, status.st_mtime_ns) >= settled_ns - MARGIN_NS
+        is_suspect = was_written or status.st_ctime_ns >= settled_ns
+        return not (is_suspect and stat.S_ISREG(status.st_mode)) or _touch(parent, name, status)
     except FileNotFoundError:
         return True
+
+
+def _touch(parent: int, name: bytes, before: os.stat_result) -> bool:
+    """Sets the access time: every other way to change only the change time races with the application."""
+    for _ in range(int(MARGIN_NS / 1e9 / _TICK_SECONDS)):
+        if _libc.utimensat(parent, name, _ACCESS_TIME_ONLY, _AT_SYMLINK_NOFOLLOW) != 0:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number), name)
+        if os.stat(name, dir_fd=parent, follow_symlinks=False).st_ctime_ns != before.st_ctime_ns:
+            return True
+        time.sleep(_TICK_SECONDS)
     return False

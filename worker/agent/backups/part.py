@@ -181,7 +181,8 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
         """Makes sure that the next pass reads every file that differs from its parent."""
         if source.parent and not await on_disk(touch_suspects, source.path, source.settled_ns):
             source.parent = None
-        source.settled_ns = await on_disk(settle, source.path)
+        previous_ns = source.settled_ns if source.parent else 0
+        source.settled_ns = await on_disk(settle, source.path, previous_ns)
 
     async def _pass(self, source: _Source, window: _Window | None) -> Summary:
         kind = FILES_TAG if window else FIRST_PASS_TAG

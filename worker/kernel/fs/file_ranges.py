@@ -40,6 +40,8 @@ def start_writeback(file: int) -> None:
 def write_back(file: int) -> None:
     """Writes all dirty pages of a file and waits for them. Unlike fsync, it commits no journal and flushes no cache.
 
+    Only for swarmd's own files: like fsync, it consumes a write error, which a later opener of the file then misses.
+
     Raises:
         OSError: as sync_file_range(2) says.
     """

@@ -1,4 +1,4 @@
-"""Recognizes the kernel's pseudo file systems, such as proc and sysfs."""
+"""Recognizes file systems by their magic numbers."""
 
 import ctypes
 import os
@@ -26,8 +26,8 @@ _KERNELS_OWN = frozenset(
     }
 )
 """Magic numbers (statfs(2)) of pseudo file systems, whose files the kernel generates when they are read."""
-_TRACKING_MAPPED_WRITES = frozenset({0xEF53, 0x58465342, 0x9123683E, 0xF2F52010})
-"""ext4, XFS, Btrfs and F2FS."""
+EXT4, XFS, BTRFS, F2FS = 0xEF53, 0x58465342, 0x9123683E, 0xF2F52010
+_TRACKING_MAPPED_WRITES = frozenset({EXT4, XFS, BTRFS, F2FS})
 
 
 def is_kernels_own(descriptor: int) -> bool:
@@ -36,7 +36,7 @@ def is_kernels_own(descriptor: int) -> bool:
     Raises:
         OSError: as fstatfs(2) says.
     """
-    return _magic(descriptor) in _KERNELS_OWN
+    return magic_of(descriptor) in _KERNELS_OWN
 
 
 def tracks_mapped_writes(descriptor: int) -> bool:
@@ -45,10 +45,15 @@ def tracks_mapped_writes(descriptor: int) -> bool:
     Raises:
         OSError: as fstatfs(2) says.
     """
-    return _magic(descriptor) in _TRACKING_MAPPED_WRITES
+    return magic_of(descriptor) in _TRACKING_MAPPED_WRITES
 
 
-def _magic(descriptor: int) -> int:
+def magic_of(descriptor: int) -> int:
+    """The magic number of a file's file system.
+
+    Raises:
+        OSError: as fstatfs(2) says.
+    """
     found = ctypes.create_string_buffer(_STATFS_BYTES)
     if _libc.fstatfs(ctypes.c_int(descriptor), found) != 0:
         number = ctypes.get_errno()

@@ -71,7 +71,6 @@ def read_small(file: int, size: int) -> bytes:
     """Reads a file of at most one block; pads it with zeros if it has shrunk."""
     if not size:
         return b""
-    _seek(file, 0, os.SEEK_DATA)
     return os.pread(file, size, 0).ljust(size, b"\0")
 
 
@@ -102,10 +101,7 @@ def data_extents(file: int, size: int) -> Iterator[Extent]:
 
 
 def _seek(file: int, offset: int, whence: int) -> int | None:
-    """None beyond the end of the data.
-
-    It takes the inode's lock, and so waits for a write that has set the change time but not yet copied its data.
-    """
+    """None beyond the end of the data."""
     try:
         return os.lseek(file, offset, whence)
     except OSError as error:

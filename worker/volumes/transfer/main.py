@@ -62,7 +62,8 @@ def _await_pass(connection: socket.socket) -> bool:
 def main() -> int:
     """Runs one side; returns the exit code."""
     role, directory = sys.argv[1:]
-    return run_helper(partial(_send if role == "send" else _receive, directory=directory))
+    work = partial(_send if role == "send" else _receive, directory=directory)
+    return run_helper(work, is_source=role == "send")
 
 
 if __name__ == "__main__":

@@ -20,9 +20,9 @@ CONTROL: Final = 1
 """The descriptor of the socket for lines of JSON."""
 
 
-def run_helper(work: Callable[[socket.socket], None]) -> int:
+def run_helper(work: Callable[[socket.socket], None], *, is_source: bool) -> int:
     """Runs ``work`` with the socket that leads to the other node; returns the exit code."""
-    limit_process()
+    limit_process(is_source=is_source)
     try:
         with as_swarmd_errors():
             work(socket.socket(fileno=0))

@@ -18,9 +18,8 @@ from common.errors import ConflictError, TooLargeError
 from common.system.descriptors import closing_fd
 from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.directory_trees import DEPTH_MAX, GONE
-from worker.kernel.fs.file_ranges import write_back
 from worker.kernel.fs.filesystems import tracks_mapped_writes
-from worker.kernel.fs.paths import sync_filesystem
+from worker.kernel.fs.pending_writes import PendingWrites
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import (
@@ -44,15 +43,10 @@ _STAMP: Final = re.compile(rb"l|d?\d{1,20}( -?\d{1,30}){4}")
 
 
 class Settling(Enum):
-    """How a pass makes sure that each later write changes a file's stamp.
+    """How a pass makes sure that each write that it does not read changes a file's stamp."""
 
-    A write to a dirty page of a shared mapping sets no timestamp. Writeback protects the page again.
-    """
-
-    SYNC = auto()
-    """It syncs the file system first."""
-    WRITE_BACK = auto()
-    """It writes back each file that it reads, unless that has just changed. No other data is flushed."""
+    BARRIER = auto()
+    """It waits for the pending writes of each file that it reads, unless that has just changed."""
     EXCLUSIVE = auto()
     """No application writes to the tree."""
 
@@ -87,13 +81,14 @@ class Sender:
         root: int,
         output: Operations,
         index: Index | None = None,
-        settling: Settling = Settling.SYNC,
+        settling: Settling = Settling.BARRIER,
         *,
         sends_renames: bool = False,
     ) -> None:
         self._top = _Directory(root, TOP, b"", b"")
         self._output, self._index, self._watch = output, index or Index(), Stopwatch()
         self._settling, self._sends_renames = settling, sends_renames
+        self._writes, self._is_final = PendingWrites(root), False
         self._open: list[_Directory] = []
         self._entered = 0
         """How many of the open directories the target has entered."""
@@ -130,6 +125,7 @@ class Sender:
 
     def walk(self, *, is_final: bool = False) -> tuple[bytes, wire.Scanned]:
         """Sends only the changes of a pass; returns the digest and the size of the tree. Raises as ``run_pass``."""
+        self._is_final = is_final
         self._settled_before_ns = 0 if is_final else self._settle()
         self._tree, self._scanned, self._is_all_settled = xxh3_128(), wire.Scanned(0, 0), True
         self._index.begin_pass()
@@ -152,18 +148,27 @@ class Sender:
 
     def _settle(self) -> float:
         """The time before which a change time proves that all later writes will change it."""
-        root = self._top.descriptor
         if self._settling is Settling.EXCLUSIVE:
             return math.inf
-        if not tracks_mapped_writes(root):
-            return 0
-        before = int((now() - SETTLE_SECONDS) * 1e9)
-        if self._settling is Settling.SYNC:
-            sync_filesystem(f"/proc/self/fd/{root}")
-        return before
+        self._writes.begin_pass()
+        return (
+            int((now() - SETTLE_SECONDS) * 1e9) if tracks_mapped_writes(self._top.descriptor) else 0
+        )
 
     def _note_settled(self, status: os.stat_result) -> bool:
         is_settled = status.st_ctime_ns < self._settled_before_ns
+        self._is_all_settled &= is_settled
+        return is_settled
+
+    def _wait_for_writes(
+        self, file: int, name: bytes, status: os.stat_result, *, is_quiet: bool
+    ) -> bool:
+        """Precedes the read of a regular file; returns whether that is settled."""
+        if self._is_final:
+            self._writes.drain_rings(file, name, status)
+            return False
+        self._writes.find_writers()  # for the final pass too, which has no time for that
+        is_settled = is_quiet and self._writes.settle(file, name, status)
         self._is_all_settled &= is_settled
         return is_settled
 
@@ -310,8 +315,8 @@ class Sender:
                 number, summary = self._special(parent, name, held, status, old)
             else:
                 with closing_fd(inodes.reopen(held)) as file:
-                    if is_settled and self._settling is Settling.WRITE_BACK:
-                        write_back(file)
+                    if self._settling is Settling.BARRIER:
+                        is_settled = self._wait_for_writes(file, name, status, is_quiet=is_settled)
                     send = self._small if status.st_size <= BLOCK_BYTES else self._large
                     number, summary = send(parent, name, file, status, old)
         return Entry(name, number, stamp, is_settled, summary)

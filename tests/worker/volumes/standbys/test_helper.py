@@ -406,7 +406,7 @@ def test_a_write_to_one_volume_while_the_next_is_read_needs_a_freeze(pair, settl
         (path / "file").write_text("one")
     settle()
     steps = iter([lambda: None, lambda: overwrite(pair.db / "file", b"two")])
-    monkeypatch.setattr(sender, "write_back", lambda _: next(steps)())
+    monkeypatch.setattr(sender.PendingWrites, "settle", lambda *_: next(steps)() or True)
     with pair.connected() as source:
         assert not source.copy()
 

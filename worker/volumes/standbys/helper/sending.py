@@ -14,7 +14,7 @@ from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer
 from worker.volumes.standbys.helper.trees import open_indexes
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.sender import Sender, Settling
+from worker.volumes.transfer.sender import Sender
 from worker.volumes.transfer.space import SpaceGuard
 
 _PIECE_BYTES: Final = 256 * 1024
@@ -32,13 +32,7 @@ class SyncSender:
         self._space = SpaceGuard(self._open(scratch))
         self._output = CompressingOutput(target.write)
         self._senders = {
-            name: Sender(
-                self._open(paths[name]),
-                self._output,
-                index,
-                Settling.WRITE_BACK,
-                sends_renames=True,
-            )
+            name: Sender(self._open(paths[name]), self._output, index, sends_renames=True)
             for name, index in self._indexes.items()
         }
         self._digests: dict[str, bytes] = {}

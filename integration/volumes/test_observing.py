@@ -1,0 +1,371 @@
+"""Standbys, moves and backups only observe: on real file systems, they hide no write error and miss no write."""
+
+import ctypes
+import errno
+import mmap
+import os
+import shutil
+import socket
+import struct
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections import deque
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from cli.lab.programs import run
+from common.system.descriptors import closing_fd
+from integration.support import kinds_of_writes
+from integration.support.host import wait_for
+from integration.support.kinds_of_writes import SIZE
+from worker.kernel.fs.file_ranges import punch_hole
+from worker.kernel.fs.paths import sync_filesystem
+from worker.volumes import change_times
+from worker.volumes.transfer import main, messages, receiver, sender
+
+OLD, NEW = b"o" * SIZE, b"n" * SIZE
+DISKS = {
+    "ext4": (48, "mkfs.ext4", "-b4096", "-Elazy_itable_init=0,lazy_journal_init=0"),
+    "xfs": (300, "mkfs.xfs"),
+    "xfs-without-reflink": (300, "mkfs.xfs", "-mreflink=0"),
+    "btrfs": (128, "mkfs.btrfs"),
+}
+"""The size in MiB, and the command."""
+BLOCKED_SECONDS = 0.25
+"""A pass that takes longer is assumed to wait for the write. If it does not, the test only proves less."""
+CLOCK_REALTIME_COARSE = 5
+IN_CHANGES = 0x3CE
+"""The inotify events for everything but reads."""
+
+
+@pytest.fixture(
+    scope="module",
+    params=[
+        "ext4",
+        "xfs",
+        pytest.param("xfs-without-reflink", marks=pytest.mark.exhaustive),
+        pytest.param("btrfs", marks=pytest.mark.exhaustive),
+    ],
+)
+def disk(request, tmp_path_factory):
+    """A thinly provisioned disk: an image in a pool of its own."""
+    megabytes, mkfs, *options = DISKS[request.param]
+    if not shutil.which(mkfs):
+        pytest.skip(f"{mkfs} is not installed")
+    pool, path = tmp_path_factory.mktemp("pool"), tmp_path_factory.mktemp("disk")
+    with ExitStack() as cleanup:
+        run("mount", "-t", "tmpfs", "-o", f"size={megabytes + 1}m", "pool", pool)
+        cleanup.callback(run, "umount", "-l", pool)
+        with (pool / "image").open("wb") as image:
+            image.truncate(megabytes * 1024**2)
+            run(mkfs, "-q", *options, image.name)
+            os.posix_fallocate(image.fileno(), 0, megabytes * 1024**2)
+        run("mount", "-o", "loop", pool / "image", path)
+        cleanup.callback(run, "umount", "-l", path)
+        yield SimpleNamespace(kind=request.param, path=path, pool=pool)
+
+
+@pytest.fixture
+def volume(disk):
+    parent = Path(tempfile.mkdtemp(dir=disk.path))
+    (parent / "_data").mkdir()
+    store(parent / "_data/table", OLD)
+    yield parent / "_data"
+    shutil.rmtree(parent)
+
+
+def store(path, data):
+    """Leaves it on the disk, and not in the page cache."""
+    with path.open("wb", buffering=0) as file:
+        file.write(data)
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def await_tick():
+    moment = time.time()
+    wait_for("a clock tick", lambda: time.clock_gettime(CLOCK_REALTIME_COARSE) > moment)
+
+
+class Transfer:
+    """The sender of standbys and moves."""
+
+    def __init__(self, volume, target, cleanup):
+        self._target, self._queue, self.on_send = target, deque(), lambda _: None
+        source, copy = (
+            cleanup.enter_context(closing_fd(os.open(path, os.O_RDONLY)))
+            for path in (volume, target)
+        )
+        self.sender = sender.Sender(source, SimpleNamespace(send=self._send, flush=lambda: None))
+        self._receiver = receiver.Receiver(copy, iter(self._queue.popleft, None), lambda _: None)
+
+    def _send(self, operation, _payload_bytes=0):
+        self._queue.append(operation)
+        self.on_send(operation)
+
+    def copy(self, *, is_final=False):
+        await_tick()
+        self.sender.run_pass(is_final=is_final)
+        self._receiver.run_pass()
+        return {path.name: path.read_bytes() for path in self._target.iterdir()}
+
+    def would_read(self):
+        return not self.sender.is_unchanged()
+
+
+class Backup:
+    """Like restic, it takes a file from the previous snapshot if its change time is the same."""
+
+    def __init__(self, volume):
+        self._volume, self._settled_ns, self._times, self._files = volume, 0, {}, {}
+
+    def copy(self):
+        if self.would_read():
+            self._times = {}
+        self._settled_ns = change_times.settle(str(self._volume), self._settled_ns)
+        for path in self._volume.iterdir():
+            if self._times.get(path) != (changed_ns := path.stat().st_ctime_ns):
+                self._times[path], self._files[path.name] = changed_ns, path.read_bytes()
+        return self._files
+
+    def would_read(self):
+        if self._times:
+            assert change_times.touch_suspects(str(self._volume), self._settled_ns)
+        return any(path.stat().st_ctime_ns != known for path, known in self._times.items())
+
+
+@pytest.fixture
+def transfer(volume, tmp_path, monkeypatch):
+    monkeypatch.setattr(receiver, "sync_filesystem", lambda _: None)
+    monkeypatch.setattr(sender, "SETTLE_SECONDS", 0)
+    with ExitStack() as cleanup:
+        yield Transfer(volume, tmp_path, cleanup)
+
+
+@pytest.fixture(params=["transfer", "backup"])
+def observer(request, volume, transfer, monkeypatch):
+    """With a short margin, so that a write counts as slow sooner."""
+    monkeypatch.setattr(change_times, "MARGIN_NS", 10**8)
+    return transfer if request.param == "transfer" else Backup(volume)
+
+
+def await_margin():
+    moment = time.time_ns()
+    wait_for("the margin to pass", lambda: time.time_ns() > moment + change_times.MARGIN_NS)
+
+
+class Application:
+    """A process in a cgroup that holds back its I/O to the volume's disk."""
+
+    def __init__(self, kind, volume, cleanup):
+        self._table = volume / "table"
+        self._device = Path(run("findmnt", "-nvo", "SOURCE", "--target", volume).stdout.strip())
+        top = Path("/sys/fs/cgroup/blkio")
+        self._group = (top if top.exists() else top.parent) / f"swarmd-t{os.getpid()}-slow"
+        self._group.mkdir()
+        cleanup.callback(self._group.rmdir)
+        if not top.exists() and not (self._group / "io.max").exists():
+            pytest.skip("the cgroup controller io is not enabled")
+        command = [sys.executable, "-IS", kinds_of_writes.__file__, kind, volume]
+        self._process = cleanup.enter_context(
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        )
+        assert self._process.stdout.readline() == b"ready\n"
+        (self._group / "cgroup.procs").write_text(str(self._process.pid))
+        cleanup.callback(self.release)
+
+    def _limit(self, rate):
+        number = self._device.stat().st_rdev
+        device = f"{os.major(number)}:{os.minor(number)}"
+        if (self._group / "io.max").exists():
+            (self._group / "io.max").write_text(f"{device} rbps={rate} wbps={rate}")
+            return
+        for direction in ("read", "write"):
+            (self._group / f"blkio.throttle.{direction}_bps_device").write_text(f"{device} {rate}")
+
+    def start_write(self):
+        self._limit(128)
+        before = self._table.stat().st_ctime_ns
+        await_tick()
+        self._process.stdin.write(b"\n")
+        wait_for("the write to start", lambda: self._table.stat().st_ctime_ns != before)
+
+    def release(self):
+        self._limit(2**40)
+
+    def complete_write(self):
+        self.release()
+        assert self._process.stdout.readline() == b"%d\n" % SIZE
+
+
+@contextmanager
+def application(kind, volume):
+    with ExitStack() as cleanup:
+        yield Application(kind, volume, cleanup)
+
+
+def overlap(app, work):
+    """Runs ``work`` while the write is in flight, for as long as it does not wait for it."""
+    timer = threading.Timer(BLOCKED_SECONDS, app.release)
+    timer.start()
+    try:
+        return work()
+    finally:
+        timer.cancel()
+        timer.join()
+
+
+@pytest.mark.parametrize("kind", ["buffered", "direct", "aio", "io_uring", "io_uring-registered"])
+def test_a_write_that_was_in_flight_during_a_pass_is_in_the_next(volume, observer, kind):
+    if kind == "buffered":  # into a hole, which a pass skips without reading
+        store(volume.parent / "source", NEW)
+        os.truncate(volume / "table", 0)
+        os.truncate(volume / "table", SIZE)
+    with application(kind, volume) as app:
+        app.start_write()
+        await_margin()
+        overlap(app, observer.copy)
+        app.complete_write()
+        assert observer.copy() == {"table": NEW}
+
+
+def test_a_write_to_a_dirty_page_of_a_mapping_is_in_the_next_pass(volume, observer):
+    with (volume / "table").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapping:
+        mapping[:] = b"x" * SIZE
+        await_margin()
+        observer.copy()
+        mapping[:] = NEW
+        assert observer.copy() == {"table": NEW}
+
+
+def test_io_uring_cannot_pin_a_mapping_to_write_to_it_unnoticed(volume):
+    ring = kinds_of_writes.Ring()
+    with (
+        closing_fd(ring.descriptor),
+        (volume / "table").open("r+b") as file,
+        mmap.mmap(file.fileno(), 0) as mapping,
+    ):
+        buffer = struct.pack("PN", kinds_of_writes.address_of(mapping), 4096)
+        with pytest.raises(OSError, match=r"Bad address|not supported"):
+            ring.register(kinds_of_writes.REGISTER_BUFFERS, buffer)
+
+
+def test_a_final_pass_has_no_linked_request_without_the_one_before(
+    disk, volume, transfer, monkeypatch
+):
+    """A freeze does not stop such a chain, so an application that only waits stands for a frozen one."""
+    if disk.kind == "xfs-without-reflink":
+        pytest.skip("it has no barrier for direct writes")
+    monkeypatch.setattr(sender, "SETTLE_SECONDS", 3600)
+    store(volume / "wal", OLD)
+    with application("io_uring-linked", volume) as app:
+        transfer.copy()
+        app.start_write()
+        (volume / "u").touch()  # between the two files
+
+        def complete_chain(operation):
+            if isinstance(operation, messages.SmallFile):
+                app.complete_write()
+
+        transfer.on_send = complete_chain
+        copy = overlap(app, lambda: transfer.copy(is_final=True))
+    assert {name: set(data) for name, data in copy.items()} == {
+        "table": set(b"n"),
+        "u": set(),
+        "wal": set(b"n"),
+    }
+
+
+@pytest.mark.parametrize("size", [100, SIZE])
+def test_an_idle_direct_file_is_left_unchanged_and_read_once(disk, volume, observer, size):
+    os.truncate(table := volume / "table", size)
+    with application("direct", volume):
+        before = table.stat()
+        await_margin()
+        assert observer.copy() == {"table": OLD[:size]}
+        assert table.stat().st_mtime_ns == before.st_mtime_ns
+        if disk.kind == "xfs-without-reflink":
+            assert observer.would_read()
+        else:
+            assert not observer.would_read()
+            assert table.stat().st_ctime_ns == before.st_ctime_ns
+    assert list(volume.parent.iterdir()) == [volume]
+
+
+def test_a_watcher_of_buffered_files_sees_only_reads(volume, observer):
+    libc = ctypes.CDLL(None)
+    with (volume / "table").open("ab"), closing_fd(libc.inotify_init1(os.O_NONBLOCK)) as events:
+        assert libc.inotify_add_watch(events, bytes(volume), IN_CHANGES) > 0
+        await_margin()
+        observer.copy()
+        with pytest.raises(BlockingIOError):
+            os.read(events, 4096)
+
+
+@contextmanager
+def failing_writes(disk, data):
+    """The blocks that have this data are not in the pool, and the pool is full."""
+    with (disk.pool / "image").open("r+b") as image:
+        with mmap.mmap(image.fileno(), 0) as content:
+            start = content.find(data)
+        assert start > 0
+        punch_hole(image.fileno(), start, len(data))
+        with (disk.pool / "filler").open("wb", buffering=0) as filler, suppress(OSError):
+            while True:
+                filler.write(bytes(SIZE))
+        try:
+            yield
+        finally:
+            (disk.pool / "filler").unlink()
+            os.posix_fallocate(image.fileno(), start, len(data))
+
+
+def test_a_write_error_reaches_an_application_that_opens_the_file_later(disk, volume, observer):
+    """PostgreSQL's checkpointer does so. The copy has what the application reads, although the disk does not."""
+    if disk.kind == "btrfs":
+        pytest.skip("Btrfs does not overwrite blocks")
+    store(table := volume / "table", old := os.urandom(65536))
+    with failing_writes(disk, old):
+        with table.open("r+b") as file:
+            file.write(NEW[:65536])
+        await_margin()
+        assert observer.copy() == {"table": NEW[:65536]}
+        assert observer.copy() == {"table": NEW[:65536]}
+    with table.open("rb") as file, pytest.raises(OSError, match="Errno") as by_file:
+        os.fsync(file.fileno())
+    with pytest.raises(OSError, match="Errno") as by_file_system:
+        sync_filesystem(str(volume))
+    assert {by_file.value.errno, by_file_system.value.errno} <= {errno.EIO, errno.ENOSPC}
+
+
+@pytest.mark.parametrize("disk", ["ext4"], indirect=True)
+def test_the_helper_process_may_see_the_direct_writes_of_others(volume, tmp_path, monkeypatch):
+    """It has dropped most capabilities."""
+    monkeypatch.setattr(receiver, "sync_filesystem", lambda _: None)
+    ours, theirs = socket.socketpair()
+    with (
+        application("aio", volume) as app,
+        closing_fd(os.open(tmp_path, os.O_RDONLY)) as target,
+        subprocess.Popen([sys.executable, main.__file__, "send", volume], stdin=theirs),
+        ours,
+    ):
+        theirs.close()
+        receiving = receiver.Receiver(target, messages.operations(ours), lambda _: None)
+
+        def copy():
+            ours.sendall(messages.COPY)
+            receiving.run_pass()
+
+        copy()
+        app.start_write()
+        await_margin()
+        overlap(app, copy)
+        app.complete_write()
+        copy()
+    assert (tmp_path / "table").read_bytes() == NEW

@@ -1,0 +1,120 @@
+"""Write barriers for the files of other processes: waits for writes in flight, and consumes no write error.
+
+Linux sets a file's change time when a write starts. After a barrier, the writes that have set it are complete and
+every later write sets it again. worker/volumes/transfer/README.md says why these calls are used, and not others.
+"""
+
+import errno
+import fcntl
+import os
+import struct
+from contextlib import suppress
+from typing import Final
+
+from common.system.descriptors import closing_fd
+from worker.kernel.fs.direct_files import DirectFiles, find_direct_files
+from worker.kernel.fs.filesystems import BTRFS, EXT4, XFS, magic_of
+
+_FS_IOC_FIEMAP: Final = 0xC020660B
+_FIEMAP_FLAG_SYNC: Final = 1
+_COUNT_FIRST_EXTENT: Final = struct.pack("QQIIII", 0, 1, _FIEMAP_FLAG_SYNC, 0, 0, 0)
+_EXT4_IOC_MOVE_EXT: Final = 0xC028660F
+_MOVE_EXTENT: Final = struct.Struct("IIQQQQ")
+"""Reserved, donor, start, donor's start, length, moved length."""
+_FIDEDUPERANGE: Final = 0xC0189436
+_DEDUPE_RANGE: Final = struct.Struct("QQHHIqQQiI")
+"""Start, length, number of destinations, 2 reserved; destination, its start, shared bytes, status, reserved."""
+_DEDUPE_STATUS: Final = 8
+_COMPARED_BYTES_MAX: Final = 64 * 1024
+"""A multiple of every block size."""
+
+
+class PendingWrites:
+    """The barriers for the regular files below a directory. Its parent gets unlinked scratch files. All calls block."""
+
+    def __init__(self, root: int) -> None:
+        self._root = root
+        self._direct: DirectFiles | None = None
+        self._magics: dict[int, int] = {}
+
+    def begin_pass(self) -> None:
+        """Makes ``settle`` valid for the files that were last changed before now."""
+        self._direct = None
+
+    def find_writers(self) -> DirectFiles:
+        """Reads /proc, once in a pass."""
+        if self._direct is None:
+            self._direct = find_direct_files()
+        return self._direct
+
+    def settle(self, file: int, name: bytes, status: os.stat_result) -> bool:
+        """Waits for the writes that began before ``status``; returns False if it cannot.
+
+        Raises:
+            OSError: /proc cannot be read.
+        """
+        is_direct = self.find_writers().includes(name, status)
+        try:
+            if is_direct and not self._wait_for_direct(file, status):
+                return False
+            self._wait_for_buffered(file, status)
+            # Writeback write-protects the pages of shared mappings. Unlike fsync and sync_file_range, this call
+            # leaves an error to the application's next fsync.
+            fcntl.ioctl(file, _FS_IOC_FIEMAP, _COUNT_FIRST_EXTENT)
+        except OSError:  # a failing or full disk is no reason to stop copying it
+            return False
+        return True
+
+    def drain_rings(self, file: int, name: bytes, status: os.stat_result) -> None:
+        """Waits for io_uring's direct writes during a freeze, in which each may still start a linked request."""
+        direct = self._direct
+        if direct is not None and direct.has_rings and direct.includes(name, status):
+            with suppress(OSError):  # this file system has no barrier
+                self._wait_for_direct(file, status)
+
+    def _magic(self, file: int, status: os.stat_result) -> int:
+        if status.st_dev not in self._magics:
+            self._magics[status.st_dev] = magic_of(file)
+        return self._magics[status.st_dev]
+
+    def _wait_for_buffered(self, file: int, status: os.stat_result) -> None:
+        """Takes the inode's lock, which a buffered write holds. XFS takes it to read, and the others to seek."""
+        if self._magic(file, status) == XFS:
+            os.pread(file, 1, status.st_size)
+            return
+        try:
+            os.lseek(file, 0, os.SEEK_DATA)
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+
+    def _wait_for_direct(self, file: int, status: os.stat_result) -> bool:
+        """No system call only waits for direct I/O. These two do so first, and are then given nothing to do."""
+        if not status.st_size:  # a write changes the size when it completes
+            return True
+        magic = self._magic(file, status)
+        if magic not in (EXT4, XFS, BTRFS):
+            return False
+        with closing_fd(os.open("..", os.O_TMPFILE | os.O_RDWR, 0o600, dir_fd=self._root)) as other:
+            if magic == EXT4:
+                return os.fstat(other).st_dev == status.st_dev and _move_no_extents(file, other)
+            return _compare_with_noise(file, other, min(status.st_size, _COMPARED_BYTES_MAX))
+
+
+def _move_no_extents(file: int, donor: int) -> bool:
+    """ext4 rejects the length 0 after it has waited. It would reject an empty donor before."""
+    os.ftruncate(donor, 1)
+    with closing_fd(os.open(f"/proc/self/fd/{file}", os.O_RDWR | os.O_NONBLOCK)) as writable:
+        try:
+            fcntl.ioctl(writable, _EXT4_IOC_MOVE_EXT, _MOVE_EXTENT.pack(0, donor, 0, 0, 0, 0))
+        except OSError as error:
+            return error.errno == errno.EINVAL
+    return True
+
+
+def _compare_with_noise(file: int, other: int, length: int) -> bool:
+    """Deduplication waits, and then finds that the data differs. A negative status is an error number."""
+    os.write(other, os.urandom(length))
+    request = _DEDUPE_RANGE.pack(0, length, 1, 0, 0, other, 0, 0, 0, 0)
+    status: int = _DEDUPE_RANGE.unpack(fcntl.ioctl(file, _FIDEDUPERANGE, request))[_DEDUPE_STATUS]
+    return status >= 0
