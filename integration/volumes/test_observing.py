@@ -223,10 +223,10 @@ def overlap(app, work):
 
 @pytest.mark.parametrize("kind", ["buffered", "direct", "aio", "io_uring", "io_uring-registered"])
 def test_a_write_that_was_in_flight_during_a_pass_is_in_the_next(volume, observer, kind):
-    if kind == "buffered":  # into a hole, which a pass skips without reading
+    if kind == "buffered":  # into preallocated space, which a pass skips without reading
         store(volume.parent / "source", NEW)
-        os.truncate(volume / "table", 0)
-        os.truncate(volume / "table", SIZE)
+        with (volume / "table").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, SIZE)
     with application(kind, volume) as app:
         app.start_write()
         await_margin()
