@@ -67,7 +67,9 @@ def main() -> int:
     role, scratch = sys.argv[1:]
     work = {"send": _send, "receive": _receive, "replay": _replay}[role]
     with os.fdopen(CONTROL, "rb", closefd=False) as control:
-        return run_helper(partial(work, map(json.loads, control), Path(scratch)))
+        return run_helper(
+            partial(work, map(json.loads, control), Path(scratch)), is_source=role == "send"
+        )
 
 
 if __name__ == "__main__":
