@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from common.labels.rollback import Rollback, WarnsOfRemoval
+from common.labels.rollback import Rollback
 from common.labels.table import LABELS, Label, Target
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/reference/labels.md"
@@ -41,8 +41,6 @@ def _cells(label: Label, target: Target) -> dict[str, str]:
 
 
 def _rollback(label: Label) -> str:
-    if isinstance(label.rollback, WarnsOfRemoval):
-        return "warns if removed"
     return "" if label.rollback is Rollback.RESTORED else label.rollback.value
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from common.labels import needs, values
 from common.labels.needs import Condition, Requirement, When
 from common.labels.permissions import Allowed, LabelPermission, Needs
-from common.labels.rollback import Rollback, RollbackRule, WarnsOfRemoval
+from common.labels.rollback import Rollback
 from common.labels.values import ValueType, one_of, or_off, structured
 from common.privileges import Privilege
 
@@ -56,7 +56,7 @@ class Label(NamedTuple):
     """The section of docs/ that has the details."""
     needs: tuple[Requirement, ...] = ()
     """What a service must have for it, in the order of the checks."""
-    rollback: RollbackRule = Rollback.RESTORED
+    rollback: Rollback = Rollback.RESTORED
 
     def value_in(self, labels: Mapping[str, str]) -> Any:  # noqa: ANN401 - as its type parses it
         """None without a valid value: release 0.1.0 stored labels unchecked."""
@@ -151,6 +151,7 @@ DISCONNECT_STOP_AFTER: Final = Label(
     flag="disconnect-stop-after",
     manual="guides/nodes.md#never-two-copies",
     needs=(Requirement(Condition.SHORT_STOP, "a service with {label} must stop within 1h"),),
+    rollback=Rollback.SETTING,
 )
 DISCONNECT_REPLACE: Final = Label(
     "swarmd.disconnect.replace",
@@ -191,7 +192,9 @@ ROUTE: Final = Label(
 )
 
 
-def _route_option(option: str, syntax: str, description: str, default: str) -> Label:
+def _route_option(
+    option: str, syntax: str, description: str, default: str, rollback: Rollback = Rollback.RESTORED
+) -> Label:
     """An option of all routes of a service, or with the suffix ``.HOST[/PATH]`` of one."""
     name, manual = f"{ROUTE.name}.{option}", "guides/routes.md#options"
     route = Requirement(Condition.ROUTE, "{label}: " + needs.NO_ROUTE_FOR_OPTION)
@@ -204,6 +207,7 @@ def _route_option(option: str, syntax: str, description: str, default: str) -> L
         default,
         manual=manual,
         needs=(route,),
+        rollback=rollback,
     )
 
 
@@ -218,15 +222,24 @@ ROUTE_BASIC_AUTH: Final = _route_option(
     "name of a secret, or `none`",
     "ask for a password; the service's secret has lines of `USER:PASSWORD`",
     "none",
+    Rollback.SETTING,
 )
 ROUTE_ALLOW: Final = _route_option(
-    "allow", "list of addresses and subnets, or `all`", "serve only these clients", "all"
+    "allow",
+    "list of addresses and subnets, or `all`",
+    "serve only these clients",
+    "all",
+    Rollback.SETTING,
 )
 ROUTE_STICKY: Final = _route_option(
     "sticky", "boolean", "keep each browser on one task, with a cookie", "false"
 )
 ROUTE_MAINTENANCE: Final = _route_option(
-    "maintenance", "boolean or text", "answer with 503 and a maintenance page", "false"
+    "maintenance",
+    "boolean or text",
+    "answer with 503 and a maintenance page",
+    "false",
+    Rollback.SETTING,
 )
 
 # ------------------------------------------------------------------------------------------ rollouts
@@ -301,8 +314,7 @@ MAX_ERROR_RATE: Final = Label(
     flag="max-error-rate",
     manual="guides/error-rates.md",
     needs=(needs.REQUESTS, needs.ROUTE),
-    # Or the rollback of the first update with a limit would leave the next update unjudged.
-    rollback=Rollback.KEPT_IF_MISSING,
+    rollback=Rollback.SETTING,
 )
 PROMOTE_IDLE: Final = Label(
     "swarmd.update.promote-idle",
@@ -544,7 +556,7 @@ VOLUME_STANDBY: Final = Label(
             f"{VOLUME_PIN.name}=false, and those of global services get no standby",
         ),
     ),
-    rollback=WarnsOfRemoval("standby"),
+    rollback=Rollback.SETTING,
 )
 VOLUME_FAILOVER_MAX_LOSS: Final = Label(
     "swarmd.volume.failover-max-loss",
@@ -565,7 +577,7 @@ VOLUME_FAILOVER_MAX_LOSS: Final = Label(
             Condition.LABEL, DISCONNECT_STOP_AFTER, "30s", "the old task must be certain to stop"
         ),
     ),
-    rollback=WarnsOfRemoval("failover"),
+    rollback=Rollback.SETTING,
 )
 VOLUME_KEEP_ANONYMOUS: Final = Label(
     "swarmd.volume.keep-anonymous",

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
+from common.labels.rollback import Rollback
 from common.labels.table import LABELS, PORT, PREFIX, ROUTE, Label, Target
 
 _BY_TARGET: Final = {
@@ -29,6 +30,17 @@ def service_rows(labels: Mapping[str, str]) -> dict[str, Label]:
     """The row of each known label of a service."""
     rows = ((name, find_label(name, Target.SERVICE)) for name in labels)
     return {name: row for name, row in rows if row is not None}
+
+
+def is_setting(name: str) -> bool:
+    """Whether a label of a service outlives its releases."""
+    row = find_label(name, Target.SERVICE)
+    return row is not None and row.rollback is Rollback.SETTING
+
+
+def settings_in(labels: Mapping[str, str]) -> dict[str, str]:
+    """The labels of a service that are settings."""
+    return {name: text for name, text in labels.items() if is_setting(name)}
 
 
 def row_name(name: str) -> str:

@@ -281,3 +281,5 @@ class Service(Stored):
     """In a stack: when a client last sent its spec, changed or not; 0.0 if that was part of a release."""
     scaling: Scaling | None = field(default=None, metadata=NOT_IN_JSON)
     """Written by ``manager.autoscaling.transitions``."""
+    file_settings: tuple[str, ...] | None = field(default=None, metadata=NOT_IN_JSON)
+    """The settings that the files of its last deploy had, by label. Read it through ``file_settings_of``."""

@@ -43,6 +43,8 @@ class Member:
     volume_guard: VolumeGuard | None = None
     image_name: str = ""
     """The image of its spec, without a digest if it has a tag."""
+    file_settings: tuple[str, ...] | None = None
+    """As ``Service.file_settings``; saved with the spec, but not by release 0.3.0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,6 +3,7 @@
 import ipaddress
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any, Final
@@ -184,6 +185,24 @@ def subnets(text: str) -> tuple[str, ...]:
                 f"invalid address {word[:_QUOTED_MAX]!r}: use 192.0.2.7, 10.0.0.0/8 or 2001:db8::/32"
             ) from None
     return tuple(dict.fromkeys(found))
+
+
+def option_of(label: str) -> tuple[str, str]:
+    """A label's name without its route, and the name of that route; "" if it is for all routes, or no option."""
+    if not label.startswith(f"{LABEL}."):
+        return label, ""
+    option, _, name = label.removeprefix(f"{LABEL}.").partition(".")
+    with suppress(ValueError):  # release 0.1.0 stored labels unchecked
+        name = name and "".join(parse_name(name))
+    return f"{LABEL}.{option}", name
+
+
+def is_closing(label: str, text: str) -> bool:
+    """Whether a value of ``allow``, ``basic-auth`` or ``maintenance`` is valid and keeps any client out."""
+    try:
+        return any(_fields(option_of(label)[0], text.strip()).values())
+    except ValueError:
+        return False
 
 
 def _affected(routes: Mapping[str, Route], name: str) -> list[str]:

@@ -137,7 +137,7 @@ class Networks:
 
     async def create(self, request: web.Request) -> web.Response:
         """``POST /networks/create``."""
-        wire, warning = await parse_body(request, _request_and_warning)
+        wire, warning = await parse_body(request, request_and_warning)
         if not wire.is_of_the_cluster and not (caller := caller_of(request)).is_admin:
             raise needs_admin(caller, "a network of a single node")
         self._check_name(request, wire.name)
@@ -288,7 +288,7 @@ class Networks:
         return bool(self._engine.own_networks.containers_on(shown["Id"]))
 
 
-def _request_and_warning(raw: object) -> tuple[WireNetwork, str]:
+def request_and_warning(raw: object) -> tuple[WireNetwork, str]:
     """The request, and a warning that names its settings without effect."""
     wire = parse_network(raw)
     driver = wire.driver or BRIDGE_DRIVER

@@ -12,12 +12,18 @@ from common.errors import ConflictError, InvalidInputError
 from common.features import JOBS, ROLLOUTS, is_enabled
 from common.labels.needs import Stage
 from common.labels.table import UPDATE_ACTION
+from common.labels.validation import settings_in
 from common.labels.values import Action, parse_action
 from common.model.node import node_name
 from common.model.service import Service, ServiceSpec
 from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_job_mode, kind_of, pending_run
-from common.services.revisions import current_revision, last_good_revision
+from common.services.revisions import (
+    current_revision,
+    last_good_revision,
+    revision_numbered,
+    spec_of,
+)
 from common.system.clock import Clock
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
@@ -27,9 +33,12 @@ from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.version_check import update_in_sequence
 from manager.orchestrator import transitions
 from manager.orchestrator.label_needs import check_needs
+from manager.orchestrator.label_rollback import restored
+from manager.orchestrator.label_settings import undo_warnings
 from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, difference
 from manager.services.rebalance.planner import Move, plan
+from manager.services.setting_warnings import ineffective_warnings
 from manager.store.changes import Change, Update
 from manager.store.state import State
 
@@ -135,8 +144,9 @@ def acted(state: State, service: Service, action: Action, now: float) -> tuple[S
             return transitions.restarted(service, tasks, now), []
         case _:
             after = transitions.rolled_back(service, tasks, now, to=action.revision)
-            check_service(state, after.spec, own_id=service.id)
-            return after, list(_rollback_warnings(service, after))
+            check_service(state, after.spec, own_id=service.id, kept=settings_in(after.spec.labels))
+            ineffective = ineffective_warnings(state.cluster(), after.spec)
+            return after, [*_rollback_warnings(service, after), *ineffective]
 
 
 def _rollback_warnings(before: Service, after: Service) -> Iterator[str]:
@@ -148,6 +158,12 @@ def _rollback_warnings(before: Service, after: Service) -> Iterator[str]:
             f"`swarmctl service rollback --to {good.number} {after.spec.name}`"
         )
     yield from suspension_warnings(after.spec)
+    target = revision_numbered(before, current_revision(after).restores)
+    is_new = number != current_revision(before).number
+    earlier = spec_of(before, target) if is_new and target else before.undo_spec or before.spec
+    merged = restored(earlier, before.spec)
+    is_undone = merged.spec.labels != after.spec.labels
+    yield from undo_warnings(before.spec, after.spec) if is_undone else merged.warnings
 
 
 def changes_of(state: State, before: Service, after: Service, now: float) -> list[Change]:

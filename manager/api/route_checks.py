@@ -1,10 +1,11 @@
 """Checks the routes of a service against the rest of the swarm, and warns of what would fail requests."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
+from common.labels.table import ROUTE_BASIC_AUTH
 from common.model.endpoint import Protocol, PublishMode
 from common.model.policies import UpdateOrder
 from common.model.service import Replicated, Service, ServiceSpec
@@ -12,7 +13,7 @@ from common.routes.labels import LABEL, Route, known_routes, plain_routes
 from common.services.scaling import awake_replicas, sleep_after_seconds
 from manager.allocator.published_ports import requested_ports
 from manager.orchestrator.tasks import update_order
-from manager.routes.basic_auth import users_of
+from manager.routes.basic_auth import routes_without_secret, users_of
 from manager.routes.claims import conflict_text, rival_of
 from manager.routes.routers import PORTS, publish_mode, routing_of
 from manager.store.state import State
@@ -22,8 +23,10 @@ HOST_SERVICES_MAX: Final = 50
 """The services that can share one host name."""
 
 
-def check_routes(state: State, spec: ServiceSpec, before: Service | None) -> None:
-    """Checks the spec of a new service, or the next spec of ``before``.
+def check_routes(
+    state: State, spec: ServiceSpec, before: Service | None, kept: Collection[str]
+) -> None:
+    """Checks the spec of a new service, or the next spec of ``before``, which has ``kept`` these settings.
 
     Raises:
         InvalidInputError: a route is taken or cannot work, or the service would take the routers' ports.
@@ -34,10 +37,18 @@ def check_routes(state: State, spec: ServiceSpec, before: Service | None) -> Non
     added = [route for route in routes if route.name not in had]
     if added and state.route_count() + len(added) > SWARM_ROUTES_MAX:
         raise InvalidInputError(f"a swarm can have at most {SWARM_ROUTES_MAX} routes")
+    closed = _closed_routes(spec, before, kept)
     for route in routes:
         _check_claim(state, spec, route)
-        if route.secret:
+        if route.secret and route not in closed:
             users_of(state, spec, route)
+
+
+def _closed_routes(spec: ServiceSpec, before: Service | None, kept: Collection[str]) -> list[Route]:
+    """Those that may lack their secret: their setting is kept, or they lacked it before."""
+    secrets = {spec.labels[one].strip() for one in kept if one.startswith(ROUTE_BASIC_AUTH.name)}
+    secrets.update(one.secret for one in (routes_without_secret(before.spec) if before else ()))
+    return [one for one in routes_without_secret(spec) if one.secret in secrets]
 
 
 def _check_claim(state: State, spec: ServiceSpec, route: Route) -> None:

@@ -1,6 +1,6 @@
 """Checks a service's spec against the rest of the swarm: ports, routes, leases, dependencies, secrets and configs."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from common.error_codes import ErrorCode
@@ -12,7 +12,7 @@ from common.model.service import Service, ServiceSpec
 from common.services.depends_on import known_dependencies
 from common.services.disconnect import STOP_AFTER_LABEL, stop_after_seconds
 from common.services.scaling import autoscale_of, awake_replicas
-from common.services.standby_labels import failover_seconds, max_loss_seconds, standby_seconds
+from common.services.standby_labels import max_loss_seconds, standby_seconds
 from common.text.spans import exact_span
 from common.text.wording import autoscaler_overrides
 from manager.allocator.published_ports import port_conflict, requested_ports
@@ -21,6 +21,7 @@ from manager.api.route_checks import check_routes
 from manager.orchestrator.dependencies import circle
 from manager.orchestrator.label_needs import check_needs
 from manager.orchestrator.spec_changes import Difference, difference
+from manager.services.setting_warnings import missed_loss_seconds
 from manager.store.state import State
 
 PORT_OR_DEPENDENCY = "a published port, a route or a dependency of the service"
@@ -29,8 +30,12 @@ LEASE_PERIODS_MIN = 3
 """The shortest lease in heartbeat periods, so that one late heartbeat does not end it."""
 
 
-def check_service(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
+def check_service(
+    state: State, spec: ServiceSpec, *, own_id: str = "", kept: Collection[str] = ()
+) -> None:
     """Checks the spec of a new service, or a new spec of the service ``own_id``.
+
+    A setting that it has ``kept`` is no reason to refuse it: see ``ineffective_warnings``.
 
     Raises:
         InvalidInputError: it conflicts with another service, or names something that does not exist.
@@ -38,9 +43,12 @@ def check_service(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
     """
     _check_ports(state, spec, own_id=own_id)
     check_needs(spec, Stage.WRITE, state.cluster())
-    check_routes(state, spec, state.services.get(own_id) or state.service_named(spec.name))
-    _check_lease(state, spec)
-    _check_loss(state, spec)
+    before = state.services.get(own_id) or state.service_named(spec.name)
+    check_routes(state, spec, before, kept)
+    if STOP_AFTER_LABEL not in kept:
+        _check_lease(state, spec)
+    if VOLUME_FAILOVER_MAX_LOSS.name not in kept:
+        _check_loss(state, spec, before)
     _check_dependencies(state, spec)
     check_named_exist(state, spec.task_template.container_spec)
 
@@ -93,15 +101,17 @@ def _check_lease(state: State, spec: ServiceSpec) -> None:
         )
 
 
-def _check_loss(state: State, spec: ServiceSpec) -> None:
-    """Refuses a limit that no failover could keep with the swarm's heartbeat period."""
-    interval, loss = standby_seconds(spec.labels), max_loss_seconds(spec.labels)
-    if interval is None or loss is None or (cluster := state.cluster()) is None:
-        return
-    fence = failover_seconds(cluster, spec)
-    if loss < interval + fence:
+def _check_loss(state: State, spec: ServiceSpec, before: Service | None) -> None:
+    """Refuses a limit that no failover could keep with the swarm's heartbeat period, unless the service has it."""
+    least = missed_loss_seconds(state.cluster(), spec)
+    is_known = before is not None and (least, max_loss_seconds(spec.labels)) == (
+        missed_loss_seconds(state.cluster(), before.spec),
+        max_loss_seconds(before.spec.labels),
+    )
+    if least and not is_known:
+        interval = standby_seconds(spec.labels) or 0.0
         raise InvalidInputError(
-            f"{VOLUME_FAILOVER_MAX_LOSS.name} must be at least {exact_span(interval + fence)}",
+            f"{VOLUME_FAILOVER_MAX_LOSS.name} must be at least {exact_span(least)}",
             hint=f"the standby can be {exact_span(interval)} old, and a task that is cut off is "
-            f"certain to have stopped only {exact_span(fence)} later",
+            f"certain to have stopped only {exact_span(least - interval)} later",
         )

@@ -44,7 +44,6 @@ from common.services.jobs import is_of_run, last_run
 from common.services.scaling import wanted_replicas, without_shown_count
 from common.system.clock import Clock
 from common.text.random_names import unused_name
-from common.text.wording import and_more
 from manager.allocator.service_networks import lacks_virtual_ips, uses_ingress
 from manager.api.client_store import ClientStore, state_of
 from manager.api.filters import SERVICE_FILTERS, check_service_filters, shows_service
@@ -62,25 +61,24 @@ from manager.api.rollouts import (
     revision_field,
     split_action,
 )
-from manager.api.route_checks import route_warnings
-from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service, scale_warnings
+from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.service_images import (
     ImagePinning,
     moved_tag_warnings,
     with_newest_tag,
     with_registry_facts,
 )
+from manager.api.service_updates import Source, checked, file_settings_in, updated, written_warnings
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
 from manager.api.stacks import release_id_of
 from manager.api.version_check import check_in_sequence, update_in_sequence
 from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
-from manager.orchestrator.tasks import is_allocated, satisfies_placement
+from manager.orchestrator.tasks import is_allocated
 from manager.services.stacks import releases
 from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
 from manager.store.watch import WatchLaggedError
-from manager.volumes.warnings import service_warnings
 
 ALLOCATION_WAIT_SECONDS = 1.0
 """How long a response waits for the allocation; afterwards it is sent without."""
@@ -180,6 +178,7 @@ class Services:
         await store.up_to_date()
         releases.open_release(store.state, release_id)
         service = self._new_service(store, spec, image)
+        service = replace(service, file_settings=file_settings_in(spec) or None)
         changes = [Create(object=service)]
         await update_in_sequence(
             store, lambda: releases.recorded(store.state, release_id, changes, self._clock.now())
@@ -228,10 +227,11 @@ class Services:
             warnings += moved_tag_warnings(before, store.state)
 
         def transition(state: State, service: Service) -> tuple[Service, list[str]]:
-            tasks, now = state.tasks_of_service(service.id), self._clock.now()
-            after = transitions.updated(service, spec, tasks, now, image=image, redeploys=redeploys)
-            check_service(state, after.spec, own_id=service.id)
-            return after, [*ignored, *warnings, *scale_warnings(service, after)]
+            source, now = _source_of(request), self._clock.now()
+            after, merge = updated(
+                state, service, spec, now, source=source, image=image, redeploys=redeploys
+            )
+            return after, [*ignored, *warnings, *checked(state, service, after, merge)]
 
         return await self._update(request, before, version, transition)
 
@@ -260,7 +260,8 @@ class Services:
             return releases.recorded(state, release_id, changes, now) if release_id else changes
 
         await update_in_sequence(store, decide)
-        answer["Warnings"] = [*answer["Warnings"], *await _warnings(store, before.id)]
+        warnings = [*answer["Warnings"], *await _warnings(store, before.id)]
+        answer["Warnings"] = list(dict.fromkeys(warnings))
         return json_response(answer)
 
     async def remove(self, request: web.Request) -> web.Response:
@@ -276,6 +277,13 @@ class Services:
         else:
             await store.propose(changes)
         return web.Response()
+
+
+def _source_of(request: web.Request) -> Source:
+    """A release sends the stored spec with new constraints, too, but that is no ``redeploy``."""
+    if release_id_of(request) and flag(request, "redeploy"):
+        return Source.FILES
+    return Source.FLAGS if flag(request, "changesSettings") else Source.UNKNOWN
 
 
 def _spec_and_warnings(
@@ -324,25 +332,13 @@ async def _warnings(store: ClientStore, service_id: str) -> Sequence[str]:
     service = store.state.services.get(service_id)
     if service is None:
         return ()
-    found = [*_without_nodes(store.state, service), *service_warnings(store.state, service)]
-    found += route_warnings(service)
+    found = written_warnings(store.state, service)
     if not _is_settled(store.state, service):
         await until(store, lambda state: _is_settled(state, state.services.get(service_id)))
         service = store.state.services.get(service_id)
     if service is not None and service.endpoint.err:
         return [f"service {service.spec.name} is pending: {service.endpoint.err}", *found]
     return found
-
-
-def _without_nodes(state: State, service: Service) -> Sequence[str]:
-    """Constraints stop the tasks of a global service at once, so a typo must not go unnoticed."""
-    if not isinstance(service.spec.mode, Global) or not state.tasks_of_service(service.id):
-        return ()
-    if any(satisfies_placement(service, node) for node in state.nodes.values()):
-        return ()
-    placement = service.spec.task_template.placement
-    constraints = and_more(placement.constraints if placement is not None else ())
-    return (f"no node satisfies {constraints}: all tasks of service {service.spec.name} stop",)
 
 
 def _is_settled(state: State, service: Service | None) -> bool:

@@ -1,11 +1,12 @@
 """``POST /swarmd/stacks/{name}/check``: validates the writes of a deploy without applying them.
 
 It runs the checks of the routes that create and update objects, against the state that the earlier writes would leave.
+The response also has their warnings, the settings that they keep, and the updates that they resume.
 """
 
 import asyncio
 from collections import ChainMap
-from collections.abc import AsyncIterator, Collection, Iterator
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import cache, partial
@@ -16,8 +17,7 @@ from typing_extensions import override
 
 from common.access.caller import ROOT, Caller
 from common.access.permissions import caller_of
-from common.engine_api.http import MAX_JSON_BODY_BYTES, json_response, parse_json
-from common.engine_api.network_request import parse_network
+from common.engine_api.http import MAX_JSON_BODY_BYTES, flag, json_response, parse_json
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -34,14 +34,15 @@ from common.model.secret import Secret
 from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, check_stack_name
 from common.model.task import Task, with_registry_auth
-from common.network.driver_options import ignored_options
 from common.services.jobs import slot_count
 from common.services.revisions import current_revision
+from common.services.scaling import without_shown_count
 from common.services.template import Facts, expand_spec
 from manager.api.client_store import hidden_conflict, visible_state
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
-from manager.api.networks import check_subnets
+from manager.api.networks import check_subnets, request_and_warning
+from manager.api.parse import no_effect
 from manager.api.parse.limits import values_of_update
 from manager.api.parse.network_spec import cluster_spec_of
 from manager.api.parse.raw import member
@@ -50,8 +51,11 @@ from manager.api.parse.service_spec import parse_service_spec
 from manager.api.rollouts import check_features
 from manager.api.secrets_and_configs import CONFIGS, SECRETS
 from manager.api.service_checks import check_service
+from manager.api.service_updates import Source, checked, updated
+from manager.api.stack_forecast import Effect, Forecast
+from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.spec_changes import auth_of, image_of
-from manager.orchestrator.transitions import check_same_kind, updated
+from manager.orchestrator.transitions import check_same_kind, created
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -169,27 +173,31 @@ class _DryRun:
                 admission.check_network_references(self._actual, self._caller, spec)
         return with_network_ids(self._state, spec, self._engine.own_networks.has_name)
 
-    def check(self, kind: str, spec: Any) -> None:  # noqa: ANN401 - JSON
+    def check(self, kind: str, spec: Any) -> Effect:  # noqa: ANN401 - JSON
         match kind:
             case "removal":
-                if (service := self._actual.service_named(str(spec))) is not None:
-                    self._admit(service, None)
-                self._state.removed.add(str(spec))
+                return self._removal(str(spec))
             case "network":
-                self._network(spec)
+                return self._network(spec)
             case "service":
-                self._service(spec)
+                return self._service(spec)
             case _:
                 self._payload(kind, spec)
+                return Effect()
 
-    def _network(self, raw: Any) -> None:  # noqa: ANN401 - JSON
-        wire = parse_network(raw)
+    def _removal(self, name: str) -> Effect:
+        if (service := self._actual.service_named(name)) is not None:
+            self._admit(service, None)
+        self._state.removed.add(name)
+        return Effect(before=service)
+
+    def _network(self, raw: Any) -> Effect:  # noqa: ANN401 - JSON
+        wire, warning = request_and_warning(raw)
         if self._engine.own_networks.has_name(wire.name):
             raise ConflictError(
                 f"network with name {wire.name} already exists on this node",
                 hint="remove that local network, or choose another name",
             )
-        ignored_options(wire.driver, wire.options)
         spec, actual = cluster_spec_of(wire), self._actual.network_holding_name(wire.name)
         _check_name_is_free(wire.name, self._state.network_holding_name(wire.name), actual)
         self._admit(actual, Network(id=spec.name, spec=spec))
@@ -197,6 +205,7 @@ class _DryRun:
             check_subnets(self._actual, spec)
             check_subnets(self._state, spec)
             self._state.add(Network(id=spec.name, spec=spec))
+        return Effect(warnings=[f"network {spec.name}: {warning}"] if warning else ())
 
     def _payload(self, kind: str, raw: Any) -> None:  # noqa: ANN401 - JSON
         noun = SECRETS if kind == "secret" else CONFIGS
@@ -208,7 +217,7 @@ class _DryRun:
         self._admit(before, noun.make(spec.name, spec))
         self._state.add(noun.make(spec.name, spec))
 
-    def _service(self, raw: Any) -> None:  # noqa: ANN401 - JSON
+    def _service(self, raw: Any) -> Effect:  # noqa: ANN401 - JSON
         state, stored = self._state, self._actual.service_named(str(member(raw, "Name")))
         spec = parse_service_spec(raw, stored.spec if stored else None)
         before = self._actual.service_holding_name(spec.name)
@@ -221,25 +230,31 @@ class _DryRun:
             check_same_kind(before.spec, spec)
         if UPDATE_ACTION.name in spec.labels:
             raise InvalidInputError(f"{UPDATE_ACTION.name} cannot be part of a stack")
-        spec = self._with_network_ids(spec)
-        if not self._caller.is_admin:
-            self._admit(before, _as_written(before, spec))
+        warnings = no_effect.of_service(spec, raw)
+        after, merge = _as_written(self._actual, before, self._with_network_ids(spec))
+        self._admit(before, after)
         check_features(state, spec)
-        check_service(state, spec, own_id=before.id if before else "")
+        if before is None:
+            check_service(state, after.spec)
+        else:
+            warnings += checked(state, before, after, merge)
+        labels, spec = None if merge.spec.labels == spec.labels else merge.spec.labels, after.spec
         container = spec.task_template.container_spec
         if container is not None and slot_count(spec.mode) != 0:
             expand_spec(container, Facts(service_name=spec.name, service_labels=spec.labels))
         state.add(Service(id=spec.name, spec=spec))
+        return Effect(before, after, warnings, labels)
 
 
-def _as_written(before: Service | None, spec: ServiceSpec) -> Service:
+def _as_written(state: State, before: Service | None, spec: ServiceSpec) -> tuple[Service, Merged]:
     """The service after the write, if its tag keeps its meaning and it keeps its registry credentials."""
     if before is None:
-        return Service(id=spec.name, spec=spec)
+        return created(spec.name, spec, 0.0), Merged(spec)
     template = with_registry_auth(spec.task_template, auth_of(before.spec))
+    spec = without_shown_count(replace(spec, task_template=template), before)
     has_same_image = image_of(spec) == image_of(before.spec)
     image = current_revision(before).image if has_same_image else PinnedImage()
-    return updated(before, replace(spec, task_template=template), (), 0.0, image=image)
+    return updated(state, before, spec, 0.0, source=Source.FILES, image=image, redeploys=True)
 
 
 class _ConfinedDryRun:
@@ -249,15 +264,16 @@ class _ConfinedDryRun:
         self._whole = _DryRun(actual, engine, stack, caller)
         self._visible = _DryRun(visible_state(actual, caller), engine, stack)
 
-    def check(self, kind: str, spec: Any) -> None:  # noqa: ANN401 - JSON
+    def check(self, kind: str, spec: Any) -> Effect:  # noqa: ANN401 - JSON
         try:
-            self._whole.check(kind, spec)
+            effect = self._whole.check(kind, spec)
         except _RefusedError:
             raise
         except SwarmdError as error:
             self._visible.check(kind, spec)
             raise hidden_conflict(error, f"a name, port or subnet of the {kind}") from None
         self._visible.check(kind, spec)
+        return effect
 
 
 def _check_name_is_free(
@@ -282,6 +298,7 @@ class StackCheck:
         """Takes a line for each write: its kind, a space, and the JSON body of its request."""
         stack = request.match_info["name"]
         errors: list[dict[str, object]] = []
+        effects: dict[int, Effect] = {}
         check_stack_name(stack)
         state, caller = manager_of(self._node).store.state, caller_of(request)
         dry_run = (_DryRun if caller.is_admin else _ConfinedDryRun)(
@@ -300,14 +317,32 @@ class StackCheck:
             if len(errors) == ERRORS_MAX or (kind == "service" and not has_all_references):
                 continue
             try:
-                dry_run.check(kind, parse_json(body, values_needed))
+                effects[position] = dry_run.check(kind, parse_json(body, values_needed))
             except SwarmdError as error:
                 has_all_references &= kind == "service"
                 message, hint = error.message[:MESSAGE_CHARACTERS_MAX], error.hint or ""
                 errors.append(
                     {"Line": position, "Message": message, "Hint": hint, "Code": error.code}
                 )
-        return json_response({"Errors": errors})
+        shown = await _rendered(
+            visible_state(state, caller), effects, with_warnings=flag(request, "warnings")
+        )
+        return json_response({"Errors": errors} | ({"Effects": shown} if shown else {}))
+
+
+async def _rendered(
+    state: State, effects: Mapping[int, Effect], *, with_warnings: bool
+) -> list[dict[str, object]]:
+    """The lines that have any effect to report. The event loop runs between them."""
+    forecast, found = Forecast(state, effects.values()), []
+    for line, effect in effects.items():
+        warnings = forecast.handover_warnings(effect)
+        warnings += forecast.write_warnings(effect) if with_warnings else ()
+        fields = {"Labels": effect.labels, "Resumes": effect.resumes, "Warnings": warnings}
+        if shown := {key: value for key, value in fields.items() if value}:
+            found.append({"Line": line, **shown})
+        await asyncio.sleep(0)
+    return found
 
 
 async def _lines(request: web.Request) -> AsyncIterator[bytearray]:

@@ -9,7 +9,7 @@ from common.model.service import Outcome, Revision, Service, ServiceSpec
 from common.model.task import Task, keeps_running, with_registry_auth
 from common.services.revisions import current_revision, last_good_revision, revisions_of
 from common.services.scaling import autoscale_of, wants_no_tasks
-from manager.orchestrator.label_rollback import Occasion, with_kept_labels
+from manager.orchestrator.label_rollback import with_autoscaler
 from manager.orchestrator.slots import age, has_failed, is_running, is_wanted
 from manager.orchestrator.spec_changes import auth_of
 from manager.orchestrator.tasks import configured_monitor_seconds, update_config
@@ -63,7 +63,7 @@ def amended(service: Service, spec: ServiceSpec) -> tuple[Revision, ...]:
         if is_scaled:
             earlier = replace(earlier, mode=spec.mode)
         if has_other_autoscaler:
-            earlier = with_kept_labels(earlier, spec, Occasion.AMENDMENT)
+            earlier = with_autoscaler(earlier, spec)
         if old_auth and auth_of(earlier) == old_auth:
             template = with_registry_auth(earlier.task_template, new_auth)
             earlier = replace(earlier, task_template=template)

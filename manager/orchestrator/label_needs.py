@@ -1,11 +1,13 @@
 """Checks a service's spec against the column ``needs`` of the label table. Pure."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
+from typing import NamedTuple
 
+from common.errors import SwarmdError
 from common.features import is_enabled
 from common.labels.needs import Condition, Requirement, Stage, When
 from common.labels.table import LABELS, Label
-from common.labels.validation import service_rows
+from common.labels.validation import row_name, service_rows
 from common.model.cluster import Cluster
 from common.model.service import Replicated, Service, ServiceSpec
 from common.network.host_ports import ports_at_of
@@ -19,6 +21,14 @@ _POSITION = {row.name: position for position, row in enumerate(LABELS)}
 _ROW = {row.name: row for row in LABELS}
 
 
+class Unmet(NamedTuple):
+    """A requirement of a label that a spec does not meet."""
+
+    name: str
+    need: Requirement
+    error: SwarmdError
+
+
 def check_needs(spec: ServiceSpec, stage: Stage, cluster: Cluster | None = None) -> None:
     """Refuses the first requirement of this stage that is not met, in the order of the table.
 
@@ -26,25 +36,30 @@ def check_needs(spec: ServiceSpec, stage: Stage, cluster: Cluster | None = None)
         InvalidInputError: a label cannot work for this service.
         ConflictError: the swarm cannot have it yet.
     """
-    rows = sorted(service_rows(spec.labels).items(), key=lambda one: _POSITION[one[1].name])
-    for name, row in rows:
-        for need in row.needs:
-            if need.stage is stage and (found := _violation(need, name, row, spec, cluster)):
-                words = {"label": name, "flag": row.flag, "found": found, **need._asdict()}
-                raise need.error(
-                    need.refusal.format(**words), hint=need.hint.format(**words) or None
-                )
+    if found := next(_unmet(spec, lambda need: need.stage is stage, cluster), None):
+        raise found.error
+
+
+def unmet_needs(spec: ServiceSpec) -> Iterator[Unmet]:
+    """What the labels of a spec lack in a swarm with all features, in the order of the table."""
+    return _unmet(spec, lambda need: need.condition is not Condition.FEATURE, None)
 
 
 def can_have(spec: ServiceSpec, rows: Collection[Label]) -> bool:
     """Whether the spec has what its labels of these rows need, in a swarm with all features."""
-    return not any(
-        _violation(need, name, row, spec, None)
-        for name, row in service_rows(spec.labels).items()
-        if row in rows
-        for need in row.needs
-        if need.condition is not Condition.FEATURE
-    )
+    return not any(_ROW[row_name(one.name)] in rows for one in unmet_needs(spec))
+
+
+def _unmet(
+    spec: ServiceSpec, is_checked: Callable[[Requirement], bool], cluster: Cluster | None
+) -> Iterator[Unmet]:
+    rows = sorted(service_rows(spec.labels).items(), key=lambda one: _POSITION[one[1].name])
+    for name, row in rows:
+        for need in filter(is_checked, row.needs):
+            if found := _violation(need, name, row, spec, cluster):
+                words = {"label": name, "flag": row.flag, "found": found, **need._asdict()}
+                hint = need.hint.format(**words) or None
+                yield Unmet(name, need, need.error(need.refusal.format(**words), hint=hint))
 
 
 def _violation(

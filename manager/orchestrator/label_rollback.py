@@ -1,59 +1,48 @@
 """Applies the column ``rollback`` of the label table: which present labels an earlier spec gets. Pure."""
 
 from dataclasses import replace
-from enum import Enum, auto
 from typing import Final
 
-from common.labels.rollback import Rollback, WarnsOfRemoval
+from common.labels.rollback import Rollback
 from common.labels.table import LABELS, Label
 from common.labels.validation import service_rows
 from common.model.service import ServiceSpec
 from manager.orchestrator.label_needs import can_have
+from manager.orchestrator.label_settings import Merged, merged
+
+_LIKE_REPLICAS: Final = tuple(row for row in LABELS if row.rollback is Rollback.LIKE_REPLICAS)
+_KEPT_IF_TRUE: Final = tuple(row for row in LABELS if row.rollback is Rollback.KEPT_IF_TRUE)
 
 
-class Occasion(Enum):
-    """Why an earlier spec is needed."""
-
-    REVISION = auto()
-    """A service returns to a revision, automatically or not."""
-    UNDO = auto()
-    """``service rollback`` undoes a change that created no revision."""
-    STACK = auto()
-    """A stack returns to a release. This spec is written last, after any return to a revision."""
-    AMENDMENT = auto()
-    """A change that creates no revision is applied to the earlier revisions."""
+def restored(earlier: ServiceSpec, present: ServiceSpec) -> Merged:
+    """What a rollback to the earlier spec stores."""
+    return merged(with_suspension(earlier, present), present, None)
 
 
-_TOGETHER: Final = tuple(row for row in LABELS if row.rollback is Rollback.LIKE_REPLICAS)
-
-
-def with_kept_labels(earlier: ServiceSpec, present: ServiceSpec, occasion: Occasion) -> ServiceSpec:
-    """The earlier spec with those labels of the present one that a rollback keeps, where they can work."""
-    for row in LABELS:
-        if _is_kept(row, earlier, present, occasion):
-            rows = _TOGETHER if row in _TOGETHER else (row,)
-            dropped, kept = _labels_of(earlier, rows), _labels_of(present, rows)
-            others = {name: text for name, text in earlier.labels.items() if name not in dropped}
-            after = replace(earlier, labels=others | kept)
-            earlier = after if can_have(after, rows) else earlier
+def with_suspension(earlier: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """The earlier spec with the labels that no rollback turns off."""
+    for row in _KEPT_IF_TRUE:
+        if row.value_in(present.labels):
+            earlier = _with_labels(earlier, present, (row,))
     return earlier
 
 
-def _is_kept(row: Label, earlier: ServiceSpec, present: ServiceSpec, occasion: Occasion) -> bool:
-    match row.rollback:
-        case Rollback.RESTORED | WarnsOfRemoval():
-            return False
-        case Rollback.LIKE_REPLICAS:
-            return occasion is Occasion.AMENDMENT
-        case Rollback.KEPT_IF_MISSING:
-            old, new = row.value_in(earlier.labels), row.value_in(present.labels)
-            return occasion is Occasion.REVISION and old is None and new is not None
-        case Rollback.KEPT_IF_TRUE:
-            return occasion is not Occasion.AMENDMENT and bool(row.value_in(present.labels))
+def with_autoscaler(earlier: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """The earlier spec with the labels that apply to all revisions, like the number of replicas."""
+    return _with_labels(earlier, present, _LIKE_REPLICAS)
+
+
+def _with_labels(
+    earlier: ServiceSpec, present: ServiceSpec, rows: tuple[Label, ...]
+) -> ServiceSpec:
+    """The earlier spec with the present labels of these rows, if they can work in it."""
+    dropped, kept = _labels_of(earlier, rows), _labels_of(present, rows)
+    others = {name: text for name, text in earlier.labels.items() if name not in dropped}
+    after = replace(earlier, labels=others | kept)
+    return after if can_have(after, rows) else earlier
 
 
 def _labels_of(spec: ServiceSpec, rows: tuple[Label, ...]) -> dict[str, str]:
-    """Including those for a single port or route."""
     return {
         name: spec.labels[name] for name, row in service_rows(spec.labels).items() if row in rows
     }

@@ -43,7 +43,7 @@ from common.services.service_volumes import volumes_of_service
 from manager.autoscaling.transitions import scaling_after_update
 from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
-from manager.orchestrator.label_rollback import Occasion, with_kept_labels
+from manager.orchestrator.label_rollback import restored, with_suspension
 from manager.orchestrator.schedules import must_await_dependencies
 from manager.orchestrator.slots import has_failed, is_wanted
 from manager.orchestrator.spec_changes import (
@@ -203,12 +203,13 @@ def rolled_back(
     """The service after a rollback that a user or a stack has asked for.
 
     Without ``to`` it returns to the last good revision. If the current revision is good and the last change created no
-    revision, that change is undone instead, as Docker does. The label table says which labels stay.
+    revision, that change is undone instead, as Docker does. The label table says which labels stay. Settings are undone
+    only without ``to``, and if the last update has changed nothing else.
 
     Raises:
         InvalidInputError: there is nothing to return to.
     """
-    if not to and (undone := _undone_settings(service)) is not None:
+    if not to and (undone := _undone_change(service)) is not None:
         after = _within_revision(service, undone, now)
         status = UpdateStatus(
             state=UpdateState.ROLLBACK_COMPLETED,
@@ -219,14 +220,31 @@ def rolled_back(
         shown = status if service.job_status is None else None
         return runs.rolled_back(service, replace(after, update_status=shown), now)
     target = _numbered(service, to) if to else _rollback_target(service)
-    return runs.rolled_back(service, _restored(service, target, tasks, now, cause), now)
+    earlier = spec_of(service, target)
+    is_undo = not to and _is_before_last_update(service, target)
+    spec = _undone(earlier, service.spec) if is_undo else restored(earlier, service.spec).spec
+    return runs.rolled_back(service, _restored(service, target, spec, tasks, now, cause), now)
 
 
-def _undone_settings(service: Service) -> ServiceSpec | None:
+def _is_before_last_update(service: Service, target: Revision) -> bool:
+    """Whether a single update, with the same image, has led from the target to the present spec."""
+    current = current_revision(service)
+    is_next = current.number == target.number + 1 and not current.restores
+    return is_next and service.undo_spec is None and current.image.digest == target.image.digest
+
+
+def _undone(earlier: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """The spec before an update. It gets the present settings, unless they are all that the update has changed."""
+    spec = restored(earlier, present).spec
+    is_only_settings = difference(spec, present) is Difference.NONE
+    return with_suspension(earlier, present) if is_only_settings else spec
+
+
+def _undone_change(service: Service) -> ServiceSpec | None:
     """The spec to return to, if a rollback only undoes a change of replicas, labels or update settings."""
     if service.undo_spec is None or is_unfinished(service):
         return None
-    spec = with_kept_labels(service.undo_spec, service.spec, Occasion.UNDO)
+    spec = _undone(service.undo_spec, service.spec)
     if spec != service.undo_spec and difference(spec, service.spec) is Difference.NONE:
         return None
     outcome = current_revision(service).outcome
@@ -344,7 +362,8 @@ def failed(service: Service, tasks: Tasks, now: float, cause: str, *, rolls_back
     target = last_good_revision(after)
     if not rolls_back or is_rollback(service) or target is None:
         return _paused(after, cause)
-    back = _restored(after, target, tasks, now, f"update rolled back {_short(cause)}")
+    spec = restored(spec_of(after, target), after.spec).spec
+    back = _restored(after, target, spec, tasks, now, f"update rolled back {_short(cause)}")
     return replace(back, previous_spec=None, previous_spec_version=0)
 
 
@@ -404,8 +423,9 @@ def _released(
     return trimmed(started(after, now) if is_asleep(service) else after)
 
 
-def _restored(service: Service, target: Revision, tasks: Tasks, now: float, cause: str) -> Service:
-    spec = with_kept_labels(spec_of(service, target), service.spec, Occasion.REVISION)
+def _restored(
+    service: Service, target: Revision, spec: ServiceSpec, tasks: Tasks, now: float, cause: str
+) -> Service:
     after = _released(service, spec, tasks, now, target.image)
     after = _with_current(
         after,

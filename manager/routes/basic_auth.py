@@ -4,7 +4,7 @@ from common.errors import InvalidInputError
 from common.labels.table import ROUTE_BASIC_AUTH
 from common.model.container_spec import SecretReference
 from common.model.service import ServiceSpec
-from common.routes.labels import Route
+from common.routes.labels import Route, known_routes
 from common.routes.passwords import users_in
 from manager.store.state import State
 
@@ -17,9 +17,7 @@ def users_of(state: State, spec: ServiceSpec, route: Route) -> tuple[str, list[b
     Raises:
         InvalidInputError: the service has no such secret, or it has no valid list.
     """
-    container = spec.task_template.container_spec
-    references = container.secrets if container is not None else ()
-    found = next((one for one in references if route.secret in _names(one)), None)
+    found = _reference(spec, route)
     secret = state.secrets.get(found.secret_id) if found is not None else None
     if secret is None:
         raise InvalidInputError(
@@ -32,6 +30,18 @@ def users_of(state: State, spec: ServiceSpec, route: Route) -> tuple[str, list[b
         raise InvalidInputError(
             f"{ROUTE_BASIC_AUTH.name}: cannot use secret {secret.spec.name}: {error}"
         ) from None
+
+
+def routes_without_secret(spec: ServiceSpec) -> list[Route]:
+    """The routes that admit no user, because the service lacks their secret."""
+    routes = known_routes(spec.labels)
+    return [route for route in routes if route.secret and _reference(spec, route) is None]
+
+
+def _reference(spec: ServiceSpec, route: Route) -> SecretReference | None:
+    container = spec.task_template.container_spec
+    references = container.secrets if container is not None else ()
+    return next((one for one in references if route.secret in _names(one)), None)
 
 
 def _names(reference: SecretReference) -> tuple[str, ...]:

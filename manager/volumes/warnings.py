@@ -4,10 +4,8 @@ import shlex
 from collections.abc import Iterable, Iterator
 
 from common.features import STANDBY, is_enabled
-from common.labels.rollback import WarnsOfRemoval
 from common.labels.table import (
     DISCONNECT_STOP_AFTER,
-    LABELS,
     VOLUME_STANDBY,
 )
 from common.model.node import Node, node_name
@@ -16,7 +14,6 @@ from common.model.task import may_run
 from common.model.volume import StaleReason, VolumeCopy
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
-from common.services.revisions import revisions_of
 from common.services.scaling import most_replicas
 from common.services.service_volumes import NamedVolume, volumes_of_service
 from common.services.standby_labels import max_loss_seconds
@@ -126,24 +123,7 @@ def data_warnings(state: State, service: Service) -> list[str]:
     names = sorted({copy.name for copy in state.volumes.of_service(service.spec.name)})
     copies = (copy for name in names for copy in state.volumes.named(name))
     unrecovered = unrecovered_warnings(state, copies)
-    return [*unrecovered, *removed_standby_warnings(service), *deploy_warnings(state, service)]
-
-
-def removed_standby_warnings(service: Service) -> list[str]:
-    """A rollback or an older compose file removes the labels unnoticed."""
-    # An automatic rollback leaves no previous spec.
-    *earlier, current = revisions_of(service)
-    failed = earlier[-1].spec if earlier and current.restores else None
-    before = (service.previous_spec or failed or service.spec).labels
-    cause = "rollback" if current.restores else "last change"
-    return [
-        f"service {service.spec.name} no longer has a {label.rollback.noun}: "
-        f"the {cause} has removed its label {label.name}"
-        for label in LABELS
-        if isinstance(label.rollback, WarnsOfRemoval)
-        and label.name not in service.spec.labels
-        and label.value_in(before) is not None
-    ]
+    return [*unrecovered, *deploy_warnings(state, service)]
 
 
 def _loss(state: State, copy: VolumeCopy) -> str:

@@ -32,6 +32,7 @@ from cli.swarmctl.service_writes import Waiting, Written, create_service, update
 from cli.swarmctl.source_commit import send_commit
 from common.images.reference import parse_reference
 from common.labels.table import CANARY, UPDATE_ACTION
+from common.labels.validation import settings_in
 from common.text.numbers import digits
 from common.text.wording import autoscaler_overrides
 
@@ -220,6 +221,9 @@ def _update(
         nonlocal spec, unpinned, warnings
         spec = _with_ids(_spec(lambda: service_flags.updated(present, given)))
         warnings = update_warnings(present, spec, given)
+        before, after = (settings_in(one.get("Labels") or {}) for one in (present, spec))
+        if before.items() - after.items():  # the flags name them, so the manager need not warn
+            parameters["changesSettings"] = "1"
         registry = asked if "image" in given else asked._replace(pinned=False)
         client, unpinned = _with_registry(spec, registry)
         if (

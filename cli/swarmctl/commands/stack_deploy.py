@@ -132,7 +132,7 @@ def plan(
     project = load_project(files, stack, **options)
     wanted = Options(prunes=prune, resolve=resolve_image, builds="never")
     planner = Planner(current_client(), project, wanted)
-    _stack, found = planner.checked_plan()
+    _stack, found = planner.checked_plan(is_preview=True)
     if not planner.is_validated:
         show_warnings(
             ["this manager is too old to validate a plan, so a deploy may still be refused"]

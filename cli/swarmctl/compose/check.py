@@ -1,18 +1,18 @@
-"""Asks the manager to validate a plan, so that a deploy is refused before it has changed anything."""
+"""Has the manager validate a plan and predict its effects, before a deploy has changed anything."""
 
 import copy
 import io
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from http import HTTPStatus
-from typing import Final
+from typing import Final, NamedTuple
 
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.deploy import in_order
 from cli.swarmctl.compose.faults import Fault, FaultyFileError, key_text
 from cli.swarmctl.compose.graph import CycleError
 from cli.swarmctl.compose.handover import previous_port_owners, previous_route_owners
-from cli.swarmctl.compose.plan import Action, Plan, Present, Step
+from cli.swarmctl.compose.plan import Action, Plan, Present, Step, unchanged_spec, unsupported
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.service_files import with_ids
@@ -30,32 +30,72 @@ _HINTS: Final = {
 """For errors that the manager sends without a hint."""
 
 
+class Forecast(NamedTuple):
+    """What the manager says about the steps of a plan. One of release 0.3.0 reports only errors."""
+
+    errors: Sequence[Fault] = ()
+    labels: Mapping[str, Mapping[str, str]] = {}
+    """``Step.labels`` by service."""
+    resumed: Collection[str] = ()
+    """The services whose paused or failed update starts again."""
+    warnings: Sequence[str] = ()
+
+
 def check_plan(
-    client: Client, project: Project, stack: Stack, plan: Plan, present: Present
-) -> bool:
-    """Validates the steps of a plan; returns False if the manager is of release 0.1.0, which cannot.
+    client: Client, project: Project, stack: Stack, plan: Plan, present: Present, *, is_whole: bool
+) -> Forecast | None:
+    """As ``forecast``, for a plan that is valid.
 
     Raises:
         FaultyFileError: with each object that the manager would refuse.
     """
-    steps = list(_in_deploy_order(project, stack, plan))
-    if not steps:
-        return True
+    steps = list(_in_deploy_order(project, stack, plan, with_kept=False))
     if faults := list(_unknown_log_drivers(client, project, steps)):
         raise FaultyFileError(faults)
+    found = forecast(client, project, stack, plan, present, is_whole=is_whole)
+    if found is not None and found.errors:
+        raise FaultyFileError(found.errors)
+    return found
+
+
+def forecast(
+    client: Client, project: Project, stack: Stack, plan: Plan, present: Present, *, is_whole: bool
+) -> Forecast | None:
+    """Has the manager run the steps without storing anything; None if it is of release 0.1.0, which cannot.
+
+    A forecast that ``is_whole`` includes the unchanged services, and the warnings that the responses of a deploy have.
+    """
+    steps = list(_in_deploy_order(project, stack, plan, with_kept=is_whole))
+    if not steps:
+        return Forecast()
     body = io.BytesIO("".join(_line(step, present) for step in steps).encode())
+    path, asked = f"/swarmd/stacks/{stack.name}/check", {"warnings": "1"} if is_whole else {}
     try:
-        path = f"/swarmd/stacks/{stack.name}/check"
-        errors = json.loads(b"".join(client.upload(path, body, content="text/plain")))["Errors"]
+        answer = json.loads(b"".join(client.upload(path, body, content="text/plain", **asked)))
     except ApiError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
-        return False
-    if errors:
-        raise FaultyFileError(
-            _fault(project, steps[one["Line"] - 1], one["Message"], _hint(one)) for one in errors
-        )
-    return True
+        return None
+    effects = [(steps[one["Line"] - 1], one) for one in answer.get("Effects", ())]
+    return Forecast(
+        errors=[
+            _fault(project, steps[one["Line"] - 1], one["Message"], _hint(one))
+            for one in answer["Errors"]
+        ],
+        labels={step.name: one["Labels"] for step, one in effects if "Labels" in one},
+        resumed={step.name for step, one in effects if one.get("Resumes")},
+        warnings=[
+            text
+            for step, one in effects
+            for text in one.get("Warnings", ())
+            if not _is_printed(step, text)
+        ],
+    )
+
+
+def _is_printed(step: Step, warning: str) -> bool:
+    """Whether it is among the warnings of the plan itself."""
+    return "TaskTemplate" in step.spec and warning in unsupported(step.spec)
 
 
 def _unknown_log_drivers(
@@ -72,14 +112,16 @@ def _unknown_log_drivers(
                 yield _fault(project, step, f"unknown log driver {name}", f"use {', '.join(known)}")
 
 
-def _in_deploy_order(project: Project, stack: Stack, plan: Plan) -> Iterator[Step]:
+def _in_deploy_order(
+    project: Project, stack: Stack, plan: Plan, *, with_kept: bool
+) -> Iterator[Step]:
     yield from plan.of(Action.REMOVE, noun="service")
     yield from (step for step in plan.of(Action.CREATE, Action.REPLACE) if step.noun != "service")
     services = {step.name: step for step in plan.of(Action.CREATE, Action.UPDATE, noun="service")}
     ports, routes = previous_port_owners(plan), previous_route_owners(plan)
     owners = {name: [*ports.get(name, ()), *routes.get(name, ())] for name in ports | routes}
     releasing = {name for names in owners.values() for name in names}
-    services |= {step.name: step for step in plan.kept if step.name in releasing}
+    services |= {step.name: step for step in plan.kept if with_kept or step.name in releasing}
     try:
         order = in_order(stack.dependencies, list(plan.specs), owners)
     except CycleError as error:
@@ -95,7 +137,9 @@ def _line(step: Step, present: Present) -> str:
     if step.action is Action.REMOVE:
         return f"removal {json.dumps(step.name)}\n"
     spec = step.spec
-    if step.noun == "service":
+    if step.action is Action.KEEP:
+        spec = unchanged_spec(step)
+    elif step.noun == "service":
         spec = with_ids(
             copy.deepcopy(spec),
             lambda nouns, names: [

@@ -17,6 +17,7 @@ from cli.swarmctl.compose.plan import (
     id_of,
     network_names,
     service_step,
+    unchanged_spec,
     unsupported,
 )
 from cli.swarmctl.compose.shared_volumes import constraints
@@ -303,7 +304,7 @@ class Cluster:
                 found = next((one for one in own if one["Spec"]["Name"] == step.name), None)
                 if found is None:
                     raise
-                again = service_step(step.spec, found, self._networks)
+                again = service_step(step.spec, found, self._networks, step.labels)
                 if may_be_done and again.action is Action.KEEP and _has_new_run(step.found, found):
                     return Applied((), found["SwarmdRollout"]["Revision"], last_run(found)["Run"])
                 step = replace(again, force_update=step.force_update)
@@ -343,9 +344,8 @@ class Cluster:
         return {one for one, value in asked.items() if reasons[value]}
 
     def _apply_service(self, step: Step) -> Applied:
-        spec = step.found.get("Spec", {})  # in another order, its lists would be a new revision
-        if step.action is not Action.KEEP:
-            spec = with_ids(copy.deepcopy(step.spec), self._named)
+        is_kept = step.action is Action.KEEP
+        spec = unchanged_spec(step) if is_kept else with_ids(copy.deepcopy(step.spec), self._named)
         client = self._for_image(spec["TaskTemplate"]["ContainerSpec"]["Image"])
         if step.action is Action.CREATE:
             answer = client.post("/services/create", spec)

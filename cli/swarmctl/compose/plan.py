@@ -9,6 +9,7 @@ from cli.swarmctl.compose.faults import Fault, Place
 from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json, Payload, Stack
 from cli.swarmctl.flags.service_flags import autoscaled_replicas
 from cli.swarmctl.output.job_text import job_kind
+from common.labels.validation import settings_in
 from common.model.engine_json import parse, render
 from common.model.service import Replicated, ServiceSpec
 from common.model.task import TaskSpec
@@ -30,6 +31,8 @@ class Action(StrEnum):
     REMOVE = "remove"
     KEEP = "keep"
     """A service is sent again as it is: the manager resolves its tag and retries a failed rollout."""
+    RESUME = "resume"
+    """Only in the output of ``stack plan``: a ``KEEP`` that retries a rollout."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -55,6 +58,14 @@ class Step:
     differences: tuple[Difference, ...] = ()
     force_update: int = 0
     """The ``ForceUpdate`` that starts a stopped service again; 0: it stays as it is."""
+    labels: Mapping[str, str] | None = None
+    """Those that the manager will store, if it keeps settings that the files lack."""
+
+    def kept_settings(self) -> list[str]:
+        """The settings that stay as they are, although the files lack them."""
+        before, wanted = self.found.get("Spec", {}).get("Labels", {}), self.spec.get("Labels", {})
+        kept = settings_in(self.labels or {})
+        return sorted(one for one in kept.keys() - wanted.keys() if before.get(one) == kept[one])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,6 +105,18 @@ class Plan:
         """The steps with these actions."""
         return [step for step in self.steps if step.action in actions and noun in ("", step.noun)]
 
+    def may_keep_settings(self) -> bool:
+        """Whether the files lack a setting of a service. Only the manager knows if the deploy removes it."""
+        return any(
+            settings_in(step.found["Spec"].get("Labels") or {}).keys() - step.spec["Labels"].keys()
+            for step in self.of(Action.UPDATE, noun="service")
+        )
+
+    def with_resumed(self, names: Collection[str]) -> "Plan":
+        """The plan with a step for each of these unchanged services."""
+        resumed = (replace(one, action=Action.RESUME) for one in self.kept if one.name in names)
+        return replace(self, steps=(*self.steps, *resumed))
+
     def reruns(self) -> list[str]:
         """The unchanged services that a deploy runs: jobs without a schedule, and migrations that have failed."""
         return [
@@ -115,6 +138,7 @@ def plan(
     *,
     prunes: bool = False,
     in_files: Collection[str] = (),
+    labels: Mapping[str, Mapping[str, str]] | None = None,
 ) -> Plan:
     """What deploying a stack would do.
 
@@ -124,6 +148,7 @@ def plan(
         has_content: Compares contents, which the API may not show.
         prunes: Whether what the stack has no more is removed.
         in_files: The names of all services in the files, if the stack has only some of them.
+        labels: ``Step.labels`` by service.
     """
     steps: list[Step] = []
     warnings: list[Fault] = []
@@ -146,7 +171,8 @@ def plan(
     warnings += () if prunes else _second_writers(specs, present, in_files)
     networks = network_names(present)
     services = [
-        service_step(spec, present.services.get(name), networks) for name, spec in specs.items()
+        service_step(spec, present.services.get(name), networks, (labels or {}).get(name))
+        for name, spec in specs.items()
     ]
     services = [_restarted(step) if step.name in present.stopped else step for step in services]
     kept = tuple(step for step in services if step.action is Action.KEEP)
@@ -227,11 +253,18 @@ def network_names(present: Present) -> dict[str, str]:
     return {item["Id"]: name for name, item in present.networks.items()}
 
 
-def service_step(spec: Json, found: Json | None, networks: Mapping[str, str]) -> Step:
+def service_step(
+    spec: Json,
+    found: Json | None,
+    networks: Mapping[str, str],
+    labels: Mapping[str, str] | None = None,
+) -> Step:
     """What gives a service this spec; ``networks`` has their names by id."""
-    step = Step(action=Action.CREATE, noun="service", name=spec["Name"], spec=spec)
+    step = Step(action=Action.CREATE, noun="service", name=spec["Name"], spec=spec, labels=labels)
     if found is None:
         return step
+    if labels is not None:
+        spec = {**spec, "Labels": labels}
     if autoscaled_replicas(spec) and autoscaled_replicas(found["Spec"]):
         spec = {**spec, "Mode": found["Spec"]["Mode"]}  # the manager keeps the count
     changed = _changes(found["Spec"], spec, networks)
@@ -241,6 +274,14 @@ def service_step(spec: Json, found: Json | None, networks: Mapping[str, str]) ->
             changed = meant
     action = Action.UPDATE if changed else Action.KEEP
     return replace(step, action=action, found=found, differences=changed)
+
+
+def unchanged_spec(step: Step) -> Json:
+    """What is sent for a service without differences: in another order, its lists would be a new revision.
+
+    The labels are those of the files, since the manager records which settings they have.
+    """
+    return {**step.found["Spec"], "Labels": step.spec["Labels"]}
 
 
 def _changes(old: Json, new: Json, networks: Mapping[str, str]) -> tuple[Difference, ...]:

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
-from cli.swarmctl.compose.check import check_plan
+from cli.swarmctl.compose.check import check_plan, forecast
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.faults import Fault
@@ -23,6 +23,7 @@ from cli.swarmctl.compose.release import Release, stack_record, unsupported
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
+from cli.swarmctl.compose.text import kept_lines
 from cli.swarmctl.compose.watch import follow_rollback, stopped_services
 from cli.swarmctl.errors import FailureError, failure
 from cli.swarmctl.failover import Failover, on_one_manager
@@ -190,9 +191,19 @@ class Planner:
         }
         specs |= self._tags.labelled(unbuilt, present.services)
         stack = replace(stack, services=specs)
-        return stack, plan(
-            stack, present, cluster.has_content, prunes=options.prunes, in_files=self._in_files
+        planned = partial(
+            plan,
+            stack,
+            present,
+            cluster.has_content,
+            prunes=options.prunes,
+            in_files=self._in_files,
         )
+        found = planned()
+        if found.may_keep_settings():
+            answer = forecast(self._client, self._project, stack, found, present, is_whole=False)
+            found = planned(labels=answer.labels) if answer and answer.labels else found
+        return stack, found
 
     def _wanted(self, present: Present) -> Stack:
         """The stack, in which deployed migrations stay migrations: as servers they would run in an endless loop."""
@@ -216,17 +227,22 @@ class Planner:
         )
         return stack_of(project, replace(self._placed, has_jobs=True))
 
-    def checked_plan(self) -> tuple[Stack, Plan]:
+    def checked_plan(self, *, is_preview: bool = False) -> tuple[Stack, Plan]:
         """The first plan, validated by the manager; prints the warnings about it.
+
+        A preview is not deployed. It also has the warnings that the writes would get, and the updates that they resume.
 
         Raises:
             FaultyFileError: the manager would refuse a step.
         """
         stack, found = self.plan()
         show_warnings([*stack.warnings, *found.warnings, *self._tags.warnings])
-        self.is_validated = self.failover.call(
-            lambda: check_plan(self._client, self._project, stack, found, self._present)
-        )
+        check = partial(check_plan, self._client, self._project, stack, found, self._present)
+        answer = self.failover.call(partial(check, is_whole=is_preview))
+        self.is_validated = answer is not None
+        if answer is not None:
+            show_warnings(answer.warnings)
+            found = found.with_resumed(answer.resumed) if is_preview else found
         if external := stack.external["volumes"]:
             from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
 
@@ -257,6 +273,8 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
     try:
         if release is not None:  # only now no other deploy can change the stack
             run.stack, run.plan = planner.plan()
+        for line in kept_lines(run.plan):
+            screen.say(line)
         run.run(waits=waiting.waits)
     except KeyboardInterrupt:
         screen.close()
@@ -322,6 +340,7 @@ def _fail(
         raise failure(f"{message}\nThe stack is returning to {target}.")
     screen = Screen(is_quiet=waiting.is_quiet)
     screen.say(f"Release {state['Release']} failed; returning to {target}")
+    screen.warn(rollback.state.get("Warnings", ()))
     try:
         reason = follow_rollback(client, rollback, screen, Stopwatch())
     except (ApiError, CannotConnectError) as error:

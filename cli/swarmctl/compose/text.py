@@ -8,11 +8,18 @@ import yaml
 
 from cli.swarmctl.compose.plan import Action, Difference, Plan, Step
 from cli.swarmctl.compose.project import Project
+from common.text.wording import and_more
 
 VALUE_CHARACTERS_MAX: Final = 120
 """Of one value in a plan."""
 _DUMPER: Final = yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper
-_SIGNS: Final = {Action.CREATE: "+", Action.UPDATE: "~", Action.REPLACE: "~", Action.REMOVE: "-"}
+_SIGNS: Final = {
+    Action.CREATE: "+",
+    Action.UPDATE: "~",
+    Action.REPLACE: "~",
+    Action.RESUME: "~",
+    Action.REMOVE: "-",
+}
 
 
 def project_text(project: Project, *, as_json: bool = False) -> str:
@@ -45,19 +52,30 @@ def _escaped(value: Any) -> Any:  # noqa: ANN401 - JSON
 def plan_text(plan: Plan) -> str:
     """A line for each step, with one for each field that changes; then how many there are."""
     lines = [line for step in plan.steps for line in _step_lines(step)]
-    reruns = [f"Service {name} will run again." for name in plan.reruns()]
+    notes = [*kept_lines(plan), *(f"Service {name} will run again." for name in plan.reruns())]
     if not lines:
-        return "\n".join(["No changes.", *reruns])
+        return "\n".join(["No changes.", *notes])
     counts = {action: len(plan.of(action)) for action in Action}
-    changed = counts[Action.UPDATE] + counts[Action.REPLACE]
+    changed = counts[Action.UPDATE] + counts[Action.REPLACE] + counts[Action.RESUME]
     total = (
         f"{counts[Action.CREATE]} to create, {changed} to change, {counts[Action.REMOVE]} to remove"
     )
-    return "\n".join([*lines, "", f"{total}.", *reruns])
+    return "\n".join([*lines, "", f"{total}.", *notes])
+
+
+def kept_lines(plan: Plan) -> list[str]:
+    """A line for each service with settings that the deploy leaves as they are, although the files lack them."""
+    return [
+        f"Service {step.name} keeps settings that are not in the files: {and_more(names)}."
+        for step in (*plan.of(Action.UPDATE), *plan.kept)
+        if (names := step.kept_settings())
+    ]
 
 
 def _step_lines(step: Step) -> Iterator[str]:
     suffix = f": new content, as {step.spec['Name']}" if step.action is Action.REPLACE else ""
+    if step.action is Action.RESUME:
+        suffix = ": resume its paused or failed update"
     yield f"{_SIGNS[step.action]} {step.noun} {step.name}{suffix}"
     yield from difference_lines(step.differences)
 

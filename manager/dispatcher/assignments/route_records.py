@@ -76,7 +76,7 @@ def _served(state: State, service: Service, route: Route) -> ServedRoute:
         return served
     try:
         secret_id, users = users_of(state, service.spec, route)
-    except InvalidInputError:  # The API refuses it. If it is stored anyway, no user gets in.
+    except InvalidInputError:  # a kept setting has outlived its secret: no user gets in
         secret_id, users = "", []
     salt = salt_of(secret_id, route.name)
     return replace(served, salt=salt, users=tuple(digest_of(user, salt) for user in users))

@@ -6,6 +6,7 @@ from typing import Final
 
 from common.encoding.codec import encode
 from common.errors import InvalidInputError
+from common.labels.validation import settings_in
 from common.model.network import NODE_NETWORKS
 from common.model.service import Outcome, Revision, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Member, Release
@@ -88,7 +89,9 @@ def trimmed(history: History) -> list[Release]:
 # ---------------------------------------------------------------------------------- saved services
 
 
-def saved(services: Iterable[Service], own: Iterable[Member] = ()) -> tuple[Member, ...]:
+def saved(
+    state: State, services: Iterable[Service], own: Iterable[Member] = ()
+) -> tuple[Member, ...]:
     """The services with their specs: those in ``own`` as they are, the others at their best known revision."""
     own_ids = {one.service_id for one in own}
     members, size = [], 0
@@ -99,8 +102,28 @@ def saved(services: Iterable[Service], own: Iterable[Member] = ()) -> tuple[Memb
         size += spec_bytes * fits
         member = member_of(service, revision)
         member = replace(member, image=revision.image, volume_guard=service.volume_guard)
-        members.append(replace(member, spec=spec if fits else None))
+        in_files = file_settings_of(state, service)
+        members.append(replace(member, spec=spec if fits else None, file_settings=in_files))
     return tuple(members)
+
+
+def file_settings_of(state: State, service: Service) -> tuple[str, ...]:
+    """The settings that the files of a service's last deploy had. If that is unknown, none: a deploy then keeps all.
+
+    Release 0.3.0 did not record them. The specs of its latest release tell, if that was a deploy: earlier releases
+    include what commands have changed since.
+    """
+    if service.file_settings is not None:
+        return service.file_settings
+    history = history_of(state, service.spec.labels.get(STACK_LABEL, ""))
+    for release in reversed(history):
+        member = next((one for one in release.members if one.service_id == service.id), None)
+        if member is not None and member.file_settings is not None:
+            return member.file_settings
+        if member is not None and member.spec is not None:
+            is_last_deploy = release is history[-1] and not release.is_rollback
+            return tuple(sorted(settings_in(member.spec.labels))) if is_last_deploy else ()
+    return ()
 
 
 def member_of(service: Service, revision: Revision, submitted_at: float = 0.0) -> Member:
@@ -218,7 +241,7 @@ def rollback_target(state: State, name: str, history: History, to: int) -> Relea
     """
     good = ", ".join(str(one.number) for one in history if is_restorable(state, one))
     hint = f"`--to` accepts one of its successful releases: {good}" if good else None
-    target = _chosen(name, history, services_of(state, name), to, hint)
+    target = _chosen(state, name, history, to, hint)
     if reason := why_not_restorable(state, target):
         instead = "deploy the files of that release instead"
         raise InvalidInputError(
@@ -228,9 +251,7 @@ def rollback_target(state: State, name: str, history: History, to: int) -> Relea
     return target
 
 
-def _chosen(
-    name: str, history: History, services: Collection[Service], to: int, hint: str | None
-) -> Release:
+def _chosen(state: State, name: str, history: History, to: int, hint: str | None) -> Release:
     if to:
         found = numbered(history, to)
         if found is None or not is_good(found):
@@ -244,7 +265,7 @@ def _chosen(
     latest, target = history[-1], last_good(history)
     if not is_good(latest):
         target = numbered(history, latest.previous) if latest.is_rollback else target
-    elif is_same(latest.members, saved(services, latest.members)):
+    elif is_same(latest.members, saved(state, services_of(state, name), latest.members)):
         # A rollback that is repeated must not undo the good release before it, too.
         changed = next((one for one in reversed(history) if not one.is_unchanged), latest)
         if changed.is_rollback:

@@ -77,7 +77,7 @@ def started(
         draft = replace(draft, previous=good.number)
     elif services:
         # No release has succeeded, but a failure must not remove what the last one has left running.
-        history = [*history[:-1], replace(history[-1], members=saved(services))]
+        history = [*history[:-1], replace(history[-1], members=saved(state, services))]
         draft = replace(draft, previous=history[-1].number)
     if pending is not None:
         reason = f"superseded by release {number}"
@@ -113,7 +113,7 @@ def _with_baseline(
 ) -> list[Release]:
     """The history with what other clients have done to the stack, so that a rollback does not undo that."""
     services, good = services_of(state, name), last_good(history)
-    members = saved(services)
+    members = saved(state, services)
     if good is not None and good is history[-1]:
         if _revisions(members) == _revisions(good.members) or is_same(members, good.members):
             return [*history[:-1], replace(good, members=members)]  # with replicas and labels
@@ -241,7 +241,7 @@ def recorded(state: State, release_id: str, changes: Sequence[Change], now: floa
         else:
             members[name] = member_of(service, current_revision(service), now)
     return [
-        *(change for change in changes if _has_effect(state, change)),
+        *filter(None, (_effect(state, change) for change in changes)),
         Update(object=replace(release, members=tuple(members.values()))),
     ]
 
@@ -263,12 +263,17 @@ def _service_of(state: State, change: Change) -> Service:
             raise AssertionError(f"not a change of a service: {change}")
 
 
-def _has_effect(state: State, change: Change) -> bool:
-    if isinstance(change, Update) and isinstance(after := change.object, Service):
-        before = state.services[after.id]
-        is_same = (before.spec, before.job_status) == (after.spec, after.job_status)
-        return not is_same or current_revision(before) != current_revision(after)
-    return True
+def _effect(state: State, change: Change) -> Change | None:
+    """What must be stored of a change. An unchanged service keeps its previous spec and its update status."""
+    if not (isinstance(change, Update) and isinstance(after := change.object, Service)):
+        return change
+    before = state.services[after.id]
+    is_same = (before.spec, before.job_status) == (after.spec, after.job_status)
+    if not is_same or current_revision(before) != current_revision(after):
+        return change
+    if before.file_settings == after.file_settings:
+        return None
+    return Update(object=replace(before, file_settings=after.file_settings))
 
 
 def submitted(state: State, release_id: str) -> list[Change]:
@@ -311,7 +316,7 @@ def ended(state: State, release: Release, convergence: Convergence, new_id: NewI
 
 def _succeeded(state: State, history: History) -> Release:
     release = history[-1]
-    members = saved(services_of(state, release.stack), release.members)
+    members = saved(state, services_of(state, release.stack), release.members)
     before = numbered(history, release.number - 1)
     is_unchanged = before is not None and is_good(before) and is_same(members, before.members)
     return replace(release, outcome=Outcome.SUCCEEDED, members=members, is_unchanged=is_unchanged)

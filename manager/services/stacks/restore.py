@@ -6,17 +6,21 @@ from typing import Final
 
 from common.encoding.codec import encode
 from common.model.service import Outcome, Replicated, Service, ServiceSpec
-from common.model.stack import Member, Release
+from common.model.stack import STACK_LABEL, Member, Release
 from common.model.task import with_registry_auth
+from common.routes.labels import plain_routes
 from common.services.revisions import current_revision, is_paused, revision_numbered, spec_of
 from common.services.scaling import autoscale_of, shown_spec
 from common.services.written_data import may_share, written_data
 from manager.orchestrator import runs, transitions
-from manager.orchestrator.label_rollback import Occasion, with_kept_labels
+from manager.orchestrator.label_rollback import restored
+from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
+from manager.services.setting_warnings import handover_warnings, ineffective_warnings
 from manager.services.stacks.history import (
     History,
+    file_settings_of,
     member_of,
     numbered,
     saved_spec,
@@ -44,7 +48,17 @@ def warnings_of(state: State, target: Release | None) -> tuple[str, ...]:
 
 def _warnings(state: State, member: Member) -> Iterator[str]:
     spec, service = saved_spec(state, member), state.service_named(member.name)
-    if spec is None or service is None:
+    if spec is None:
+        return
+    merged = restored(spec, service.spec) if service else Merged(spec)
+    hosts = {route.host for route in plain_routes(merged.spec.labels)}
+    owners = {one.id: one.spec for host in sorted(hosts) for one in state.services_with_host(host)}
+    for owner in owners.values():
+        if owner.name != spec.name and owner.labels.get(STACK_LABEL) == spec.labels.get(
+            STACK_LABEL
+        ):
+            yield from handover_warnings(owner, merged.spec)
+    if service is None:
         return
     old, new = shown_spec(service).mode, spec.mode
     if (
@@ -57,7 +71,9 @@ def _warnings(state: State, member: Member) -> Iterator[str]:
             f"service {spec.name} is scaled from {old.replicas} back to {new.replicas}; "
             f"`swarmctl service scale {spec.name}={old.replicas}` undoes that"
         )
-    yield from suspension_warnings(with_kept_labels(spec, service.spec, Occasion.STACK))
+    yield from suspension_warnings(merged.spec)
+    yield from merged.warnings
+    yield from ineffective_warnings(state.cluster(), merged.spec)
 
 
 def advance(state: State, history: History, now: float, new_id: NewId) -> Decision:
@@ -124,13 +140,15 @@ def _restore_some(
     for member in todo[:SERVICES_PER_ENTRY_MAX]:
         spec, before = saved_spec(state, member), state.service_holding_name(member.name)
         assert spec is not None  # noqa: S101 - it is restorable
+        spec = restored(spec, before.spec).spec if before else spec
         if before and (type(before.spec.mode), before.spec.name) == (type(spec.mode), spec.name):
             after = runs.restored(before, _restored(state, before, member, spec, now), now)
             after = _attributed(before, after, member, release)
             changes.append(Update(object=after))
         else:
             after = runs.restored(None, transitions.created(new_id(), spec, now, member.image), now)
-            after = _attributed(None, after, member, release)
+            in_files = file_settings_of(state, before) if before else member.file_settings
+            after = _attributed(None, replace(after, file_settings=in_files), member, release)
             changes += [Delete(table="service", id=before.id)] if before else []
             changes.append(Create(object=after))
         members.append(member_of(after, current_revision(after), now))
@@ -153,7 +171,7 @@ def _restored(
 ) -> Service:
     """The service with the spec and image of the release; tasks that have both already keep running."""
     tasks, current = state.tasks_of_service(service.id), current_revision(service)
-    cause, spec = "rollback of the stack", with_kept_labels(spec, service.spec, Occasion.STACK)
+    cause = "rollback of the stack"
     is_own = service.id == member.service_id
     revision = revision_numbered(service, member.revision) if is_own else None
     image = revision.image if revision else member.image

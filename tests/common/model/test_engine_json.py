@@ -126,6 +126,7 @@ def without_kept_back(value: Any) -> Any:
                 revisions=(),
                 rollout=Rollout(),
                 undo_spec=None,
+                file_settings=None,
                 sent_at=0.0,
                 volume_guard=None,
             )

@@ -1,23 +1,20 @@
 """Each requirement and each rollback rule of the label table is enforced."""
 
-from dataclasses import replace
-
 import pytest
 
 from common.errors import ConflictError, InvalidInputError
 from common.features import SUPPORTED
 from common.labels import table
 from common.labels.needs import Condition, Stage
-from common.labels.rollback import Rollback, WarnsOfRemoval
+from common.labels.rollback import Rollback
 from common.labels.table import LABELS, Target
 from common.model.cluster import Cluster
 from common.model.container_spec import ContainerSpec, Mount
 from common.model.endpoint import EndpointSpec, PortConfig
-from common.model.service import Global, ReplicatedJob, Service, ServiceSpec
+from common.model.service import Global, ReplicatedJob, ServiceSpec
 from common.model.task import NetworkAttachmentConfig, TaskSpec
 from manager.orchestrator.label_needs import check_needs
-from manager.orchestrator.label_rollback import Occasion, with_kept_labels
-from manager.volumes.warnings import removed_standby_warnings
+from manager.orchestrator.label_rollback import restored, with_autoscaler
 
 
 def spec(labels, *, volume="", grace=None, network="", **fields):
@@ -141,26 +138,35 @@ def test_only_labels_of_services_use_these_columns():
 
 # ----------------------------------------------------------------------------------------- rollbacks
 
-KEPT = {  # the earlier labels, the present value, and when it is kept
-    "update.max-error-rate": (ROUTE, "2%", {Occasion.REVISION}),
-    "autoscale": ({}, "1:3", {Occasion.AMENDMENT}),
-    "autoscale.cpu": (AUTOSCALE, "50%", {Occasion.AMENDMENT}),
-    "autoscale.requests": (AUTOSCALE | ROUTE, "5", {Occasion.AMENDMENT}),
-    "schedule.suspend": (DAILY, "true", {Occasion.REVISION, Occasion.UNDO, Occasion.STACK}),
+KEPT = {  # the earlier labels, the present value, and what keeps it
+    "disconnect.stop-after": ({}, "30s", "rollback"),
+    "route.basic-auth": (ROUTE, "users", "rollback"),
+    "route.allow": (ROUTE, "10.0.0.0/8", "rollback"),
+    "route.maintenance": (ROUTE, "true", "rollback"),
+    "update.max-error-rate": (ROUTE, "2%", "rollback"),
+    "autoscale": ({}, "1:3", "amendment"),
+    "autoscale.cpu": (AUTOSCALE, "50%", "amendment"),
+    "autoscale.requests": (AUTOSCALE | ROUTE, "5", "amendment"),
+    "schedule.suspend": (DAILY, "true", "rollback"),
+    "volume.standby": ({}, "1m", "rollback"),
+    "volume.failover-max-loss": (STANDBY | LEASE, "5m", "rollback"),
 }
 
 
 @pytest.mark.parametrize("name", [row.name.removeprefix("swarmd.") for row in LABELS])
 def test_a_rollback_keeps_only_these_labels(name):
-    labels, value, expected = KEPT.get(name, ({}, "1", set()))
-    earlier, present = spec(labels), spec(labels | {name: value})
-    found = {occasion: with_kept_labels(earlier, present, occasion) for occasion in Occasion}
-    assert found == {one: present if one in expected else earlier for one in Occasion}
+    labels, value, expected = KEPT.get(name, ({}, "1", ""))
+    volume = "db" if name.startswith("volume.") else ""
+    earlier, present = spec(labels, volume=volume), spec(labels | {name: value}, volume=volume)
+    found = {
+        "rollback": restored(earlier, present).spec,
+        "amendment": with_autoscaler(earlier, present),
+    }
+    assert found == {one: present if one == expected else earlier for one in found}
 
 
 NOT_KEPT = {
     "a limit without a route": (spec({}), LIMIT | ROUTE),
-    "a limit over another": (spec(ROUTE | {"update.max-error-rate": "9%"}), LIMIT | ROUTE),
     "a part of an autoscaler": (spec({}), AUTOSCALE | ROUTE | {"autoscale.requests": "5"}),
     "an autoscaler beside a single writer": (spec({}, volume="db"), AUTOSCALE),
     "a suspension without a schedule": (spec({}), DAILY | {"schedule.suspend": "true"}),
@@ -174,15 +180,8 @@ NOT_KEPT = {
 @pytest.mark.parametrize("case", NOT_KEPT)
 def test_a_rollback_does_not_keep(case):
     earlier, labels = NOT_KEPT[case]
-    assert all(with_kept_labels(earlier, spec(labels), one) == earlier for one in Occasion)
+    assert restored(earlier, spec(labels)).spec == with_autoscaler(earlier, spec(labels)) == earlier
 
 
 def test_the_removal_of_an_autoscaler_applies_to_earlier_revisions():
-    assert with_kept_labels(spec(AUTOSCALE), spec({}), Occasion.AMENDMENT) == spec({})
-
-
-@pytest.mark.parametrize("row", [row for row in LABELS if isinstance(row.rollback, WarnsOfRemoval)])
-def test_the_user_is_warned_of_a_removed_label(row):
-    before = replace(spec({}), labels={row.name: "5m"})
-    (warning,) = removed_standby_warnings(Service(id="web", spec=spec({}), previous_spec=before))
-    assert f"no longer has a {row.rollback.noun}: the last change has removed" in warning
+    assert with_autoscaler(spec(AUTOSCALE), spec({})) == spec({})

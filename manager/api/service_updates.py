@@ -1,0 +1,88 @@
+"""What an update stores, and the warnings about a written service. ``stack plan`` runs the same functions."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from enum import Enum, auto
+
+from common.errors import InvalidInputError
+from common.labels.validation import settings_in
+from common.model.service import Global, PinnedImage, Service, ServiceSpec
+from common.text.wording import and_more
+from manager.api.route_checks import route_warnings
+from manager.api.service_checks import check_service, scale_warnings
+from manager.orchestrator import transitions
+from manager.orchestrator.label_settings import Merged, change_warnings, merged
+from manager.orchestrator.tasks import satisfies_placement
+from manager.services.setting_warnings import ineffective_warnings
+from manager.services.stacks.history import file_settings_of
+from manager.store.state import State
+from manager.volumes.warnings import service_warnings
+
+
+class Source(Enum):
+    """Where the spec of an update comes from, which says what the absence of a setting means."""
+
+    FILES = auto()
+    """A deploy by swarmctl."""
+    FLAGS = auto()
+    """The stored spec, in which the user has changed settings by name."""
+    UNKNOWN = auto()
+    """Docker's clients send the same request for both."""
+
+
+def updated(  # noqa: PLR0913 - those of the transition
+    state: State,
+    service: Service,
+    spec: ServiceSpec,
+    now: float,
+    *,
+    source: Source,
+    image: PinnedImage | None,
+    redeploys: bool,
+) -> tuple[Service, Merged]:
+    """The service after a client has sent a spec, and how its settings were merged. See ``checked`` for the rest."""
+    merge, names = Merged(spec), service.file_settings
+    if source is Source.FILES:
+        last = file_settings_of(state, service)
+        merge = merged(spec, service.spec, last)
+        names = file_settings_in(spec) or (() if last else names)
+    elif source is Source.UNKNOWN:
+        merge = Merged(spec, warnings=change_warnings(service.spec, spec, "update"))
+    tasks = state.tasks_of_service(service.id)
+    after = transitions.updated(service, merge.spec, tasks, now, image=image, redeploys=redeploys)
+    return replace(after, file_settings=names), merge
+
+
+def checked(state: State, before: Service, after: Service, merge: Merged) -> list[str]:
+    """The warnings about the result of ``updated``; raises as ``check_service``."""
+    if merge.fault:
+        raise InvalidInputError(
+            merge.fault, hint="that includes the settings that the service keeps"
+        )
+    check_service(state, after.spec, own_id=before.id, kept=merge.kept)
+    return [*merge.warnings, *scale_warnings(before, after)]
+
+
+def file_settings_in(spec: ServiceSpec) -> tuple[str, ...]:
+    """``Service.file_settings`` for a spec from the files of a deploy."""
+    return tuple(sorted(settings_in(spec.labels)))
+
+
+def written_warnings(state: State, service: Service) -> list[str]:
+    """What the user should know about a service that was just created or updated."""
+    return [
+        *_without_nodes(state, service),
+        *service_warnings(state, service),
+        *route_warnings(service),
+        *ineffective_warnings(state.cluster(), service.spec),
+    ]
+
+
+def _without_nodes(state: State, service: Service) -> Iterator[str]:
+    """Constraints stop the tasks of a global service at once, so a typo must not go unnoticed."""
+    if not isinstance(service.spec.mode, Global) or not state.tasks_of_service(service.id):
+        return
+    if not any(satisfies_placement(service, node) for node in state.nodes.values()):
+        placement = service.spec.task_template.placement
+        constraints = and_more(placement.constraints if placement is not None else ())
+        yield f"no node satisfies {constraints}: all tasks of service {service.spec.name} stop"

@@ -1,0 +1,94 @@
+"""Predicts the warnings of a deploy's writes, and the updates that they resume."""
+
+from collections import ChainMap
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from typing_extensions import override
+
+from common.model.service import Service
+from common.routes.labels import plain_routes
+from common.services.revisions import current_revision
+from manager.api.service_updates import written_warnings
+from manager.services.setting_warnings import handover_warnings
+from manager.status.progress.services import volume_warnings
+from manager.store.filtered import FilteredState
+from manager.store.state import State
+from manager.store.watch import Changed
+
+
+class Effect(NamedTuple):
+    """The result of one write in a dry run."""
+
+    before: Service | None = None
+    after: Service | None = None
+    warnings: Sequence[str] = ()
+    """Those that the write itself gives."""
+    labels: Mapping[str, str] | None = None
+    """Of a service, if they are not those that were sent."""
+
+    @property
+    def resumes(self) -> bool:
+        """Whether it starts another attempt at the current revision."""
+        if self.before is None or self.after is None:
+            return False
+        old, new = current_revision(self.before), current_revision(self.after)
+        return old.number == new.number and old.version != new.version
+
+
+class Forecast:
+    """Runs the code that warns after a write, on the services as the deploy would leave them."""
+
+    def __init__(self, state: State, effects: Collection[Effect]) -> None:
+        self._state = _DeployedState(state, effects)
+        self._takers = {
+            route.name: one.after
+            for one in effects
+            if one.after is not None
+            for route in plain_routes(one.after.spec.labels)
+        }
+
+    def write_warnings(self, effect: Effect) -> list[str]:
+        """Those of the write's response, and of the status at the end of the deploy."""
+        found = list(effect.warnings)
+        if effect.after is not None:
+            found += written_warnings(self._state, effect.after)
+            found += volume_warnings(self._state, effect.after)
+        return list(dict.fromkeys(found))
+
+    def handover_warnings(self, effect: Effect) -> list[str]:
+        """About the routes that another service takes over. No single write knows of that."""
+        if effect.before is None:
+            return []
+        old = effect.before.spec
+        found = (self._takers.get(route.name) for route in plain_routes(old.labels))
+        takers = {one.id: one.spec for one in found if one and one.id != effect.before.id}
+        return [text for spec in takers.values() for text in handover_warnings(old, spec)]
+
+
+class _DeployedState(FilteredState):
+    """The state with the written services in place of the stored ones, as far as warnings look them up."""
+
+    def __init__(self, actual: State, effects: Collection[Effect]) -> None:
+        super().__init__(actual, lambda _: True)
+        written = State()
+        written.put(0, [Changed(old=None, new=one.after) for one in effects if one.after])
+        replaced = {one.before.id for one in effects if one.before}
+        self.services = ChainMap(written.services, actual.services)  # type: ignore[assignment]  # only read
+        self.services_by_volume = _Mounting(actual, written, replaced)  # type: ignore[assignment]  # likewise
+        self._written = written
+
+    @override
+    def service_named(self, name: str) -> Service | None:
+        return self._written.service_named(name) or self._actual.service_named(name)
+
+
+class _Mounting(NamedTuple):
+    actual: State
+    written: State
+    replaced: Collection[str]
+
+    def of(self, key: str) -> list[Service]:
+        stored = self.actual.services_by_volume.of(key)
+        staying = (one for one in stored if one.id not in self.replaced)
+        return [*staying, *self.written.services_by_volume.of(key)]
