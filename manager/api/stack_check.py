@@ -334,7 +334,8 @@ async def _rendered(
     state: State, effects: Mapping[int, Effect], *, with_warnings: bool
 ) -> list[dict[str, object]]:
     """The lines that have any effect to report. The event loop runs between them."""
-    forecast, found = Forecast(state, effects.values()), []
+    forecast = Forecast(state, effects.values())
+    found: list[dict[str, object]] = []
     for line, effect in effects.items():
         warnings = forecast.handover_warnings(effect)
         warnings += forecast.write_warnings(effect) if with_warnings else ()

@@ -74,7 +74,7 @@ class _DeployedState(FilteredState):
         written = State()
         written.put(0, [Changed(old=None, new=one.after) for one in effects if one.after])
         replaced = {one.before.id for one in effects if one.before}
-        self.services = ChainMap(written.services, actual.services)  # type: ignore[assignment]  # only read
+        self.services = ChainMap(written.services, actual.services)  # type: ignore[arg-type]  # only read
         self.services_by_volume = _Mounting(actual, written, replaced)  # type: ignore[assignment]  # likewise
         self._written = written
 
