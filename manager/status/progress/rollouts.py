@@ -18,10 +18,10 @@ from common.services.revisions import (
 from common.services.scaling import autoscale_of, is_asleep
 from manager.orchestrator.convergence import Goal, judge
 from manager.orchestrator.error_rate_check import FOR_RESPONSES
+from manager.services.setting_warnings import rollback_warnings
 from manager.status.progress import services
 from manager.status.progress.kind import Deployed, OperationKind, Query
 from manager.store.state import State
-from manager.volumes.warnings import removed_standby_warnings
 
 STABLE_SECONDS: Final = 5.0
 """How long a task must have run unless an update has monitored it, as in Docker."""
@@ -89,7 +89,8 @@ def status(state: State, query: Query, now: float) -> Status:
 def _about_data(state: State, service: Service, revision: int, result: OperationState) -> list[str]:
     if result is OperationState.SUCCEEDED:
         return services.volume_warnings(state, service)
-    return [] if revision == current_revision(service).number else removed_standby_warnings(service)
+    is_current = revision == current_revision(service).number
+    return [] if is_current else rollback_warnings(state.cluster(), service)
 
 
 def _at_canaries(service: Service, *, is_goal: bool) -> tuple[OperationState, str]:

@@ -350,10 +350,8 @@ async def test_the_lease_of_a_failover_that_is_turned_off_starts_no_empty_databa
         assert one.rows() == {"1@w1": OLD}
 
 
-@pytest.mark.parametrize(
-    ("before", "removed"), [({}, ["standby", "failover"]), (STANDBY, ["failover"])]
-)
-async def test_an_automatic_rollback_warns_of_the_protection_that_it_removes(before, removed):
+@pytest.mark.parametrize("before", [{}, STANDBY])
+async def test_an_automatic_rollback_keeps_the_protection(before):
     async with site(before) as one:
         await one.world.change_spec("db", labels=FAILOVER)
         service, now = one.state.services["db"], one.made.clock.now()
@@ -361,10 +359,9 @@ async def test_an_automatic_rollback_warns_of_the_protection_that_it_removes(bef
         back = transitions.failed(service, (), now, "due to a failure", rolls_back=True)
         await one.world.store.propose([Update(object=back)])
         await one.advance(20)
-        warnings = rollouts.status(one.state, query, now + 20).warnings
-        assert [text.partition(" has removed")[0] for text in warnings] == [
-            f"service db no longer has a {what}: the rollback" for what in removed
-        ]
+        assert one.state.services["db"].spec.labels == FAILOVER
+        (warning,) = rollouts.status(one.state, query, now + 20).warnings
+        assert warning.startswith("service db: the rollback keeps the present settings: ")
 
 
 async def test_a_lease_alone_is_warned_of_and_its_data_is_reported_until_the_user_chooses():
