@@ -12,7 +12,13 @@ from common.services.standby_labels import max_loss_seconds, standby_seconds
 from common.text.spans import exact_span
 from common.text.wording import named
 from manager.store.state import State
-from manager.volumes.claims import claimed_slots, follows_volumes, has_options, live_users
+from manager.volumes.claims import (
+    claimed_slots,
+    follows_volumes,
+    has_options,
+    live_users,
+    mounted_volume,
+)
 from manager.volumes.needs import NeedKind, needs_of_copy
 from manager.volumes.standbys import labelled_interval, standbys_of
 
@@ -59,10 +65,14 @@ def _successors(state: State, copy: VolumeCopy) -> list[Service]:
 
 
 def _is_turned_off(state: State, copy: VolumeCopy, labels: dict[str, float]) -> bool:
-    """An "off" that another service's interval has overruled does not count once that service is gone."""
+    """An "off" that another service's interval has overruled does not count once that service is gone.
+
+    Nor does a label that has ended with the mount, as after a deploy of files that lack the volume.
+    """
     before = copy.standby_labels
+    asked = filter(None, (state.services.get(key) for key, seconds in before.items() if seconds))
     has_stopped_asking = any(
-        seconds and key in state.services and not labels.get(key) for key, seconds in before.items()
+        mounted_volume(one, copy.name) and not labels.get(one.id) for one in asked
     )
     return has_stopped_asking or any(not labels[key] for key in labels.keys() - before.keys())
 

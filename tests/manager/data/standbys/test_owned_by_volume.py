@@ -99,6 +99,16 @@ async def test_a_successor_ends_it_even_without_a_task(replicas, first, then):
         assert (one.standbys(), one.kept("w2")) == ({}, [])
 
 
+async def test_it_stays_if_a_spec_without_the_volumes_has_ended_the_label():
+    async with site() as one:
+        template = one.state.services["db"].spec.task_template
+        bare = replace(template, container_spec=replace(template.container_spec, mounts=()))
+        before = one.standbys()
+        await one.world.change_spec("db", task_template=bare, labels={})
+        await one.advance(120)
+        assert one.standbys() == before != {}
+
+
 async def test_an_off_that_was_overruled_does_not_end_it_during_a_rename():
     async with site() as one:
         await one.made.create("reader", "data:ro", "wal:ro", labels=OFF)
