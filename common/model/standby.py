@@ -105,8 +105,6 @@ class Standby(Stored):
     """The last few syncs that have failed. The source's report of one may arrive after its end."""
     deleting: tuple[StandbyVolume, ...] = ()
     """The former ``volumes`` of one that is to be deleted. It then has neither volumes nor a source."""
-    check_id: str = ""
-    """While it is to be deleted: the check by which the holders of newer data confirm that they can read it."""
     removed_at: Timestamp = 0.0
     """Since when one of its volumes is gone from a source that is up."""
 

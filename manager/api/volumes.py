@@ -278,7 +278,7 @@ def _render_standby(state: State, standby: Standby, name: str) -> Json:
         "FrozenSeconds": standby.source.frozen_seconds,
         "IsCopying": bool(standby.sync_id),
         "SourceID": standby.source_id,
-    }
+    } | ({"IsDamaged": True} if standby.target.is_damaged else {})
 
 
 def _render_move(state: State, move: VolumeMove) -> Json:

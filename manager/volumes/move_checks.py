@@ -13,13 +13,12 @@ from manager.volumes.claims import (
     has_data,
     has_options,
     host_of,
-    is_left_by_move,
     is_missing,
     pinned_volumes,
     tasks_mounting,
 )
+from manager.volumes.deletion import Replacement, judge
 from manager.volumes.groups import VolumeGroup
-from manager.volumes.histories import history_id
 from manager.volumes.inventory import Inventory
 from manager.volumes.needed_features import features_to_run, features_to_store
 
@@ -61,7 +60,7 @@ def why_cannot_take_volumes(state: State, group: VolumeGroup, target: Node) -> s
         if user := next(filter(may_run, tasks_mounting(state, target.id, (name,))), None):
             return f"service {user.service_name} runs there with its own copy of volume {name}"
         copy = state.volumes.copy(name, target.id)
-        if copy is None or _is_replaceable(state, copy, arriving):
+        if copy is None or judge(state, Replacement(copy, arriving)).may_delete:
             continue
         if copy.users or copy.stale or copy.move_id or has_data(copy) or has_options(copy):
             return occupied_text(state, copy)
@@ -78,16 +77,6 @@ def occupied_text(state: State, copy: VolumeCopy) -> str:
         )
     kind = "a stale" if copy.stale else "its own"
     return f"it has {kind} copy, which `swarmctl volume rm {where}` removes"
-
-
-def _is_replaceable(state: State, copy: VolumeCopy, arriving: VolumeCopy) -> bool:
-    """Whether a move may overwrite a copy: only the source of an earlier move, if a later state of it exists."""
-    if not is_left_by_move(copy):
-        return False
-    if not arriving.stale and history_id(copy) == history_id(arriving):
-        return True
-    volume = Inventory(state).of(copy.name)
-    return volume.is_continued_by(copy, arriving) or not volume.is_last_copy(copy)
 
 
 def _arrives(move: VolumeMove, group: VolumeGroup, target: Node) -> bool:

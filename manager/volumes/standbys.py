@@ -22,7 +22,7 @@ from manager.volumes.claims import (
 from manager.volumes.groups import VolumeGroup, group_of
 from manager.volumes.histories import history_id
 
-REMOVED_SECONDS: Final = 60.0
+REMOVED_SECONDS: Final = 10.0
 """How long the standby of a removed volume keeps its name: a script may be removing each copy that it has listed."""
 
 

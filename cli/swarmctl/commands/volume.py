@@ -130,7 +130,8 @@ def _placement(copy: Mapping[str, Any]) -> dict[str, str]:
     details = [f"node {node_state}"] if node_state in ("down", "removed") else []
     if state == "standby":
         at = copy["DataAt"]
-        details.insert(0, f"as of {formatting.ago(at, now()).lower()}" if at else "no data yet")
+        lack = "damaged" if copy.get("IsDamaged") else "no data yet"
+        details.insert(0, f"as of {formatting.ago(at, now()).lower()}" if at else lack)
     return {
         "Services": ",".join(copy.get("Services") or ()),
         "State": state,

@@ -13,6 +13,7 @@ from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.follow import POLL_SECONDS
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.volume_copies import volume_copies
+from common.model.volume import SET_ASIDE_LABEL
 from common.system.stopwatch import Stopwatch
 from common.text.wording import abridged
 
@@ -135,12 +136,13 @@ def _nodes_to_query(nodes: Sequence[Json], own_id: str) -> list[str]:
 
 
 def _volumes_on(client: Client, node_id: str, wanted: dict[str, str]) -> list[str] | Exception:
-    """The names of a node's volumes that match a query, or why the node did not answer."""
+    """The names of a node's volumes that match a query, without data that was set aside; or why it did not answer."""
     try:
         found = client.with_timeout(NODE_TIMEOUT_SECONDS).on_node(node_id).get("/volumes", **wanted)
     except (ApiError, CannotConnectError) as error:
         return error
-    return [volume["Name"] for volume in found["Volumes"] or ()]
+    volumes = found["Volumes"] or ()
+    return [one["Name"] for one in volumes if SET_ASIDE_LABEL not in (one.get("Labels") or ())]
 
 
 def _node_name(node: Json) -> str:

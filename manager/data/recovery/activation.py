@@ -7,13 +7,13 @@ from typing import Final
 from common.model.recovery import RecoveredGroup, SourceKind
 from common.model.standby import Activation, Standby
 from manager.data.recovery.replaced import replaced_data
-from manager.data.recovery.retirement import detach, start_deletion, written_until
+from manager.data.recovery.retirement import detach, start_deletion
 from manager.store.changes import Change, Update
 from manager.store.decision import Decision
 from manager.store.state import State
 from manager.volumes.claims import name_of_node
+from manager.volumes.deletion import written_until
 from manager.volumes.histories import activated, history_id
-from manager.volumes.inventory import Inventory
 
 ACTIVATION_SECONDS_MAX: Final = 600.0
 """It renames directories, but may have to apply the last sync first."""
@@ -25,10 +25,8 @@ def activate(state: State, group: RecoveredGroup, now: float) -> Decision | str:
     activation, report = standby.activation, standby.target
     names = [one.name for one in group.volumes if one.source is SourceKind.STANDBY]
     if activation is None or activation.id != group.activation_id:
-        inventory, target_id = Inventory(state), standby.target_id
         replaced = {
-            name: replaced_data(state, inventory, name, target_id, now, activated=standby)
-            for name in names
+            name: replaced_data(state, name, standby.target_id, standby, now) for name in names
         }
         activation = Activation(id=group.activation_id, started_at=now, replaced=replaced)
         return Decision(

@@ -12,7 +12,7 @@ from manager.data.restores.requests import source_of
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import NewId
 from manager.store.state import State
-from manager.volumes.inventory import InBackup, Inventory
+from manager.volumes.inventory import InBackup
 
 Keys = tuple[Callable[[str], str], Mapping[str, str]]
 """The key of each series, and the environment of the storage."""
@@ -32,7 +32,7 @@ def start(
     Raises:
         ConflictError: it needs a backup, and there are no ``keys``.
     """
-    last, inventory = recovery_of(state, plan.node_id), Inventory(state)
+    last = recovery_of(state, plan.node_id)
     active = last if last is not None and last.is_active else None
     recovery_id = active.id if active else new_id()
     groups, changes = [], list(_exclusive(state, plan))
@@ -56,7 +56,7 @@ def start(
         )
         changes.append(Create(object=restore))
         for one in saved:
-            replaced = replaced_data(state, inventory, one.volume.name, group.target_id, now)
+            replaced = replaced_data(state, one.volume.name, group.target_id, one, now)
             volume = VolumeRestore(
                 id=new_id(),
                 restore_id=restore.id,

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from common.features import STANDBY, is_enabled
 from common.model.node import Node
+from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.service import Service
 from common.model.standby import Standby
@@ -21,7 +22,7 @@ class StandbyPlacementLoop:
     """Creates, replaces and deletes standbys; its key is the id of their source."""
 
     name = "standby placement"
-    kinds = (Node, Service, VolumeCopy, Standby)
+    kinds = (Node, Service, VolumeCopy, Standby, ReadCheck)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -54,7 +55,7 @@ class StandbySyncLoop:
     """Requests syncs, and awaits the deletion of a standby in deletion; its key is the id of a standby."""
 
     name = "standby syncs"
-    kinds = (Node, Service, VolumeCopy, Recovery, Standby)
+    kinds = (Node, Service, VolumeCopy, Recovery, Standby, ReadCheck)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -125,6 +126,8 @@ def _standbys(state: State, changed: Changed) -> Iterable[Standby]:
             return standby, *others
         case Node(id=node_id) | Recovery(node_id=node_id):
             return *state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id)
+        case ReadCheck(subject_id=key):
+            return [state.standbys[key]] if key in state.standbys else ()
         case Task() as task:
             return state.standbys_by_source.of(task.node_id) if mounts_volumes(task.spec) else ()
         case _:

@@ -7,7 +7,7 @@ from typing import Final
 from common.model.node import Node, NodeState
 from common.model.standby import Standby, StandbyProgress, StandbyVolume
 from common.model.volume import StaleReason
-from manager.data.recovery.retirement import detach, retire
+from manager.data.recovery.retirement import detach, retire, retire_unwanted
 from manager.data.standbys import targets
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
@@ -54,7 +54,7 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
             look_again_at=None if records_settings(state) else now + RECHECK_SECONDS,
         )
     if changes := tuple(_removal_marks(state, standbys, now)):
-        return Decision(changes=changes)
+        return Decision(changes=changes, look_again_at=now + REMOVED_SECONDS)
     groups = [group for group in groups_on(state, node_id) if wanted_interval(group)]
     kept = {one.id for one in standbys if _stays(state, one, now)}
     for group in groups:
@@ -64,7 +64,7 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
                 return Decision(changes=(Update(object=one) if known else Create(object=one),))
         kept.update(one.id for one in wanted)
     return Decision(
-        changes=tuple(retire(state, one) for one in standbys if one.id not in kept),
+        changes=retire_unwanted(state, standbys, kept, new_id),
         look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
     )
 

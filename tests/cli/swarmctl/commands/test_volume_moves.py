@@ -261,6 +261,7 @@ def test_a_standby_is_listed_with_its_age_beside_another_copy_on_its_node(api, r
     standbys = [
         copy("db", "w1", "standby", Size=3000, DataAt=rfc3339(now() - 7300)),
         copy("db", "w2", "standby", Size=-1, DataAt="", NodeState="down"),
+        copy("db", "w3", "standby", Size=-1, DataAt="", IsDamaged=True),
     ]
     api.answer(
         "GET /swarmd/volumes", {"Volumes": [copy("db", "w1", "stale")], "Standbys": standbys}
@@ -271,4 +272,5 @@ def test_a_standby_is_listed_with_its_age_beside_another_copy_on_its_node(api, r
         "w1 local db 2kB stale",
         "w1 local db 3kB standby (as of 2 hours ago)",
         "w2 local db N/A standby (no data yet, node down)",
+        "w3 local db N/A standby (damaged)",
     ]

@@ -193,6 +193,12 @@ def test_volumes_are_removed_from_each_node_once_they_are_not_in_use(api, client
     assert [one.headers["X-Swarmd-Node"] for one in requests(api, "DELETE")] == ["m1", "m1", "w1"]
 
 
+def test_data_that_was_set_aside_is_not_removed_with_its_stack(api, client):
+    api.answer("GET /volumes", listed("shop_data-standby", labels={"swarmd-set-aside": "true"}))
+    volumes.remove_volumes(client, "shop", [], (), LongTime())
+    assert requests(api, "DELETE") == []
+
+
 def test_a_volume_that_stays_in_use_does_not_keep_the_others(api, client):
     api.answer("GET /volumes", listed("a", "b"))
     api.answer("DELETE /volumes/a", Answer(status=409, body={"message": "in use"}))
