@@ -30,7 +30,6 @@ from common.protocol.byte_stream import ByteStream
 from manager.api.client_store import ClientStore
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
-from manager.api.volumes import end_standby, forget_on_removed_node
 from manager.security.audit.forwarded import ForwardedResponse
 from manager.security.audit.trail import Trail, trail_of
 from manager.store.state import State
@@ -101,6 +100,8 @@ async def _remove_record(node: SwarmNode, request: web.Request, wanted: str) -> 
     volume = _VOLUME.fullmatch(request.path) if request.method == "DELETE" else None
     if volume is None or node.manager is None:
         return None
+    from manager.api.volumes import end_standby, forget_on_removed_node  # noqa: PLC0415 - rarely needed
+
     store, name = ClientStore(node, request), volume["name"]
     if store.caller.is_admin and await forget_on_removed_node(store, name, wanted):
         return web.Response(status=204)

@@ -1,4 +1,4 @@
-"""The controllers of volume moves: which keys a change touches."""
+"""The controllers of volume moves: which keys a change touches. The decisions are loaded with the first volume."""
 
 from collections.abc import Iterable
 
@@ -7,7 +7,6 @@ from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes
-from manager.data.moves import planner, transitions
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -47,6 +46,8 @@ class EvacuationLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Plans the moves from one node."""
+        from manager.data.moves import planner  # noqa: PLC0415 - only with volumes
+
         node = state.nodes.get(key)
         return Decision() if node is None else planner.evacuate(state, node, now, new_id)
 
@@ -71,6 +72,8 @@ class GatheringLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Plans a move for one service."""
+        from manager.data.moves import planner  # noqa: PLC0415 - only with volumes
+
         service = state.services.get(key)
         return Decision() if service is None else planner.gather(state, service, now, new_id)
 
@@ -108,5 +111,7 @@ class MoveLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one move."""
+        from manager.data.moves import transitions  # noqa: PLC0415 - only with moves
+
         move = state.moves.get(key)
         return Decision() if move is None else transitions.advance(state, move, now)
