@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Never, Self
 from common.aio.gather import run_alongside
 from common.errors import SystemFailureError
 from common.events import EventLog
+from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
 from common.system.disk_space import is_disk_full
 from worker.agent.interfaces import AssignmentHandler
@@ -122,6 +123,12 @@ class WorkerNode:
     ) -> Never:
         """Runs the agent until cancelled; containers keep running. ``blobs`` and ``sources`` lead to other nodes."""
         await self.agent.run(node_id, connect, blobs, self._assignment_handlers(node_id, sources))
+
+    def standbys_of_own_volumes(self) -> list[AssignedStandby]:
+        """The standbys whose source is this node, as a manager has last assigned them."""
+        if not self.agent.is_in_swarm():
+            return []
+        return [one.assigned for one in self.volume_sync.standbys.sources.active().values()]
 
     async def _restore_host(self) -> None:
         """Removes everything from the host if no container is left; in a swarm the network stays."""

@@ -29,6 +29,7 @@ from common.text.numbers import seconds
 from common.version import VERSION
 from manager.api.monitoring import Monitoring
 from manager.security.audit.log import AuditLog
+from worker.agent.last_sync import SHUTDOWN_SECONDS_MAX
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode
 from worker.parts.description import host_addresses
@@ -75,6 +76,7 @@ class Daemon:
                         )
                         self._service_manager.notify(READY)
                     await self._stop.wait()
+                    await self._sync_standbys()
                 finally:
                     self._on_shutdown()
         finally:
@@ -125,6 +127,21 @@ class Daemon:
             await stack.enter_async_context(metrics_listener(options.metrics_addr, handler))
         self._events.on_event = await stack.enter_async_context(trimmed_heap(self._clock))
         return True
+
+    async def _sync_standbys(self) -> None:
+        """The last sync, while all parts still run: this node may be the leader. A known restart is not delayed."""
+        worker = self._worker
+        if worker is None or not worker.standbys_of_own_volumes():
+            return
+        is_shutdown = await self._service_manager.is_host_shutting_down()
+        if is_shutdown is False:
+            return
+        if is_shutdown:
+            log.info("the host shuts down: stopping the writers of volumes with a standby")
+            self._service_manager.extend_timeout(SHUTDOWN_SECONDS_MAX + 2 * STOP_SECONDS_MAX)
+        await worker.agent.sync_before_exit(
+            worker.standbys_of_own_volumes, is_shutdown=bool(is_shutdown)
+        )
 
     def _on_shutdown(self) -> None:
         log.info("swarmd stops")

@@ -1,5 +1,6 @@
-"""The service manager that started swarmd: notifications and sockets (``sd_notify(3)``, ``sd_listen_fds(3)``)."""
+"""The service manager that started swarmd: notifications, sockets and shutdowns (``sd_notify``, ``sd_listen_fds``)."""
 
+import asyncio
 import logging
 import os
 import socket
@@ -7,10 +8,15 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from common.errors import SystemFailureError
+from worker.shim.scope import ask_systemd
+
 READY: Final = "READY=1"
 STOPPING: Final = "STOPPING=1"
 FIRST_DESCRIPTOR: Final = 3
 """SD_LISTEN_FDS_START."""
+OPENRC_RUNLEVEL: Final = Path("/run/openrc/softlevel")
+"""OpenRC enters the runlevel "shutdown" before it stops any service, also for a reboot."""
 
 log = logging.getLogger("swarmd")
 
@@ -18,8 +24,27 @@ log = logging.getLogger("swarmd")
 class ServiceManager:
     """The service manager's notification socket (``NOTIFY_SOCKET``), if any."""
 
-    def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
+    def __init__(
+        self, environment: Mapping[str, str] = os.environ, runlevel: Path = OPENRC_RUNLEVEL
+    ) -> None:
         self._address = environment.get("NOTIFY_SOCKET", "")
+        self._runlevel = runlevel if "RC_SVCNAME" in environment else None
+
+    async def is_host_shutting_down(self) -> bool | None:
+        """Whether swarmd is stopped for a shutdown or reboot of the host; None if no service manager can tell."""
+        try:
+            if self._address:
+                command = ("systemctl", "show", "--property=SystemState", "--value")
+                return await ask_systemd(command) == "stopping"
+            if self._runlevel is not None:
+                return (await asyncio.to_thread(self._runlevel.read_text)).strip() == "shutdown"
+        except (SystemFailureError, OSError) as error:
+            log.warning("cannot tell whether the host shuts down", extra={"reason": error})
+        return None
+
+    def extend_timeout(self, seconds: float) -> None:
+        """Keeps systemd from killing swarmd for so long from now, whatever ``TimeoutStopSec`` says."""
+        self.notify(f"EXTEND_TIMEOUT_USEC={int(seconds * 1_000_000)}")
 
     def notify(self, state: str) -> None:
         """Sends a state without blocking; a failure is only logged."""

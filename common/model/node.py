@@ -148,6 +148,10 @@ class NodeDescription:
     restic: ResticFacts | None = field(default=None, metadata=NOT_IN_JSON)
     """None from releases before 0.3.0."""
     router: RouterReport = field(default=RouterReport(), metadata=NOT_IN_JSON)
+    is_shutting_down: bool = field(default=False, metadata=NOT_IN_JSON)
+    """The host shuts down, and stops the writers of its volumes with a standby. It stays set until swarmd is back."""
+    wants_sync: bool = field(default=False, metadata=NOT_IN_JSON)
+    """swarmd is about to exit and cannot tell why, so it asks for one more sync of those volumes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -217,9 +221,15 @@ def is_down_or_disconnected(node: Node) -> bool:
     return is_down(node) or node.status.state is NodeState.DISCONNECTED
 
 
+def is_shutting_down(node: Node | None) -> bool:
+    """Whether the node has announced the shutdown of its host. It gets no new tasks."""
+    return node is not None and node.description.is_shutting_down
+
+
 def is_open(node: Node) -> bool:
     """Whether the node accepts new tasks."""
-    return node.status.state is NodeState.READY and node.spec.availability is Availability.ACTIVE
+    is_up = node.status.state is NodeState.READY and not is_shutting_down(node)
+    return is_up and node.spec.availability is Availability.ACTIVE
 
 
 def node_name(node: Node) -> str:

@@ -6,6 +6,7 @@ bound for the time of the data, and no node's clock is trusted.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import Final
 
 from common.model.fields import Seconds, Timestamp
@@ -13,6 +14,8 @@ from common.model.history import History
 from common.model.meta import Stored
 
 FREEZES_KEPT: Final = 10
+LAST_SYNC_SECONDS_MAX: Final = 120.0
+"""How long a command or a host's shutdown waits for the last sync, once the writers have stopped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,6 +75,27 @@ class Activation:
     """By the name of each volume to install."""
 
 
+class StopStage(StrEnum):
+    """How far the writes of tasks that stop have come."""
+
+    STOPPING = "stopping"
+    """A task has not reported its end."""
+    STOPPED = "stopped"
+    REQUESTED = "requested"
+    """A sync has been requested since."""
+    SYNCED = "synced"
+    """Such a sync has succeeded: it is the last sync."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Stop:
+    """The stop of tasks that write to the volumes of a standby."""
+
+    stage: StopStage
+    at: Timestamp = 0.0
+    """When the leader found that they had ended."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standby(Stored):
     """One standby of a group of volumes. A group has a second one while the first is being replaced."""
@@ -107,6 +131,10 @@ class Standby(Stored):
     """The former ``volumes`` of one that is to be deleted. It then has neither volumes nor a source."""
     check_id: str = ""
     """While it is to be deleted: the check by which the holders of newer data confirm that they can read it."""
+    stops: Mapping[str, Stop] = field(default_factory=dict)
+    """The planned stops, by the name of the service. Each that is not synced prevents a failover."""
+    idle: Stop | None = None
+    """The stop of all writers, planned or not; None while a task can write."""
 
     @property
     def is_deleting(self) -> bool:
@@ -117,6 +145,11 @@ class Standby(Stored):
     def is_complete(self) -> bool:
         """Whether the target has the data of a whole sync."""
         return bool(self.data_at) and self.target.has_data and not self.is_deleting
+
+    @property
+    def has_last_writes(self) -> bool:
+        """Whether no task has written anything that the target lacks."""
+        return self.is_complete and self.idle is not None and self.idle.stage is StopStage.SYNCED
 
     @property
     def names(self) -> tuple[str, ...]:

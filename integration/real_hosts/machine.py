@@ -262,6 +262,15 @@ class Machine:
         self.wait_for_boot(former)
         return time.monotonic() - began
 
+    def power_off(self) -> None:
+        """Shuts it down as its administrator does, and waits until it is off."""
+        process = self._process
+        assert process
+        self.run("systemctl poweroff", check=False)  # the connection may end first
+        self._hang_up()
+        process.wait(UP_SECONDS_MAX)
+        self.remove()
+
     def cut_power(self) -> None:
         """The reset button: what was only in memory is lost. Returns when it has booted again."""
         former = self.boot_id()

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from common.aio.doorbell import Doorbell
-from common.model.container_spec import ContainerSpec
+from common.model.container_spec import ContainerSpec, Mount
 from common.model.endpoint import PortConfig
 from common.model.node import Node, NodeDescription, NodeState
 from common.model.task import (
@@ -104,13 +104,14 @@ class World:
             dispatching.cancel()
 
     @asynccontextmanager
-    async def agent(self) -> AsyncIterator[None]:
+    async def agent(self) -> AsyncIterator[Agent]:
         """An agent until it is killed."""
         async with asyncio.TaskGroup() as group:
-            task = group.create_task(Agent(NODE, self.connect, self.machine).run())
+            agent = Agent(NODE, self.connect, self.machine)
+            task = group.create_task(agent.run())
             await settle()
             try:
-                yield
+                yield agent
             finally:
                 task.cancel()
         for channel in self.channels:
@@ -148,10 +149,12 @@ class World:
         networks: Sequence[str] = (),
         labels: Mapping[str, str] | None = None,
         auth: str = "",
+        *,
+        mounts: Sequence[Mount] = (),
         **fields: Any,
     ) -> None:
         spec = TaskSpec(
-            container_spec=ContainerSpec(image=image, registry_auth=auth),
+            container_spec=ContainerSpec(image=image, registry_auth=auth, mounts=tuple(mounts)),
             networks=tuple(NetworkAttachmentConfig(target=name) for name in networks),
         )
         task = Task(

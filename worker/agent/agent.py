@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
@@ -17,6 +17,7 @@ from common.ids import id_source
 from common.model.node import NodeDescription
 from common.model.task import Task, TaskState, TaskStatus
 from common.protocol.network_records import Record
+from common.services.service_volumes import volumes_of_task
 from common.system.boot_mark import BootMark
 from common.system.clock import BootClock, Clock, SystemBootClock
 from common.system.lag import Lag
@@ -46,7 +47,7 @@ from worker.agent.reporter import Reporter
 from worker.agent.secrets_and_configs import SecretsAndConfigs
 from worker.agent.session import Connect, SessionDependencies, SessionLoop
 from worker.agent.state_file import StateFile
-from worker.agent.task_machine import is_container_gone, may_have_run
+from worker.agent.task_machine import is_container_gone, is_final, may_have_run
 from worker.agent.task_runner import TaskDependencies, TaskRunner
 from worker.containers.record import Container
 
@@ -54,6 +55,8 @@ TURN_SECONDS: Final = 0.01
 """How long tasks and records are restored or applied before the event loop's other tasks run."""
 STEPS_PER_TURN_MAX: Final = 100
 """Also bounds the runners that start in one iteration of the event loop."""
+REFUSAL_SECONDS: Final = 1.0
+"""How long a writer that is assigned during a shutdown takes to end: managers of 0.3.0 assign the next at once."""
 _log = logging.getLogger(__name__)
 
 
@@ -106,6 +109,8 @@ class Agent:
         self._running: asyncio.TaskGroup | None = None
         self._secrets_and_configs = SecretsAndConfigs()
         self._is_first_since_boot = False
+        self._closed_volumes: Collection[str] = ()
+        """The host shuts down, and no task may write to these any more."""
         self._knows_all = False
         """A manager has sent a full set: a container without a runner is a stray."""
         self._assigned: Mapping[str, Task] = {}
@@ -292,6 +297,21 @@ class Agent:
         tasks = (runner.task for runner in self._runners.values())
         return any(task is not None and task.service_id == service_id for task in tasks)
 
+    def stop_writers(self, volumes: Collection[str]) -> None:
+        """Stops the tasks that write to these volumes, and starts no other: the host shuts down."""
+        self._closed_volumes = volumes
+        for runner in filter(self._writes_to_closed_volume, self._runners.values()):
+            runner.shut_down()
+
+    def has_stopping_writers(self) -> bool:
+        """Whether a task that ``stop_writers`` has stopped is yet to end."""
+        runners = (one for one in self._runners.values() if one.task is not None)
+        return any(one.is_shutting_down and not is_final(one.status) for one in runners)
+
+    def _writes_to_closed_volume(self, runner: TaskRunner) -> bool:
+        volumes = volumes_of_task(runner.task) if self._closed_volumes and runner.task else ()
+        return any(one.writes and one.name in self._closed_volumes for one in volumes)
+
     def _exists(self, container: Container) -> bool:
         return self._deps.containers.get(container.id) is not None
 
@@ -419,6 +439,9 @@ class Agent:
         return runner
 
     async def _run(self, runner: TaskRunner) -> None:
+        if self._writes_to_closed_volume(runner):
+            await self._deps.clock.sleep(REFUSAL_SECONDS)
+            runner.shut_down()
         await runner.run()
         del self._runners[runner.task_id]
         self._state_file.forget(runner.task_id)

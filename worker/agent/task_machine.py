@@ -52,6 +52,9 @@ HOST_SHUT_DOWN: Final = "the node was shut down"
 KILLED: Final = frozenset({137, 143})
 """Exit codes after SIGKILL and SIGTERM: what the program wrote last is not the reason."""
 LOST_WITH_NODE: Final = "its node lost power or was restarted"
+STOPPED_FOR_SHUTDOWN: Final = "its node was shut down"
+SHUTDOWN_GRACE_SECONDS_MAX: Final = 600.0
+"""The longest grace period during a shutdown of the host, as in the supervisor."""
 CUT_OFF: Final = (
     "task: the node was disconnected from the managers for longer than swarmd.disconnect.stop-after"
 )
@@ -155,6 +158,8 @@ class TaskView:
     """No manager has answered this node for longer than the task may run without one."""
     is_lost_with_host: bool = False
     """It was assigned before the host restarted, and no started container of it is left."""
+    is_shutting_down: bool = False
+    """The host shuts down, and the task must stop before swarmd exits."""
     may_have_files: bool = True
     """Whether the secrets and configs of the task are here, or are known to be deleted. False: wait for a manager."""
     conflict: Conflict | None = None
@@ -178,6 +183,9 @@ def decide(view: TaskView) -> Decision:
         return _stop_if_running(view) or Wait()
     if task.desired_state >= TaskState.SHUTDOWN or is_final(task.status):
         return _stop_if_running(view) or _become(view, TaskState.SHUTDOWN, "shutdown")
+    if view.is_shutting_down and not is_failing(status):
+        stopped = _become(view, TaskState.SHUTDOWN, HOST_SHUT_DOWN, err=STOPPED_FOR_SHUTDOWN)
+        return _stop_if_running(view) or stopped
     if view.is_cut_off and not is_failing(status):
         return _cut_off(view)
     return _advance(view, task)
@@ -406,6 +414,8 @@ def _stop_if_running(view: TaskView) -> Decision | None:
     if container is None or not container.has_process:
         return None
     grace = stop_grace_seconds(container.config.spec)
+    if view.is_shutting_down:
+        grace = min(grace, SHUTDOWN_GRACE_SECONDS_MAX)
     return _retry_until_done(view, Stop(container_id=container.id, grace_seconds=grace))
 
 

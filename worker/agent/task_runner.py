@@ -112,7 +112,7 @@ class TaskRunner:
         self.task = task
         self.status = status
         self._deps = deps
-        self.is_lost_with_host = False
+        self.is_lost_with_host = self.is_shutting_down = False
         self._container_id = ""
         if container is not None:
             self._set_container(container)
@@ -154,6 +154,12 @@ class TaskRunner:
     def cut_off(self) -> None:
         """The lease has expired: the task stops even if a manager answers later."""
         self._is_cut_off = True
+        self._stop_preparing()
+        self.wake()
+
+    def shut_down(self) -> None:
+        """The host shuts down: the task stops, or never starts."""
+        self.is_shutting_down = True
         self._stop_preparing()
         self.wake()
 
@@ -216,6 +222,7 @@ class TaskRunner:
             port_status=_port_status(given),
             is_cut_off=self._is_cut_off or self._deps.lease.is_over(self.task),
             is_lost_with_host=self.is_lost_with_host,
+            is_shutting_down=self.is_shutting_down,
             may_have_files=not self.has_files
             or self._deps.secrets_and_configs().has_or_never_will(self._spec),
             conflict=self._conflict,
@@ -429,7 +436,8 @@ class TaskRunner:
 
     async def _start(self, container_id: str) -> None:
         lease, containers = self._deps.lease, self._deps.containers
-        if self._is_cut_off or lease.is_over(self.task):  # it may have waited for long
+        # It may have waited for long.
+        if self._is_cut_off or self.is_shutting_down or lease.is_over(self.task):
             return
         await self._wait_for_networks()
         limits = lease.limits(self.task)

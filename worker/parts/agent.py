@@ -12,6 +12,7 @@ from common.system.clock import Clock
 from worker.agent.agent import Agent, AgentDependencies
 from worker.agent.container_config import SERVICE_ID_LABEL
 from worker.agent.interfaces import AssignmentHandler
+from worker.agent.last_sync import Standbys, await_last_writes, await_next_sync
 from worker.agent.lease import lease_file
 from worker.agent.session import Connect
 from worker.agent.stand_in import StandIn
@@ -105,6 +106,17 @@ class AgentParts:
             finally:
                 images.supply.swarm = self._agent = None
         raise AssertionError("unreachable: the agent runs until cancelled")
+
+    async def sync_before_exit(self, standbys: Standbys, *, is_shutdown: bool) -> None:
+        """Brings the standbys up to date, within a bound. Only a shutdown of the host stops the writers first."""
+        if (agent := self._agent) is None:
+            return
+        self._description.show_exit(is_shutdown=is_shutdown)
+        if is_shutdown:
+            agent.stop_writers({name for one in standbys() for name in one.volumes})
+            await await_last_writes(standbys, agent.has_stopping_writers, self._clock)
+        else:
+            await await_next_sync(standbys, self._clock)
 
     async def abandon_volumes(self) -> None:
         """Marks the volumes of services as stale: the swarm has removed this node. No agent may run.

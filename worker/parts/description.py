@@ -23,6 +23,7 @@ class Description:
     """Rings ``changed`` whenever the description may have changed."""
 
     _image_port = 0
+    _is_shutting_down = _wants_sync = False
     _data_path_address = _snapshot_fault = _audit_fault = ""
     _trust: TlsInfo | None = None
     _node_addresses = NodeAddresses()
@@ -55,6 +56,8 @@ class Description:
             image_port=self._image_port,
             snapshot_fault=self._snapshot_fault,
             audit_fault=self._audit_fault,
+            is_shutting_down=self._is_shutting_down,
+            wants_sync=self._wants_sync,
         )
 
     def redescribe(
@@ -93,6 +96,11 @@ class Description:
         if fault != self._audit_fault:
             self._audit_fault = fault
             self.changed.ring()
+
+    def show_exit(self, *, is_shutdown: bool) -> None:
+        """Announces that swarmd is about to exit: for a shutdown of the host, or else for an unknown reason."""
+        self._is_shutting_down, self._wants_sync = is_shutdown, not is_shutdown
+        self.changed.ring()
 
     def show_trust(self, trust: TlsInfo | None) -> None:
         """Sets the node's trusted roots and certificate issuer, and reports them to the managers."""

@@ -105,11 +105,11 @@ async def leave_service(name: str, pid: int, *, stops_after: str = "") -> None:
     )
     if scope is None:
         return
-    after = await _ask(["systemctl", "show", "--property=After", "--value", scope.service])
-    await _ask(command_of(scope, pid, after=after.split(), unified=unified))
+    after = await ask_systemd(["systemctl", "show", "--property=After", "--value", scope.service])
+    await ask_systemd(command_of(scope, pid, after=after.split(), unified=unified))
 
 
-async def _ask(command: Sequence[str]) -> str:
+async def ask_systemd(command: Sequence[str]) -> str:
     """Runs a command of systemd's; gives what it says."""
     program = shutil.which(command[0])
     if program is None:

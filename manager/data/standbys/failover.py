@@ -3,6 +3,7 @@
 The fence is the lease of ``common.services.disconnect``: a task on a node that is down ends only when it has expired.
 """
 
+import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
@@ -17,8 +18,10 @@ from common.model.volume import Failover
 from common.services.disconnect import fence_seconds, is_leased, lease_wait, stop_after_seconds
 from common.services.standby_labels import failover_seconds, max_loss_seconds
 from common.text.spans import exact_span
+from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
+from manager.data.standbys import stops
 from manager.store.changes import Change, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -61,8 +64,9 @@ def why_failover_would_fail(state: State, group: VolumeGroup, interval: float) -
     """What would prevent a failover if the node were lost just before a sync; "" if nothing would."""
     cluster = state.cluster()
     fences = (failover_seconds(cluster, one.spec) for one in _writing_services(group) if cluster)
-    fence = max(fences, default=0.0)
-    return _why_writers_prevent_it(state, group) or _excessive_loss(group, interval + fence)
+    standby = complete_standby(state, group.copies[0])
+    loss = 0.0 if standby and standby.has_last_writes else interval + max(fences, default=0.0)
+    return _why_writers_prevent_it(state, group) or _excessive_loss(group, loss)
 
 
 def _writing_services(group: VolumeGroup) -> list[Service]:
@@ -99,7 +103,9 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     standby = complete_standby(state, group.copies[0])
     if standby is None or not set(group.names) <= set(standby.names):
         return "it has no complete standby"
-    why = _why_writers_prevent_it(state, group) or _why_no_failover(state, group, standby)
+    standby = stops.noted(state, standby, now)
+    why = _why_writers_prevent_it(state, group) or _planned_stop(state, standby)
+    why = why or _why_no_failover(state, group, standby)
     if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
         return why
     try:
@@ -109,9 +115,26 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     opened = [one for one in planned.groups if one.is_open and one.standby_id]
     if {volume.name for one in opened for volume in one.volumes} != set(group.names):
         return "its standby is of other volumes than its services use now"
-    failover = Failover(data_at=standby.data_at, fenced_at=standby.fenced_at)
+    failover = Failover(data_at=standby.data_at, fenced_at=_written_until(standby))
     groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
     return replace(planned, groups=tuple(groups))
+
+
+def _planned_stop(state: State, standby: Standby) -> str:
+    """The accepted loss is for accidents: an operator who stops a service counts on all its writes."""
+    names = stops.unsynced_services(standby)
+    if not names:
+        return ""
+    host = name_of_node(state, standby.source_id)
+    return (
+        f"its standby lacks the last writes before the planned stop of {named('service', names)}, so it waits "
+        f"for node {host}; `swarmctl node recover {shlex.quote(host)}` gives them up"
+    )
+
+
+def _written_until(standby: Standby) -> float:
+    """The end of the time whose writes a failover gives up."""
+    return standby.data_at if standby.has_last_writes else standby.fenced_at
 
 
 def _why_no_failover(state: State, group: VolumeGroup, standby: Standby) -> str:
@@ -126,7 +149,7 @@ def _why_no_failover(state: State, group: VolumeGroup, standby: Standby) -> str:
         return "the managers' clocks have been set back, so the age of the standby is unknown"
     if not is_available(state, standby):
         return f"its standby is on node {name_of_node(state, standby.target_id)}, which is down too"
-    return _excessive_loss(group, standby.fenced_at - standby.data_at)
+    return _excessive_loss(group, _written_until(standby) - standby.data_at)
 
 
 def _idle_writer(state: State, group: VolumeGroup, now: float) -> str:

@@ -9,7 +9,7 @@ from common.model.service import Service
 from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy
-from common.services.service_volumes import mounts_volumes
+from common.services.service_volumes import mounts_volumes, volumes_of_task
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -51,10 +51,10 @@ class StandbyPlacementLoop:
 
 
 class StandbySyncLoop:
-    """Requests syncs, and awaits the deletion of a standby in deletion; its key is the id of a standby."""
+    """Notes stops, requests syncs, and awaits the deletion of a standby in deletion; its key is the id of a standby."""
 
     name = "standby syncs"
-    kinds = (Node, Service, VolumeCopy, Recovery, Standby)
+    kinds = (Node, Service, Task, VolumeCopy, Recovery, Standby)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -126,7 +126,9 @@ def _standbys(state: State, changed: Changed) -> Iterable[Standby]:
         case Node(id=node_id) | Recovery(node_id=node_id):
             return *state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id)
         case Task() as task:
-            return state.standbys_by_source.of(task.node_id) if mounts_volumes(task.spec) else ()
+            volumes = volumes_of_task(task) if mounts_volumes(task.spec) else ()
+            found = (one for each in volumes for one in state.standbys_by_volume.of(each.name))
+            return [one for one in found if one.source_id == task.node_id]
         case _:
             copies = _copies(state, changed) if state.standbys else ()
             return [one for copy in copies for one in state.standbys_by_volume.of(copy.name)]

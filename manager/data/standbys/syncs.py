@@ -5,7 +5,8 @@ from typing import Final
 
 from common.aio.backoff import backoff_seconds
 from common.model.node import NodeState
-from common.model.standby import FREEZES_KEPT, Standby
+from common.model.standby import FREEZES_KEPT, Standby, StopStage
+from manager.data.standbys import stops
 from manager.data.standbys.targets import FAILURES_MAX
 from manager.store.changes import Update
 from manager.store.decision import Decision, NewId
@@ -25,12 +26,20 @@ FROZEN_SHARE_MAX: Final = 0.01
 """The share of the time for which syncs may freeze a service."""
 SYNC_SECONDS_MAX: Final = 12 * 3600.0
 """Agents end a sync that stalls much earlier."""
+URGENT_SECONDS_MIN: Final = 1.0
+"""The shortest time between two requests, however often a node announces its exit."""
 RETRY_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 60.0
 
 
 def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Decision:
-    """Ends the sync in progress, or requests the next one."""
+    """Notes stops, ends the sync in progress, or requests the next one."""
+    if (noted := stops.noted(state, standby, now)) != standby:
+        return _write(noted)
+    return _advance_sync(state, standby, now, new_id)
+
+
+def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> Decision:
     group = _copyable_group(state, standby)
     interval = None if group is None else wanted_interval(group)
     if standby.sync_id:
@@ -41,11 +50,13 @@ def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Decisi
         return Decision(look_again_at=standby.started_at + SYNC_SECONDS_MAX)
     if group is None or interval is None or not _are_connected(state, standby):
         return Decision()
-    due = max(_due_at(standby, interval), standby.started_at + shortest_interval(state, group))
+    # Without a writer there is nothing to freeze.
+    shortest = 0.0 if standby.idle else shortest_interval(state, group)
+    due = max(_due_at(state, standby, interval), standby.started_at + shortest)
     # A start in the future means that the clock was set back.
     if standby.started_at <= now < due:
         return Decision(look_again_at=due)
-    return _write(replace(standby, sync_id=new_id(), started_at=now))
+    return _write(replace(stops.after_request(standby), sync_id=new_id(), started_at=now))
 
 
 def usual_freeze_seconds(state: State, group: VolumeGroup) -> float:
@@ -87,8 +98,13 @@ def _are_connected(state: State, standby: Standby) -> bool:
     return all(node is not None and node.status.state is NodeState.READY for node in nodes)
 
 
-def _due_at(standby: Standby, interval: float) -> float:
-    if standby.failures or not standby.is_complete:
+def _due_at(state: State, standby: Standby, interval: float) -> float:
+    source = state.nodes[standby.source_id]
+    is_asked = source.description.wants_sync and standby.started_at < source.updated_at
+    if is_asked or stops.has_stop(standby, StopStage.STOPPED):
+        return standby.started_at + URGENT_SECONDS_MIN
+    # A last sync that was cancelled counts no failure.
+    if standby.failures or not standby.is_complete or stops.has_stop(standby, StopStage.REQUESTED):
         retries = max(standby.failures - 1, 0)
         return standby.ended_at + backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, retries)
     return standby.data_at + interval
@@ -99,7 +115,7 @@ def _ended(state: State, standby: Standby, now: float) -> Standby | None:
     source, target = standby.source, standby.target
     after = replace(standby, sync_id="", ended_at=now)
     if target.ended_id == standby.sync_id and target.has_data and not target.error:
-        return replace(after, data_at=standby.started_at, failures=0, error="")
+        return replace(stops.after_success(after), data_at=standby.started_at, failures=0, error="")
     if source.ended_id == standby.sync_id and source.error:
         error = f"{name_of_node(state, standby.source_id)}: {source.error}"
     elif target.ended_id == standby.sync_id:

@@ -1,4 +1,4 @@
-"""The status of a node drain. It has succeeded when no task runs on the node and its volumes have moved."""
+"""The status of a node drain. It has succeeded when no task runs there, and the volumes have moved or are synced."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -7,12 +7,14 @@ from typing import Final
 from common.labels.table import DRAIN_DEADLINE
 from common.model.node import Availability, Node, is_down, node_name
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.task import ATTACHMENT, Task, TaskState, may_run, slot_name
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from common.operation import OperationState, Status
 from common.services.volume_labels import leaves_volumes
 from common.text.wording import and_more
 from manager.status.progress.kind import OperationKind, Query
+from manager.status.progress.last_syncs import after_last_syncs
 from manager.status.progress.volume_moves import progress_row, volumes_text
 from manager.store.decision import soonest
 from manager.store.state import State
@@ -46,7 +48,9 @@ def drain_status(state: State, query: Query, now: float) -> Status:
     notes = tuple(f"{name}: {_result(state, move)}" for move in ended[-EXPLAINED_MAX:])
     status = Status("drain", node.id, OperationState.RUNNING, notes=notes)
     if not tasks and not copies:
-        return status._replace(state=OperationState.SUCCEEDED, reason=f"{name} has no tasks")
+        status = status._replace(state=OperationState.SUCCEEDED, reason=f"{name} has no tasks")
+        standbys = state.standbys_by_source.of(node.id)
+        return after_last_syncs(state, status, standbys, query.since, now)
     left = sorted({_name(task, node) for task in tasks}) + [f"volume {one.name}" for one in copies]
     if is_down(node):
         reason = f"node {name} went down before the drain finished; still there: {and_more(left)}"
@@ -166,7 +170,12 @@ def _is_affected(state: State, query: Query, changed: Changed) -> bool:
     match changed.new or changed.old:
         case Task() as task:
             return task.node_id == query.id or task.replacement is not None
-        case Node(id=node_id) | VolumeCopy(node_id=node_id) | VolumeMove(source_id=node_id):
+        case Node(id=node_id):
+            targets = (one.target_id for one in state.standbys_by_source.of(query.id))
+            return node_id == query.id or node_id in targets
+        case (
+            VolumeCopy(node_id=node_id) | VolumeMove(source_id=node_id) | Standby(source_id=node_id)
+        ):
             return node_id == query.id
         case _:  # a service that is removed no longer needs its volumes
             return bool(state.volumes.on_node(query.id))
@@ -174,7 +183,7 @@ def _is_affected(state: State, query: Query, changed: Changed) -> bool:
 
 KIND: Final = OperationKind(
     status=drain_status,
-    reads=(Node, Service, Task, VolumeCopy, VolumeMove),
+    reads=(Node, Service, Task, VolumeCopy, VolumeMove, Standby),
     allows_deploy_role=False,
     is_affected=_is_affected,
 )

@@ -12,6 +12,7 @@ from common.model.engine_json import rfc3339_seconds
 from common.model.node import Node, is_down
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release
+from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeMove
 from common.operation import OperationState, Row, Status
@@ -26,6 +27,7 @@ from manager.orchestrator.tasks import is_dirty
 from manager.services.stacks.outcome import goal_of, judge_member
 from manager.status.progress import runs, services
 from manager.status.progress.kind import Deployed, OperationKind, Query
+from manager.status.progress.last_syncs import after_last_syncs_of
 from manager.store.decision import soonest
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -67,7 +69,7 @@ def status(state: State, query: Query, now: float) -> Status:
             if service := state.services.get(member.service_id):
                 warnings += tuple(services.volume_warnings(state, service))
                 warnings += services.error_rate_warnings(service, release.created_at)
-    return Status(
+    found = Status(
         "release",
         release.id,
         result,
@@ -76,6 +78,10 @@ def status(state: State, query: Query, now: float) -> Status:
         warnings=warnings,
         look_again_at=soonest(*(part.look_again_at for part in parts)),
     )
+    if state.stacks[release.stack].release_ids[-1] != release.id:
+        return found
+    members = (state.services.get(member.service_id) for member in release.members)
+    return after_last_syncs_of(state, found, filter(None, members), query.since, now)
 
 
 def _is_closed(state: State, release: Release) -> bool:
@@ -260,7 +266,7 @@ def _deployed(state: State, query: Query, found: Status) -> Deployed | None:
 
 KIND: Final = OperationKind(
     status=status,
-    reads=(Node, Release, Service, Task, VolumeMove),
+    reads=(Node, Release, Service, Task, VolumeMove, Standby),
     allows_deploy_role=True,
     is_affected=_is_affected,
     deployed=_deployed,

@@ -5,6 +5,7 @@ from typing import Final
 from common.labels.table import PROMOTE_AFTER
 from common.model.node import Node
 from common.model.service import Outcome, Service
+from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeMove
 from common.operation import OperationState, Row, Status
@@ -20,6 +21,7 @@ from manager.orchestrator.convergence import Goal, judge
 from manager.orchestrator.error_rate_check import FOR_RESPONSES
 from manager.status.progress import services
 from manager.status.progress.kind import Deployed, OperationKind, Query
+from manager.status.progress.last_syncs import after_last_syncs_of
 from manager.store.state import State
 from manager.volumes.warnings import removed_standby_warnings
 
@@ -74,7 +76,7 @@ def status(state: State, query: Query, now: float) -> Status:
     overall = Row(OVERALL, text, result, progress.done, progress.total, log_tasks=logs)
     is_verifying = progress.done >= progress.total and not is_under_way(service)
     verify = (_VERIFY,) if result is OperationState.RUNNING and is_verifying else ()
-    return Status(
+    found = Status(
         "rollout",
         service.id,
         result,
@@ -84,6 +86,7 @@ def status(state: State, query: Query, now: float) -> Status:
         notes=notes,
         look_again_at=convergence.look_again_at,
     )
+    return after_last_syncs_of(state, found, (service,), query.since, now)
 
 
 def _about_data(state: State, service: Service, revision: int, result: OperationState) -> list[str]:
@@ -139,7 +142,7 @@ def _routed(state: State, query: Query) -> tuple[str, ...]:
 
 KIND: Final = OperationKind(
     status=status,
-    reads=(Node, Service, Task, VolumeMove),
+    reads=(Node, Service, Task, VolumeMove, Standby),
     allows_deploy_role=True,
     is_affected=services.affects_service,
     deployed=_deployed,

@@ -1,15 +1,19 @@
-"""The status of the removal of a stack. It has succeeded when none of its containers runs."""
+"""The status of the removal of a stack. It has succeeded when no container runs, and its standbys are synced."""
 
 from typing import Final
 
 from common.model.node import Node, is_down, node_name
 from common.model.stack import STACK_LABEL
+from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.operation import OperationState, Status
 from common.text.wording import and_more
 from manager.status.progress.kind import OperationKind, Query
+from manager.status.progress.last_syncs import after_last_syncs
+from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.store.watch import Changed
+from manager.volumes.standbys import source_copies
 
 STOP_SECONDS_MAX: Final = 600.0
 """How long tasks may take to stop; after that the wait fails, and they keep stopping."""
@@ -32,7 +36,8 @@ def removal_status(state: State, query: Query, now: float) -> Status:
         and task.status.state <= TaskState.RUNNING
     ]
     if not left:
-        return Status("stack-removal", query.id, OperationState.SUCCEEDED)
+        status = Status("stack-removal", query.id, OperationState.SUCCEEDED)
+        return _after_last_syncs(unfiltered(state), status, query, now)
     count = f"{len(left)} task{'s' * (len(left) > 1)} of stack {query.id}"
     nodes = filter(None, map(state.nodes.get, {task.node_id for task in left}))
     down = sorted(node_name(node) for node in nodes if is_down(node))
@@ -44,11 +49,28 @@ def removal_status(state: State, query: Query, now: float) -> Status:
     return status._replace(state=OperationState.FAILED, reason=reason)
 
 
+def _after_last_syncs(state: State, status: Status, query: Query, now: float) -> Status:
+    """The stack's removed services are known only by the claims on its volumes."""
+
+    def is_of_stack(standby: Standby) -> bool:
+        facts = (copy.facts for copy in source_copies(state, standby))
+        return any(one is not None and one.stack == query.id for one in facts)
+
+    def is_removed(name: str) -> bool:
+        return name.startswith(f"{query.id}_") and state.service_named(name) is None
+
+    standbys = filter(is_of_stack, state.standbys.values())
+    return after_last_syncs(state, status, standbys, query.since, now, is_removed)
+
+
 def _is_affected(_state: State, query: Query, changed: Changed) -> bool:
     item = changed.new or changed.old
     return not isinstance(item, Task) or item.service_labels.get(STACK_LABEL) == query.id
 
 
 KIND: Final = OperationKind(
-    status=removal_status, reads=(Node, Task), allows_deploy_role=True, is_affected=_is_affected
+    status=removal_status,
+    reads=(Node, Task, Standby),
+    allows_deploy_role=True,
+    is_affected=_is_affected,
 )

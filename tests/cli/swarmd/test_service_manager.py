@@ -56,3 +56,22 @@ def test_one_that_does_not_read_is_not_waited_for(listener: tuple[socket.socket,
     manager = ServiceManager({"NOTIFY_SOCKET": address})
     for _ in range(2000):  # more than the socket's queue holds
         manager.notify(READY)
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"), [("echo stopping", True), ("echo degraded", False), ("exit 1", None)]
+)
+async def test_systemd_tells_a_shutdown_from_a_restart(tmp_path, monkeypatch, script, expected):
+    (tmp_path / "systemctl").write_text(f"#!/bin/sh\n{script}\n")
+    (tmp_path / "systemctl").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    manager = ServiceManager({"NOTIFY_SOCKET": str(tmp_path / "notify")})
+    assert await manager.is_host_shutting_down() is expected
+
+
+@pytest.mark.parametrize(("runlevel", "expected"), [("shutdown", True), ("default", False)])
+async def test_so_does_openrc(tmp_path, runlevel, expected):
+    (tmp_path / "softlevel").write_text(runlevel)
+    manager = ServiceManager({"RC_SVCNAME": "swarmd"}, tmp_path / "softlevel")
+    assert await manager.is_host_shutting_down() is expected
+    assert await ServiceManager({}, tmp_path / "softlevel").is_host_shutting_down() is None

@@ -1,0 +1,123 @@
+"""Planned stops: which writers the operator has stopped, and whether a standby has their last writes.
+
+A stop passes through the stages of ``StopStage``. The order of commits decides whether a sync has followed it, not a
+clock. Readers call ``noted`` too, so that none depends on the sync loop having run first.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+
+from common.features import PROTECTION, is_enabled
+from common.model.node import is_shutting_down
+from common.model.service import Replicated
+from common.model.standby import Standby, Stop, StopStage
+from common.model.task import Task, TaskState, keeps_running, may_run
+from common.services.scaling import wanted_replicas
+from common.services.service_volumes import volumes_of_task
+from manager.store.state import State
+from manager.volumes.claims import DRAINED, LiveUser, live_users, why_unusable
+from manager.volumes.history_notes import rolled_back_at
+from manager.volumes.standbys import source_copies
+
+_STOPPING = Stop(stage=StopStage.STOPPING)
+
+
+def noted(state: State, standby: Standby, now: float) -> Standby:
+    """The standby with the stops that the state shows now."""
+    if standby.is_deleting or not is_enabled(state.cluster(), PROTECTION):
+        return standby
+    tasks = [task for task in state.tasks_of_node(standby.source_id) if is_writer(task, standby)]
+    stopped, stops = _stopped_services(state, standby, tasks), {}
+    for name in sorted({*stopped, *standby.stops}):
+        known, own = standby.stops.get(name), [one for one in tasks if one.service_name == name]
+        if name in stopped:
+            stops[name] = _advanced(state, known, own, now)
+        elif known and known.stage is not StopStage.SYNCED and not any(map(keeps_running, own)):
+            # A task that is merely assigned is no evidence that the service runs again: its node may be dead.
+            ending = [one for one in own if one.desired_state > TaskState.RUNNING]
+            stops[name] = _advanced(state, known, ending, now)
+    idle = _advanced(state, standby.idle, tasks, now)
+    return replace(standby, stops=stops, idle=None if idle is _STOPPING else idle)
+
+
+def is_writer(task: Task, standby: Standby) -> bool:
+    """Whether the task mounts one of the volumes for writing."""
+    return any(one.writes and one.name in standby.names for one in volumes_of_task(task))
+
+
+def unsynced_services(standby: Standby) -> list[str]:
+    """The stopped services whose last writes the standby may lack."""
+    stops = {} if standby.has_last_writes else standby.stops
+    return [name for name, stop in stops.items() if stop.stage is not StopStage.SYNCED]
+
+
+def has_stop(standby: Standby, stage: StopStage) -> bool:
+    """Whether a planned stop is in that stage."""
+    return any(stop.stage is stage for stop in standby.stops.values())
+
+
+def after_request(standby: Standby) -> Standby:
+    """The source reads the volumes only after a request, so that sync and all later ones follow the stops so far."""
+    return _promoted(standby, StopStage.STOPPED, StopStage.REQUESTED)
+
+
+def after_success(standby: Standby) -> Standby:
+    """A stop that has happened during the sync needs another one."""
+    return _promoted(standby, StopStage.REQUESTED, StopStage.SYNCED)
+
+
+def _promoted(standby: Standby, before: StopStage, after: StopStage) -> Standby:
+    def promote(stop: Stop) -> Stop:
+        return replace(stop, stage=after) if stop.stage is before else stop
+
+    stops = {name: promote(stop) for name, stop in standby.stops.items()}
+    return replace(standby, stops=stops, idle=standby.idle and promote(standby.idle))
+
+
+def _advanced(state: State, known: Stop | None, tasks: Sequence[Task], now: float) -> Stop:
+    """A stop is outdated by a task that has run between two decisions, and by a rollback of the swarm."""
+    if any(map(may_run, tasks)):
+        return _STOPPING
+    written_at = max((rolled_back_at(state), *(task.status.applied_at for task in tasks)))
+    if known is None or known.stage is StopStage.STOPPING or known.at < written_at:
+        return Stop(stage=StopStage.STOPPED, at=max(now, written_at))
+    return known
+
+
+def _stopped_services(state: State, standby: Standby, tasks: Sequence[Task]) -> set[str]:
+    """The names of the writing services that the operator does not want to run on the source now."""
+    copies, node = source_copies(state, standby), state.nodes.get(standby.source_id)
+    users = [user for copy in copies for user in live_users(state, copy) if user.volume.writes]
+    if node is not None and (is_shutting_down(node) or why_unusable(node) == DRAINED):
+        running = (task.service_name for task in tasks if may_run(task))
+        return {*running, *(user.service.spec.name for user in users)}
+    # The claim of a removed service does not tell whether it has written. A job that has ended was not stopped.
+    writers = {task.service_name for task in tasks if may_run(task) or task.job_iteration is None}
+    claiming = (user.service for copy in copies for user in copy.users)
+    removed = {
+        name for name in writers.union(() if users else claiming) if _is_removed(state, name)
+    }
+    kept = {(one.service_id, one.slot) for one in tasks if one.desired_state < TaskState.REMOVE}
+    return removed | _all_slots(users, lambda user: _is_scaled_down(state, user, kept))
+
+
+def _is_removed(state: State, name: str) -> bool:
+    return state.service_named(name) is None
+
+
+def _all_slots(users: Iterable[LiveUser], holds: Callable[[LiveUser], bool]) -> set[str]:
+    results = [(user.service.spec.name, holds(user)) for user in users]
+    return {name for name, _ in results} - {name for name, result in results if not result}
+
+
+def _is_scaled_down(state: State, user: LiveUser, kept: set[tuple[str, int]]) -> bool:
+    """Whether its slot is gone. ``kept`` has the slots with a task on the source, which saves most searches."""
+    service = user.service
+    if not isinstance(service.spec.mode, Replicated) or service.job_status is not None:
+        return False
+    if not wanted_replicas(service):
+        return True
+    return (service.id, user.slot) not in kept and not any(
+        task.slot == user.slot and task.desired_state < TaskState.REMOVE
+        for task in state.tasks_of_service(service.id)
+    )

@@ -1,0 +1,268 @@
+"""The last sync after a planned stop, and the failovers that wait for it, with all control loops in virtual time."""
+
+from dataclasses import replace
+
+import pytest
+
+from common.features import PROTECTION
+from common.model.node import Availability, NodeState
+from common.model.service import Replicated
+from common.model.standby import LAST_SYNC_SECONDS_MAX
+from common.model.task import TaskState, may_run
+from common.operation import OperationState
+from common.services.volume_labels import DRAIN_VOLUMES, WAIT
+from manager.data.standbys import stops
+from manager.data.standbys.assignments import standby_assignments
+from manager.status.problems.volumes import failover_problems
+from manager.status.progress import rollouts
+from manager.status.progress.drains import drain_status
+from manager.status.progress.kind import Query
+from manager.store.changes import Delete, Update
+from manager.store.filtered import FilteredState
+from tests.manager.data.recovery.test_node_recovery import NEW, OLD
+from tests.support.standby_site import FAILOVER, site
+
+WAITS = "its standby lacks the last writes before the planned stop of service db, so it waits for node w1"
+RARELY = FAILOVER | {"swarmd.volume.standby": "1h", "swarmd.volume.failover-max-loss": "2h"}
+STOPS = ["scale", "drain", "shutdown"]
+
+
+async def describe(one, **fields):
+    node = one.state.find_node("w1")
+    description = replace(node.description, **fields)
+    await one.world.store.propose([Update(object=replace(node, description=description))])
+
+
+async def scale(one, replicas, name="db"):
+    await one.world.change_spec(name, mode=Replicated(replicas=replicas))
+
+
+async def stop(one, how):
+    if how == "scale":
+        await scale(one, 0)
+    elif how == "drain":
+        await one.change_node("w1", availability=Availability.DRAIN, labels={DRAIN_VOLUMES: WAIT})
+    else:
+        await describe(one, is_shutting_down=True)
+        for task in list(filter(may_run, one.state.tasks.values())):
+            await one.world.end(task, TaskState.SHUTDOWN)
+
+
+async def resume(one):
+    await scale(one, 1)
+    await one.change_node("w1", availability=Availability.ACTIVE)
+
+
+def status(one, how, since):
+    now = one.made.clock.now()
+    if how == "drain":
+        return drain_status(one.state, Query(one.ids["w1"], since), now)
+    is_shown = lambda item: item is not standby(one)  # noqa: E731 - as for a deploy credential
+    return rollouts.status(FilteredState(one.state, is_shown), Query("db", since), now)
+
+
+def standby(one):
+    (found,) = one.state.standbys.values()
+    return found
+
+
+@pytest.mark.parametrize("how", STOPS)
+async def test_a_failover_after_the_last_sync_loses_nothing(how):
+    async with site(RARELY) as one:
+        await one.made.write("b")
+        await stop(one, how)
+        await one.advance(10)
+        assert (one.rows(), one.standbys()) == ({}, {"w2": NEW})
+        assert standby_assignments(one.state, one.ids["w1"])[0].has_last_writes
+        assert len(one.agents.freezes) == 2, "one last sync is enough"
+        await one.lose()
+        await resume(one)
+        await one.advance(60)
+        assert one.rows() == {"1@w2": NEW}
+        reports = [each.reasons[0] for each in failover_problems(one.state, None) if each.is_note]
+        assert [text[:17] for text in reports] == ["it lost no writes"] * 2
+
+
+@pytest.mark.parametrize("how", STOPS)
+@pytest.mark.parametrize("ends", ["return", "recover"])
+async def test_without_the_last_sync_a_stopped_service_waits_even_if_it_is_started_again(how, ends):
+    async with site(RARELY) as one:
+        await one.made.write("b")
+        await stop(one, how)
+        await one.lose()
+        await resume(one)
+        await one.advance(100)
+        assert one.rows() == {}
+        assert one.reasons()["failover-waiting"].startswith(WAITS)
+        if ends == "recover":
+            assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
+        else:
+            await describe(one, is_shutting_down=False)
+            await one.set_state("w1", NodeState.READY)
+            await one.advance(20)
+            assert (one.rows(), standby(one).stops) == ({"1@w1": NEW}, {})
+
+
+@pytest.mark.parametrize("how", ["scale", "drain", "removal"])
+async def test_a_stop_counts_if_the_host_was_dead_already(how):
+    async with site(RARELY) as one:
+        await one.lose()
+        if how == "removal":
+            await one.world.store.propose([Delete(table="service", id="db")])
+            await one.advance(60)
+            await one.made.create("db", "data", "wal", labels=RARELY)
+        else:
+            await stop(one, how)
+            await one.advance(1)
+            await resume(one)
+        await one.advance(100)
+        assert one.rows() == {}
+        assert one.reasons()["failover-waiting"].startswith(WAITS)
+
+
+async def test_a_service_that_runs_again_fails_over_as_before():
+    async with site(RARELY) as one:
+        one.agents.source_error = "I/O error"
+        await scale(one, 0)
+        await one.advance(3)
+        await scale(one, 1)
+        await one.advance(3)
+        await one.lose()
+        await one.advance(60)
+        assert one.rows() == {"1@w2": OLD}
+        assert one.reasons()["volume-failover"].startswith("it gave up at most")
+
+
+async def test_a_sync_that_began_before_the_stop_is_not_the_last():
+    async with site(RARELY) as one:
+        one.agents.send_seconds = 20
+        await describe(one, wants_sync=True)
+        await one.advance(3)
+        await one.made.write("b")
+        await scale(one, 0)
+        await one.advance(20)
+        assert (one.standbys(), standby(one).has_last_writes) == ({"w2": OLD}, False)
+        await one.advance(25)
+        assert (one.standbys(), standby(one).has_last_writes) == ({"w2": NEW}, True)
+
+
+async def test_neither_long_freezes_delay_the_last_sync_nor_does_its_age_prevent_a_failover():
+    async with site(FAILOVER) as one:
+        one.agents.frozen_seconds = 100
+        await one.advance(60)
+        await one.made.write("b")
+        await scale(one, 0)
+        await one.advance(10)
+        assert one.standbys() == {"w2": NEW}
+        one.agents.unreachable.add(one.ids["w2"])
+        await one.advance(400)
+        assert "failover-impossible" not in one.reasons()
+        await one.lose()
+        await scale(one, 1)
+        await one.advance(60)
+        assert one.rows() == {"1@w2": NEW}
+
+
+@pytest.mark.parametrize(("mount", "fails_over"), [("data", False), ("data:ro", True)])
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_the_stop_of_one_of_two_services_counts_if_it_writes(mount, fails_over, is_removed):
+    async with site(RARELY) as one:
+        await one.made.create("other", mount, labels=RARELY)
+        await one.lose()
+        if is_removed:
+            await one.world.store.propose([Delete(table="service", id="other")])
+        else:
+            await scale(one, 0, "other")
+        await one.advance(100)
+        assert bool(one.rows()) == fails_over
+
+
+async def test_a_slot_that_is_scaled_away_gets_a_last_sync():
+    async with site(RARELY) as one:
+        await one.made.create("shards", "shard{{.Task.Slot}}", mode=2, labels=RARELY)
+        await one.advance(10)
+        await scale(one, 1, "shards")
+        await one.advance(10)
+        synced = [each.names for each in one.state.standbys.values() if each.has_last_writes]
+        assert synced == [("shard2",)]
+
+
+async def test_a_task_that_the_loop_has_missed_outdates_the_last_sync():
+    async with site(RARELY) as one:
+        await stop(one, "drain")
+        await one.advance(10)
+        before = standby(one)
+        await resume(one)
+        await one.advance(10)
+        await stop(one, "drain")
+        await one.advance(2)
+        assert before.has_last_writes
+        assert not stops.noted(one.state, before, one.made.clock.now()).has_last_writes
+
+
+@pytest.mark.parametrize("how", ["scale", "drain"])
+async def test_the_command_waits_for_the_last_sync(how):
+    async with site(RARELY) as one:
+        await one.made.write("b")
+        since, waits = one.made.clock.now(), set()
+        await stop(one, how)
+        while not (found := status(one, how, since)).has_ended:
+            waits.update(found.waits_for)
+            await one.advance(0.5)
+        assert "the last sync of service db to its standby" in waits
+        assert (found.state, found.warnings) == (OperationState.SUCCEEDED, ())
+        assert one.standbys() == {"w2": NEW}
+
+
+@pytest.mark.parametrize("how", ["scale", "drain"])
+@pytest.mark.parametrize(
+    ("seconds", "why"),
+    [(LAST_SYNC_SECONDS_MAX, "no sync has succeeded within 2m"), (0, "the standby's node is down")],
+)
+async def test_the_wait_is_bounded_and_ends_with_a_warning(how, seconds, why):
+    async with site(RARELY) as one:
+        one.agents.send_seconds = 1000
+        since = one.made.clock.now()
+        await stop(one, how)
+        await one.advance(5)
+        assert status(one, how, since).look_again_at == pytest.approx(
+            since + LAST_SYNC_SECONDS_MAX, abs=5
+        )
+        await (one.advance(seconds) if seconds else one.lose("w2"))
+        found = status(one, how, since)
+        assert found.state is OperationState.SUCCEEDED
+        (warning,) = found.warnings
+        assert warning.startswith(f"the standby of service db lacks its last writes: {why}.")
+
+
+async def test_a_daemon_that_exits_gets_one_sync_and_prevents_no_failover():
+    async with site(RARELY) as one:
+        await one.made.write("b")
+        await describe(one, wants_sync=True)
+        await one.advance(30)
+        assert len(one.agents.freezes) == 2
+        await one.made.write("c")
+        await one.lose()
+        await one.advance(60)
+        assert one.rows() == {"1@w2": NEW}
+
+
+async def test_a_node_cannot_use_its_exit_to_exceed_the_share_of_freezes():
+    async with site(RARELY) as one:
+        one.agents.frozen_seconds = 10
+        for number in range(60):
+            await describe(one, wants_sync=True, damage=str(number))
+            await one.advance(1)
+        assert len(one.agents.freezes) == 2
+
+
+async def test_nothing_is_stored_before_the_feature_is_enabled():
+    async with site(RARELY) as one:
+        cluster = one.state.cluster()
+        features = tuple(name for name in cluster.features if name != PROTECTION)
+        await one.world.store.propose([Update(object=replace(cluster, features=features))])
+        since = one.made.clock.now()
+        await scale(one, 0)
+        await one.advance(5)
+        assert (standby(one).stops, standby(one).idle) == ({}, None)
+        assert status(one, "scale", since).state is OperationState.SUCCEEDED
