@@ -29,7 +29,6 @@ from common.text.numbers import seconds
 from common.version import VERSION
 from manager.api.monitoring import Monitoring
 from manager.security.audit.log import AuditLog
-from worker.agent.last_sync import SHUTDOWN_SECONDS_MAX
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode
 from worker.parts.description import host_addresses
@@ -137,6 +136,8 @@ class Daemon:
         if is_shutdown is False:
             return
         if is_shutdown:
+            from worker.agent.last_sync import SHUTDOWN_SECONDS_MAX  # noqa: PLC0415 - rarely needed
+
             log.info("the host shuts down: stopping the writers of volumes with a standby")
             self._service_manager.extend_timeout(SHUTDOWN_SECONDS_MAX + 2 * STOP_SECONDS_MAX)
         await worker.agent.sync_before_exit(

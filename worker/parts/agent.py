@@ -4,7 +4,7 @@ import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Sequence
-from typing import Never
+from typing import TYPE_CHECKING, Never
 
 from common.aio.gather import gather_all
 from common.errors import SwarmdError, SystemFailureError
@@ -12,7 +12,6 @@ from common.system.clock import Clock
 from worker.agent.agent import Agent, AgentDependencies
 from worker.agent.container_config import SERVICE_ID_LABEL
 from worker.agent.interfaces import AssignmentHandler
-from worker.agent.last_sync import Standbys, await_last_writes, await_next_sync
 from worker.agent.lease import lease_file
 from worker.agent.session import Connect
 from worker.agent.stand_in import StandIn
@@ -24,6 +23,9 @@ from worker.kernel.net.established import Established
 from worker.parts.description import Description
 from worker.parts.engine import EngineParts
 from worker.parts.networks import NetworkParts
+
+if TYPE_CHECKING:
+    from worker.agent.last_sync import Standbys
 
 REMOVALS_AT_A_TIME = 16
 log = logging.getLogger("swarmd.worker")
@@ -107,16 +109,18 @@ class AgentParts:
                 images.supply.swarm = self._agent = None
         raise AssertionError("unreachable: the agent runs until cancelled")
 
-    async def sync_before_exit(self, standbys: Standbys, *, is_shutdown: bool) -> None:
+    async def sync_before_exit(self, standbys: "Standbys", *, is_shutdown: bool) -> None:
         """Brings the standbys up to date, within a bound. Only a shutdown of the host stops the writers first."""
+        from worker.agent import last_sync  # noqa: PLC0415 - only with standbys
+
         if (agent := self._agent) is None:
             return
         self._description.show_exit(is_shutdown=is_shutdown)
         if is_shutdown:
             agent.stop_writers({name for one in standbys() for name in one.volumes})
-            await await_last_writes(standbys, agent.has_stopping_writers, self._clock)
+            await last_sync.await_last_writes(standbys, agent.has_stopping_writers, self._clock)
         else:
-            await await_next_sync(standbys, self._clock)
+            await last_sync.await_next_sync(standbys, self._clock)
 
     async def abandon_volumes(self) -> None:
         """Marks the volumes of services as stale: the swarm has removed this node. No agent may run.

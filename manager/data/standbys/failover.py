@@ -66,7 +66,10 @@ def why_failover_would_fail(state: State, group: VolumeGroup, interval: float) -
     fences = (failover_seconds(cluster, one.spec) for one in _writing_services(group) if cluster)
     standby = complete_standby(state, group.copies[0])
     loss = 0.0 if standby and standby.has_last_writes else interval + max(fences, default=0.0)
-    return _why_writers_prevent_it(state, group) or _excessive_loss(group, loss)
+    # A last sync that is merely in progress is no problem.
+    is_stuck = standby is not None and (standby.failures or not is_available(state, standby))
+    stop = _unsynced_stop(standby) if standby and is_stuck else ""
+    return _why_writers_prevent_it(state, group) or stop or _excessive_loss(group, loss)
 
 
 def _writing_services(group: VolumeGroup) -> list[Service]:
@@ -104,7 +107,7 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     if standby is None or not set(group.names) <= set(standby.names):
         return "it has no complete standby"
     standby = stops.noted(state, standby, now)
-    why = _why_writers_prevent_it(state, group) or _planned_stop(state, standby)
+    why = _why_writers_prevent_it(state, group) or _awaited_node(state, standby)
     why = why or _why_no_failover(state, group, standby)
     if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
         return why
@@ -120,16 +123,17 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     return replace(planned, groups=tuple(groups))
 
 
-def _planned_stop(state: State, standby: Standby) -> str:
+def _unsynced_stop(standby: Standby) -> str:
     """The accepted loss is for accidents: an operator who stops a service counts on all its writes."""
-    names = stops.unsynced_services(standby)
-    if not names:
+    if not (names := stops.unsynced_services(standby)):
         return ""
-    host = name_of_node(state, standby.source_id)
-    return (
-        f"its standby lacks the last writes before the planned stop of {named('service', names)}, so it waits "
-        f"for node {host}; `swarmctl node recover {shlex.quote(host)}` gives them up"
-    )
+    return f"its standby lacks the last writes before the planned stop of {named('service', names)}"
+
+
+def _awaited_node(state: State, standby: Standby) -> str:
+    why, host = _unsynced_stop(standby), name_of_node(state, standby.source_id)
+    recover = f"swarmctl node recover {shlex.quote(host)}"
+    return why and f"{why}, so it waits for node {host}; `{recover}` gives them up"
 
 
 def _written_until(standby: Standby) -> float:

@@ -51,8 +51,8 @@ def after_last_syncs(
         deadline = max(_deadline(state, one, name, since) for one in own)
         if why := _why_not_awaited(state, own, is_overdue=now >= deadline):
             warnings[name] = (
-                f"the standby of service {name} lacks its last writes: {why}. The service does not fail "
-                "over until a sync succeeds; see `swarmctl status`"
+                f"the standby of service {name} lacks its last writes: {why}. "
+                "Until a sync succeeds, it cannot fail over, and a recovery would lose them"
             )
         else:
             deadlines[name] = deadline
@@ -90,7 +90,7 @@ def _deadline(state: State, standby: Standby, name: str, since: float) -> float:
     stop, service = standby.stops[name], state.service_named(name)
     if stop.stage is not StopStage.STOPPING:
         return stop.at + LAST_SYNC_SECONDS_MAX
-    grace = stop_grace_seconds(service and service.spec.task_template.container_spec)
+    grace = stop_grace_seconds(service.spec.task_template.container_spec if service else None)
     return since + grace + LAST_SYNC_SECONDS_MAX
 
 

@@ -68,6 +68,8 @@ def without_kept_back(value: Any) -> Any:
                 disk_fault="",
                 snapshot_fault="",
                 audit_fault="",
+                is_shutting_down=False,
+                wants_sync=False,
                 damage="",
                 has_restic=False,
                 restic=None,

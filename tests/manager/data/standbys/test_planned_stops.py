@@ -6,8 +6,8 @@ import pytest
 
 from common.features import PROTECTION
 from common.model.node import Availability, NodeState
-from common.model.service import Replicated
-from common.model.standby import LAST_SYNC_SECONDS_MAX
+from common.model.service import Replicated, Scaling
+from common.model.standby import LAST_SYNC_SECONDS_MAX, Stop, StopStage
 from common.model.task import TaskState, may_run
 from common.operation import OperationState
 from common.services.volume_labels import DRAIN_VOLUMES, WAIT
@@ -17,6 +17,7 @@ from manager.status.problems.volumes import failover_problems
 from manager.status.progress import rollouts
 from manager.status.progress.drains import drain_status
 from manager.status.progress.kind import Query
+from manager.status.progress.stack_removals import removal_status
 from manager.store.changes import Delete, Update
 from manager.store.filtered import FilteredState
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
@@ -24,6 +25,7 @@ from tests.support.standby_site import FAILOVER, site
 
 WAITS = "its standby lacks the last writes before the planned stop of service db, so it waits for node w1"
 RARELY = FAILOVER | {"swarmd.volume.standby": "1h", "swarmd.volume.failover-max-loss": "2h"}
+SLEEPS = {"swarmd.sleep.after": "10m"}
 STOPS = ["scale", "drain", "shutdown"]
 
 
@@ -131,6 +133,51 @@ async def test_a_service_that_runs_again_fails_over_as_before():
         await one.advance(60)
         assert one.rows() == {"1@w2": OLD}
         assert one.reasons()["volume-failover"].startswith("it gave up at most")
+
+
+async def test_a_removed_service_gets_a_last_sync():
+    async with site(RARELY) as one:
+        await one.made.write("b")
+        await one.world.store.propose([Delete(table="service", id="db")])
+        await one.advance(10)
+        assert (one.standbys(), standby(one).has_last_writes) == ({"w2": NEW}, True)
+
+
+async def test_status_reports_a_last_sync_only_if_it_fails():
+    async with site(RARELY) as one:
+        one.agents.source_error = "I/O error"
+        await scale(one, 0)
+        assert one.reasons() == {}
+        await one.advance(10)
+        assert "lacks the last writes" in one.reasons()["failover-impossible"]
+
+
+async def test_a_service_that_falls_asleep_gets_a_last_sync():
+    async with site(RARELY | SLEEPS) as one:
+        await one.made.write("b")
+        asleep = replace(one.state.services["db"], scaling=Scaling(is_asleep=True))
+        await one.world.store.propose([Update(object=asleep)])
+        await one.advance(10)
+        assert (one.rows(), one.standbys()) == ({}, {"w2": NEW})
+
+
+async def test_the_removal_of_a_stack_waits_for_the_standbys_of_its_volumes():
+    async with site(RARELY) as one:
+        stop = Stop(stage=StopStage.REQUESTED, at=one.made.clock.now())
+        copy = one.state.volumes.copy("data", one.ids["w1"])
+        await one.world.abdicate()
+        await one.world.store.propose(
+            [
+                Update(object=replace(copy, facts=replace(copy.facts, stack="shop"))),
+                Update(object=replace(standby(one), stops={"shop_db": stop})),
+            ]
+        )
+        now = one.made.clock.now()
+        waits = [
+            removal_status(one.state, Query(name, now), now).waits_for for name in ("shop", "x")
+        ]
+        assert waits == [("the last sync of service shop_db to its standby",), ()]
+        await one.world.lead()
 
 
 async def test_a_sync_that_began_before_the_stop_is_not_the_last():
