@@ -4,7 +4,7 @@ A stop passes through the stages of ``StopStage``. The order of commits decides 
 clock. Readers call ``noted`` too, so that none depends on the sync loop having run first.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 from common.features import PROTECTION, is_enabled
@@ -58,20 +58,20 @@ def has_stop(standby: Standby, stage: StopStage) -> bool:
 
 def after_request(standby: Standby) -> Standby:
     """The source reads the volumes only after a request, so that sync and all later ones follow the stops so far."""
-    return _promoted(standby, StopStage.STOPPED, StopStage.REQUESTED)
+    return _with_stage(standby, StopStage.STOPPED, StopStage.REQUESTED)
 
 
 def after_success(standby: Standby) -> Standby:
     """A stop that has happened during the sync needs another one."""
-    return _promoted(standby, StopStage.REQUESTED, StopStage.SYNCED)
+    return _with_stage(standby, StopStage.REQUESTED, StopStage.SYNCED)
 
 
-def _promoted(standby: Standby, before: StopStage, after: StopStage) -> Standby:
-    def promote(stop: Stop) -> Stop:
+def _with_stage(standby: Standby, before: StopStage, after: StopStage) -> Standby:
+    def moved_on(stop: Stop) -> Stop:
         return replace(stop, stage=after) if stop.stage is before else stop
 
-    stops = {name: promote(stop) for name, stop in standby.stops.items()}
-    return replace(standby, stops=stops, idle=standby.idle and promote(standby.idle))
+    stops = {name: moved_on(stop) for name, stop in standby.stops.items()}
+    return replace(standby, stops=stops, idle=standby.idle and moved_on(standby.idle))
 
 
 def _advanced(state: State, known: Stop | None, tasks: Sequence[Task], now: float) -> Stop:
@@ -98,16 +98,12 @@ def _stopped_services(state: State, standby: Standby, tasks: Sequence[Task]) -> 
         name for name in writers.union(() if users else claiming) if _is_removed(state, name)
     }
     kept = {(one.service_id, one.slot) for one in tasks if one.desired_state < TaskState.REMOVE}
-    return removed | _all_slots(users, lambda user: _is_scaled_down(state, user, kept))
+    staying = {one.service.spec.name for one in users if not _is_scaled_down(state, one, kept)}
+    return removed | ({one.service.spec.name for one in users} - staying)
 
 
 def _is_removed(state: State, name: str) -> bool:
     return state.service_named(name) is None
-
-
-def _all_slots(users: Iterable[LiveUser], holds: Callable[[LiveUser], bool]) -> set[str]:
-    results = [(user.service.spec.name, holds(user)) for user in users]
-    return {name for name, _ in results} - {name for name, result in results if not result}
 
 
 def _is_scaled_down(state: State, user: LiveUser, kept: set[tuple[str, int]]) -> bool:
