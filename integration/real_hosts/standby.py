@@ -59,7 +59,7 @@ def _shut_down(manager: Machine, worker: Machine) -> None:
     worker.power_off()
     manager.run_until(f"[ $({LOG} | grep -c started) = 2 ]", seconds=WAIT_SECONDS_MAX)
     assert manager.run(LOG).split() == ["started", "stopped", "started"]
-    manager.run("swarmctl status | grep 'it lost no writes'")
+    manager.run("swarmctl status 2>&1 | grep 'it lost no writes'")
     manager.run("swarmctl service update --detach --standby off --failover-max-loss off ledger")
     manager.run(f"swarmctl service rm ledger && swarmctl node rm --force {worker.name}")
 
