@@ -10,7 +10,14 @@ from typing import Protocol
 from typing_extensions import override
 
 from common.features import supports
-from common.model.node import HOST_ADDRESSES, Availability, Node, NodeState, Plugin
+from common.model.node import (
+    HOST_ADDRESSES,
+    Availability,
+    Node,
+    NodeState,
+    Plugin,
+    is_shutting_down,
+)
 from common.model.placement import Platform
 from common.network.host_ports import overlap, port_text
 from common.services.constraints import Constraint, node_satisfies, runs_on
@@ -75,6 +82,8 @@ class _Ready:
 def _standing(node: Node | None) -> str:
     if node is None or node.status.state is not NodeState.READY:
         return "unknown" if node is None else node.status.state.value
+    if is_shutting_down(node):
+        return "shutting down"
     return "drained" if node.spec.availability is Availability.DRAIN else "paused"
 
 
@@ -91,6 +100,7 @@ class _HasVolumes(_Ready):
     def room(self, load: NodeLoad) -> int:
         """``UNLIMITED`` or 0."""
         is_up = load.node is not None and load.node.status.state is NodeState.READY
+        is_up = is_up and not is_shutting_down(load.node)
         return UNLIMITED if is_up and load.id in self._node_ids else 0
 
 

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from common.model.endpoint import Protocol
-from common.model.node import Availability, Node, NodeState, node_name
+from common.model.node import Node, is_open, node_name
 from common.model.resources import (
     DiscreteResource,
     GenericResource,
@@ -57,11 +57,7 @@ class NodeLoad:
         self.free_nano_cpus += after.nano_cpus - before.nano_cpus
         self.free_memory_bytes += after.memory_bytes - before.memory_bytes
         self.node = node
-        self.is_ready = (
-            node is not None
-            and node.status.state is NodeState.READY
-            and node.spec.availability is Availability.ACTIVE
-        )
+        self.is_ready = node is not None and is_open(node)
 
     def take(self, requirement: Requirement, generic: Sequence[GenericResource]) -> None:
         """Adds the reservations of a task."""

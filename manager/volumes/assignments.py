@@ -120,7 +120,7 @@ def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
     if isinstance(changed.new, Recovery):  # an activation ends with it
         return {one.target_id for one in state.standbys_by_source.of(changed.new.node_id)}
     versions = [one for one in (changed.old, changed.new) if isinstance(one, Standby)]
-    orders = [(one.source_id, one.sync_id, one.activation) for one in versions]
+    orders = [(one.source_id, one.sync_id, one.activation, one.has_last_writes) for one in versions]
     if len(orders) > 1 and orders[0] == orders[1]:
         return set()
     return {key for one in versions for key in (one.source_id, one.target_id)}

@@ -33,6 +33,7 @@ def _assigned(state: State, standby: Standby, *, is_target: bool) -> AssignedSta
         sync_id=standby.sync_id,
         images=images_of(tasks_of_standby(state, standby)) if is_target else (),
         activation=_activation(state, standby) if is_target else None,
+        has_last_writes=standby.has_last_writes and not is_target,
     )
 
 

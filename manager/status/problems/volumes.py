@@ -54,6 +54,16 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
         since = rfc3339_seconds(data_at)
         forget = swarmctl("volume forget", copy.name, history_id(copy))
         export = swarmctl("volume export --node", copy.node_id, copy.name)
+        reasons: tuple[str, ...] = (
+            f"it gave up at most {loss} of writes: those on {host} after {since}",
+            f"the old copy on {host} has them: while that node is up, `{export} >FILE` saves it",
+            f"once you no longer need them, run `{forget}`",
+        )
+        if is_lossless := stale.failover.fenced_at == data_at:
+            reasons = (
+                f"it lost no writes: the standby was synced after the last task on {host} had stopped",
+                f"to give up the old copy on {host}, run `{forget}`",
+            )
         yield Problem(
             type=ObjectType.VOLUME,
             id=copy.id,
@@ -62,11 +72,8 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             state=f"failed over to {stale.successor}",
             severity=Severity.WARNING,
             command=swarmctl("volume history", copy.name),
-            reasons=(
-                f"it gave up at most {loss} of writes: those on {host} after {since}",
-                f"the old copy on {host} has them: while that node is up, `{export} >FILE` saves it",
-                f"once you no longer need them, run `{forget}`",
-            ),
+            reasons=reasons,
+            is_note=is_lossless,
         )
 
 
