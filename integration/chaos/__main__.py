@@ -32,6 +32,7 @@ from integration.chaos.power import run_power
 from integration.chaos.releases import run_releases
 from integration.chaos.routes import run_routes
 from integration.chaos.standby import run_standby
+from integration.chaos.standby_operator import run_operator
 from integration.chaos.stateful import run_stateful
 from integration.chaos.upgrade import run_upgrades
 from integration.support import exhaustive
@@ -41,6 +42,7 @@ from integration.support.start_faults import sweep_all
 SEEDS_PER_ROUND = 20
 RECOVERY_SEEDS_PER_ROUND = 100
 STANDBY_SEEDS_PER_ROUND = 100
+OPERATOR_SEEDS_PER_ROUND = 100
 IMAGE_NODES = 1000
 FLEET_AGENTS, ROUNDS_PER_FLEET = 5000, 5
 CHANGES_PER_ROUND = 4
@@ -98,6 +100,7 @@ def simulate(seed: int, rounds: int) -> None:
         SWARMD_SEEDS=f"{seed}:{seed + count}",
         SWARMD_RECOVERY_SEEDS=f"{seed}:{seed + rounds * RECOVERY_SEEDS_PER_ROUND}",
         SWARMD_STANDBY_SEEDS=f"{seed}:{seed + rounds * STANDBY_SEEDS_PER_ROUND}",
+        SWARMD_OPERATOR_SEEDS=f"{seed}:{seed + rounds * OPERATOR_SEEDS_PER_ROUND}",
         SWARMD_IMAGE_NODES=IMAGE_NODES,
     )
 
@@ -120,6 +123,12 @@ def run_exhaustive_forms(_seed: int, _rounds: int) -> None:
         paths = exhaustive.files(REPOSITORY, suite)
         print(f"==> exhaustive: {len(paths)} files in {suite}/; keep the machine idle", flush=True)
         run_unit_tests(*paths, SWARMD_EXHAUSTIVE=1)
+
+
+def break_standbys(seed: int, rounds: int) -> None:
+    """Faults during syncs, and then faults beside a careless operator."""
+    run_standby(seed, rounds)
+    run_operator(seed, rounds)
 
 
 def kill_for_real(seed: int, rounds: int) -> None:
@@ -253,7 +262,7 @@ PARTS = {
     "operations": work_a_week,
     "power": run_power,
     "stateful": run_stateful,
-    "standby": run_standby,
+    "standby": break_standbys,
     "backups": run_backups,
     "releases": run_releases,
     "routes": run_routes,

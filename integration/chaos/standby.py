@@ -124,7 +124,7 @@ def _lost_source(scene: Scene, loss: str) -> Iterator[None]:
     swarm.lost = scene.source
     with contextlib.ExitStack() as stack:
         if loss == "network":
-            stack.enter_context(cut_links(scene, scene.source, list(cluster.hosts), "both"))
+            stack.enter_context(cut_links(cluster, scene.source, list(cluster.hosts), "both"))
         elif loss and scene.source in cluster.running:
             cut_power(scene, scene.source)
         yield

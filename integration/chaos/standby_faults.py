@@ -2,6 +2,7 @@
 
 import contextlib
 import errno
+import itertools
 import os
 import random
 import signal
@@ -14,6 +15,7 @@ from typing import Self
 from cli.lab.processes import arguments_of
 from common.system.files import sync_directory
 from integration.chaos.standby_moments import Moment
+from integration.support.cluster import Cluster
 from integration.support.host import Host
 from integration.support.power_cuts import sync_a_neighbour
 from integration.support.standby_swarm import StandbySwarm
@@ -21,6 +23,7 @@ from integration.support.standby_swarm import StandbySwarm
 HELPER = "standbys/helper"
 FREE_BYTES_MAX = 256 * 1024
 """What a full disk has left."""
+_CUTS = itertools.count()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -87,12 +90,12 @@ def _partition(scene: Scene, role: str, direction: str, peer: str = "") -> Itera
     """Between a host and one peer, or all hosts."""
     name, cluster = getattr(scene, role), scene.swarm.cluster
     peers = [getattr(scene, peer)] if peer else list(cluster.hosts)
-    with cut_links(scene, name, peers, direction):
+    with cut_links(cluster, name, peers, direction):
         yield
 
 
 @contextlib.contextmanager
-def cut_links(scene: Scene, name: str, peers: list[str], direction: str) -> Iterator[None]:
+def cut_links(cluster: Cluster, name: str, peers: list[str], direction: str) -> Iterator[None]:
     """Drops frames "in", "out" or "both" ways. Clients still reach the host.
 
     Unlike ``Cluster.cut``, it takes effect at one instant, and overlapping partitions end independently.
@@ -103,7 +106,7 @@ def cut_links(scene: Scene, name: str, peers: list[str], direction: str) -> Iter
         "in": f"oifname {name} iifname {{ {others} }} drop;",
     }
     chosen = rules.get(direction) or " ".join(rules.values())
-    table, host = f"table bridge cut{scene.rng.getrandbits(32)}", scene.swarm.cluster[name]
+    table, host = f"table bridge cut{next(_CUTS)}", cluster[name]
     chain = f"chain between {{ type filter hook forward priority 0; {chosen} }};"
     host.from_client("nft", f"{table} {{ {chain} }}")
     yield

@@ -173,7 +173,7 @@ class Writers:
                 contextlib.suppress(*postgres.UNAVAILABLE),
                 in_namespace(Path("/run/netns", host.client), socket.AF_INET) as stream,
             ):
-                _detect_lost_host(stream)
+                detect_lost_host(stream)
                 stream.settimeout(postgres.CONNECT_SECONDS_MAX)
                 stream.connect((host.address, self.database.port))
                 stream.settimeout(QUERY_SECONDS_MAX)
@@ -197,7 +197,7 @@ class Writers:
             session.inserted.append(Row(id=row, sent_at=sent_at, acknowledged_at=time.time()))
 
 
-def _detect_lost_host(stream: socket.socket) -> None:
+def detect_lost_host(stream: socket.socket) -> None:
     """Ends the connection soon after a power cut, but not because the database is slow or frozen."""
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)

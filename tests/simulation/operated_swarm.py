@@ -1,0 +1,281 @@
+"""The site of the careless operator in virtual time: a leader's loops and API, and simulated hosts.
+
+A host that fails tells nobody. Its node stays ``Ready`` until its heartbeats have been missed.
+"""
+
+import asyncio
+import contextlib
+import itertools
+from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
+
+import pytest
+from aiohttp import web
+
+from common.engine_api.application import engine_application
+from common.events import EventLog
+from common.model.node import NodeState, Role
+from common.model.task import Task, TaskState, TaskStatus
+from common.model.volume import MoveProgress
+from common.services.disconnect import is_leased
+from manager.api.interfaces import LocalState
+from manager.store.changes import ObserveTask, Update
+from manager.store.decision import Decision
+from tests.simulation.virtual_swarmctl import VirtualSwarmctl
+from tests.support.api_swarm import ApiSwarm
+from tests.support.careless_operator import LEASE_SECONDS, LOSS_SECONDS, MANAGER
+from tests.support.fake_standbys import with_standbys
+from tests.support.fake_swarm import FakeEngine, FakeManager, FakeNode
+from tests.support.operator_oracle import Oracle
+from tests.support.world import container_of, steady, world
+from worker.agent import task_machine
+from worker.volumes.local import LocalVolumes
+from worker.volumes.volume import Volume
+
+S = TaskState
+DOWN_AFTER_SECONDS, STEP_SECONDS = 15, 3
+DATABASE, MIGRATION = "database:1", "migration:1"
+LOST_WITH_HOST = TaskStatus(
+    state=S.SHUTDOWN, message=task_machine.HOST_SHUT_DOWN, err=task_machine.LOST_WITH_NODE
+)
+CUT_OFF = TaskStatus(state=S.FAILED, err=task_machine.CUT_OFF)
+
+
+@dataclass
+class Migration:
+    """It reads the schema once, and reconnects for each step that is missing."""
+
+    version: int
+    todo: list[int] | None = None
+    due_at: float = 0.0
+
+
+@dataclass
+class Hosts:
+    """What really runs, whatever the managers think. Rows are positive numbers, and steps of the schema negative."""
+
+    world: object = None
+    agents: object = None
+    oracle: Oracle = None
+    databases: dict[str, Task] = field(default_factory=dict)
+    """By node."""
+    migrations: dict[str, Migration] = field(default_factory=dict)
+    silent_since: dict[str, float] = field(default_factory=dict)
+    has_manager: bool = True
+    _unreported: dict[str, TaskStatus] = field(default_factory=dict)
+    _rows: itertools.count = field(default_factory=lambda: itertools.count(1))
+
+    def __call__(self, task, now):
+        """The agents' behaviour."""
+        if task.node_id in self.silent_since:
+            return None, None
+        container, (seen, again) = container_of(task), steady(task, now)
+        if container.image == MIGRATION and task.status.state is S.RUNNING and seen is None:
+            migration = self.migrations.setdefault(task.id, Migration(int(container.args[0])))
+            return (S.COMPLETE, None) if self._migrate(migration, now) else (None, now + 1)
+        if container.image == DATABASE:
+            running = self.databases.get(task.node_id)
+            if seen is S.RUNNING and running and running.id != task.id:
+                return None, now + 1  # the agent waits for the host port
+            if seen is S.RUNNING and not running:
+                self.databases[task.node_id] = task
+                self.oracle.started(task.node_id, {row for row in self._data(task) if row > 0})
+                self._write(task)
+            elif seen is S.SHUTDOWN and running and running.id == task.id:
+                self._write(self.databases.pop(task.node_id))
+        return seen, again
+
+    def _data(self, task):
+        [(_, volume)] = self.world.disks.mount(task, self.world.clock.now())
+        return volume.rows
+
+    def _write(self, task):
+        self._data(task).append(row := next(self._rows))
+        self.oracle.acknowledged(task.node_id, row, self.world.clock.now())
+
+    def reachable_data(self):
+        tasks = (task for node, task in self.databases.items() if node not in self.silent_since)
+        return next(map(self._data, tasks), None)
+
+    def _migrate(self, migration, now):
+        if (data := self.reachable_data()) is None or now < migration.due_at:
+            return False
+        if migration.todo is None:
+            migration.todo = [one for one in range(1, migration.version + 1) if -one not in data]
+        if migration.todo:
+            data.append(-migration.todo.pop(0))
+            self.oracle.note(f"  the migration applies step {-data[-1]}")
+            migration.due_at = now + STEP_SECONDS
+        return not migration.todo
+
+    async def run(self):
+        clock, state = self.world.clock, self.world.state
+        while True:
+            await clock.sleep(1)
+            for node, task in list(self.databases.items()):
+                self._write(task)
+                is_late = clock.now() > self.silent_since.get(node, clock.now()) + LEASE_SECONDS
+                if is_late and is_leased(task):
+                    self.oracle.note(f"  its lease stops the database on {node}")
+                    self.stop(node, CUT_OFF)
+            for node, since in list(self.silent_since.items()):
+                is_up = node in state.nodes and state.nodes[node].status.state is NodeState.READY
+                if is_up and self.has_manager and clock.now() >= since + DOWN_AFTER_SECONDS:
+                    self.oracle.note(f"  {node} is marked down")
+                    await self.world.change_node(node, state=NodeState.DOWN)
+
+    def stop(self, node, status):
+        if task := self.databases.pop(node, None):
+            self._unreported[task.id] = status
+
+    def disconnect(self, node):
+        self.silent_since.setdefault(node, self.world.clock.now())
+        self.agents.unreachable.add(node)
+
+    async def connect(self, node):
+        """The agent reports what has happened meanwhile, and stops what is no longer assigned."""
+        state, now = self.world.state, self.world.clock.now()
+        ended = [
+            ObserveTask(task_id=task.id, node_id=node, status=replace(status, timestamp=now))
+            for task in state.tasks_of_node(node)
+            if (status := self._unreported.pop(task.id, None)) and task.status.state <= S.RUNNING
+        ]
+        if ended:
+            await self.world.store.propose(ended)
+        if running := self.databases.get(node):
+            task = state.tasks.get(running.id)
+            if task is None or task.status.state > S.RUNNING:
+                del self.databases[node]
+        del self.silent_since[node]
+        self.agents.unreachable.discard(node)
+        await self.world.change_node(node, state=NodeState.READY)
+
+    def silence_fakes(self):
+        """The fakes take a node that is ready for one that works."""
+        disks, silent = self.world.disks, self.silent_since
+        for loop in (disks, self.agents):
+            loop.reconcile = lambda state, key, *more, act=loop.reconcile: (
+                Decision() if key in silent else act(state, key, *more)
+            )
+        disks._step = lambda state, move, now, act=disks._step: (
+            MoveProgress()
+            if move.source_id in silent and move.phase.is_active
+            else act(state, move, now)
+        )
+
+
+class OperatedSwarm:
+    """``tests.support.careless_operator.Site``."""
+
+    def __init__(self, loop, hosts, swarmctl, directory):
+        self._run, self._hosts, self._world = loop.run_until_complete, hosts, hosts.world
+        self.swarmctl, self.directory, self.oracle = swarmctl, directory, hosts.oracle
+        self.now = hosts.world.clock.now
+        self.workers = [one for one in hosts.world.state.nodes if one != MANAGER]
+        self._names = (f"w{number}" for number in itertools.count(len(self.workers) + 1))
+
+    def wait(self, seconds):
+        self._run(self._world.clock.advance(seconds))
+
+    def containers(self, version, *, is_broken):
+        return (
+            {"image": DATABASE, "ports": [{"target": 5432, "published": 5432, "mode": "host"}]},
+            {"image": MIGRATION, "command": [str(version)]},
+            {"image": "unhealthy:1" if is_broken else "web:1", "command": [str(version)]},
+        )
+
+    def disks(self):
+        def copies(node):
+            yield from (volume.rows for volume in self._world.disks.of(node).values())
+            for standby in self._hosts.agents.stored[node].values():
+                yield from standby.values()
+
+        return {node: set().union(*copies(node)) for node in self.workers}
+
+    def schema(self):
+        return {-one for one in self._hosts.reachable_data() or () if one < 0}
+
+    def prune(self, node):
+        """The worker's own rule decides; the simulated hosts have no API."""
+        disks, task = self._world.disks, self._hosts.databases.get(node)
+        held = dict(disks.mount(task, self.now())) if task else {}
+        volumes = SimpleNamespace(_held=held, assigned=disks.assigned[node])
+        for name, one in list(disks.of(node).items()):
+            volume = Volume(name=name, created_at=one.created_at, move_id=one.move_id)
+            if LocalVolumes.is_dangling(volumes, volume):
+                self.oracle.note(f"  {node} prunes {name}")
+                disks.remove(node, name)
+        self._run(self._world.poke_disks(node))
+
+    def cut_off(self, node):
+        self._hosts.disconnect(node)
+
+    def cut_power(self, node):
+        self._hosts.stop(node, LOST_WITH_HOST)
+        self._hosts.agents.restart(node)
+        self._hosts.disconnect(node)
+
+    def shut_down(self, node):
+        self.cut_power(node)
+        return True
+
+    def bring_back(self, node):
+        self._run(self._hosts.connect(node))
+
+    def replace(self, node):
+        self.workers[self.workers.index(node)] = name = next(self._names)
+        self._run(self._world.add_node(name))
+
+    def stop_manager(self, seconds):
+        hosts = self._hosts
+        self._run(self._world.abdicate())
+        hosts.has_manager = False
+        for node in self.workers:
+            hosts.disconnect(node)
+        self.wait(seconds)
+        self._run(self._world.lead())
+        for node in self.workers:
+            self.bring_back(node)
+        hosts.has_manager = True
+
+
+async def _serve(seed, hosts, started, ended):
+    async with (
+        world(seed=seed, nodes=(MANAGER, "w1", "w2", "w3"), behaviour=hosts) as made,
+        with_standbys(made) as agents,
+        asyncio.TaskGroup() as group,
+    ):
+        clock, manager = made.clock, made.state.nodes[MANAGER]
+        hosts.world, hosts.agents, made.disks.copy_seconds = made, agents, 2.0
+        hosts.oracle = Oracle(clock.now, LEASE_SECONDS, LOSS_SECONDS)
+        hosts.silence_fakes()
+        manager = replace(manager, spec=replace(manager.spec, role=Role.MANAGER))
+        await made.store.propose([Update(object=manager)])
+        await made.upgrade()
+        node = FakeNode(clock)
+        node.node_id, node.state, node.manager = MANAGER, LocalState.ACTIVE, FakeManager(made.store)
+        endpoints = ApiSwarm(clock, node, FakeEngine(), EventLog(clock)).endpoints(seed)
+        runner = web.AppRunner(engine_application(endpoints, server="swarmd/test"), access_log=None)
+        await runner.setup()
+        running = group.create_task(hosts.run())
+        started.set_result(runner.server)
+        await ended.wait()
+        running.cancel()
+        await runner.cleanup()
+
+
+@contextlib.contextmanager
+def operated_swarm(seed, directory):
+    with asyncio.Runner() as runner, pytest.MonkeyPatch.context() as monkeypatch:
+        loop, hosts, ended = runner.get_loop(), Hosts(), asyncio.Event()
+        started = loop.create_future()
+        serving = loop.create_task(_serve(seed, hosts, started, ended))
+        loop.run_until_complete(asyncio.wait((started, serving), return_when="FIRST_COMPLETED"))
+        try:
+            clock = hosts.world.clock
+            monkeypatch.setattr(loop, "time", clock.now)  # for the handlers' timeouts
+            swarmctl = VirtualSwarmctl(loop, clock, started.result(), monkeypatch)
+            yield OperatedSwarm(loop, hosts, swarmctl, directory)
+        finally:
+            ended.set()
+            loop.run_until_complete(serving)
