@@ -14,13 +14,14 @@ from aiohttp import web
 
 from common.engine_api.application import engine_application
 from common.events import EventLog
+from common.model import task_errors
 from common.model.node import NodeState, Role
 from common.model.task import Task, TaskState, TaskStatus
 from common.model.volume import MoveProgress
 from common.services.disconnect import is_leased
 from manager.api.interfaces import LocalState
+from manager.data.standbys.assignments import standby_assignments
 from manager.store.changes import ObserveTask, Update
-from manager.store.decision import Decision
 from tests.simulation.virtual_swarmctl import VirtualSwarmctl
 from tests.support.api_swarm import ApiSwarm
 from tests.support.careless_operator import LEASE_SECONDS, LOSS_SECONDS, MANAGER
@@ -29,6 +30,7 @@ from tests.support.fake_swarm import FakeEngine, FakeManager, FakeNode
 from tests.support.operator_oracle import Oracle
 from tests.support.world import container_of, steady, world
 from worker.agent import task_machine
+from worker.agent.last_sync import await_last_writes
 from worker.volumes.local import LocalVolumes
 from worker.volumes.volume import Volume
 
@@ -38,7 +40,8 @@ DATABASE, MIGRATION = "database:1", "migration:1"
 LOST_WITH_HOST = TaskStatus(
     state=S.SHUTDOWN, message=task_machine.HOST_SHUT_DOWN, err=task_machine.LOST_WITH_NODE
 )
-CUT_OFF = TaskStatus(state=S.FAILED, err=task_machine.CUT_OFF)
+STOPPED_FOR_SHUTDOWN = replace(LOST_WITH_HOST, err=task_machine.STOPPED_FOR_SHUTDOWN)
+CUT_OFF = TaskStatus(state=S.SHUTDOWN, err=task_errors.CUT_OFF, cut_off_in=S.RUNNING)
 
 
 @dataclass
@@ -130,10 +133,10 @@ class Hosts:
 
     def disconnect(self, node):
         self.silent_since.setdefault(node, self.world.clock.now())
+        self.world.disks.silent.add(node)
         self.agents.unreachable.add(node)
 
-    async def connect(self, node):
-        """The agent reports what has happened meanwhile, and stops what is no longer assigned."""
+    async def _report(self, node):
         state, now = self.world.state, self.world.clock.now()
         ended = [
             ObserveTask(task_id=task.id, node_id=node, status=replace(status, timestamp=now))
@@ -142,26 +145,48 @@ class Hosts:
         ]
         if ended:
             await self.world.store.propose(ended)
+
+    async def connect(self, node):
+        """The agent reports what has happened meanwhile, and stops what is no longer assigned."""
+        await self._report(node)
         if running := self.databases.get(node):
-            task = state.tasks.get(running.id)
+            task = self.world.state.tasks.get(running.id)
             if task is None or task.status.state > S.RUNNING:
                 del self.databases[node]
         del self.silent_since[node]
+        self.world.disks.silent.discard(node)
         self.agents.unreachable.discard(node)
+        await self.describe(node, is_shutting_down=False)
         await self.world.change_node(node, state=NodeState.READY)
 
-    def silence_fakes(self):
-        """The fakes take a node that is ready for one that works."""
-        disks, silent = self.world.disks, self.silent_since
-        for loop in (disks, self.agents):
-            loop.reconcile = lambda state, key, *more, act=loop.reconcile: (
-                Decision() if key in silent else act(state, key, *more)
-            )
-        disks._step = lambda state, move, now, act=disks._step: (
+    def hold_moves(self):
+        """A move makes no progress while its source is silent."""
+        disks = self.world.disks
+        disks._step = lambda state, move, now, step=disks._step: (
             MoveProgress()
-            if move.source_id in silent and move.phase.is_active
-            else act(state, move, now)
+            if move.source_id in disks.silent and move.phase.is_active
+            else step(state, move, now)
         )
+
+    async def describe(self, node_id, *, is_shutting_down):
+        node = self.world.state.nodes[node_id]
+        description = replace(node.description, is_shutting_down=is_shutting_down)
+        await self.world.store.propose([Update(object=replace(node, description=description))])
+
+    async def shut_down(self, node):
+        """As the agent does before swarmd exits."""
+
+        def own_standbys():
+            found = standby_assignments(self.world.state, node)
+            return [one for one in found if one.source_id == node]
+
+        if own_standbys():
+            await self.describe(node, is_shutting_down=True)
+            if task := self.databases.get(node):
+                self._write(task)
+            self.stop(node, STOPPED_FOR_SHUTDOWN)
+            await self._report(node)
+            await await_last_writes(own_standbys, lambda: False, self.world.clock)
 
 
 class OperatedSwarm:
@@ -216,6 +241,13 @@ class OperatedSwarm:
         self._hosts.disconnect(node)
 
     def shut_down(self, node):
+        async def shut_down():
+            async with asyncio.TaskGroup() as group:
+                exiting = group.create_task(self._hosts.shut_down(node))
+                while not exiting.done():
+                    await self._world.clock.advance(0.5)
+
+        self._run(shut_down())
         self.cut_power(node)
         return True
 
@@ -248,7 +280,7 @@ async def _serve(seed, hosts, started, ended):
         clock, manager = made.clock, made.state.nodes[MANAGER]
         hosts.world, hosts.agents, made.disks.copy_seconds = made, agents, 2.0
         hosts.oracle = Oracle(clock.now, LEASE_SECONDS, LOSS_SECONDS)
-        hosts.silence_fakes()
+        hosts.hold_moves()
         manager = replace(manager, spec=replace(manager.spec, role=Role.MANAGER))
         await made.store.propose([Update(object=manager)])
         await made.upgrade()

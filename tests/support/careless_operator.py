@@ -112,6 +112,8 @@ class Operator:
         self._release: File | None = None
         """The file of the last deploy, unless a rollback has followed."""
         self._lost = ""
+        self._has_removed = False
+        """A rollback may then return to a stack without the database."""
 
     def begin(self) -> None:
         """The protection is in the file, or a command adds it as the manual shows."""
@@ -273,6 +275,7 @@ class Operator:
         self._deploy(replace(self._files[-1], settings=settings))
 
     def recreate(self) -> None:
+        self._has_removed = True
         if self._rng.random() < 0.5:
             self._run("stack", "rm", "--detach", STACK)
             self._settings.recreating((*OF_DATABASE, *OF_WEB))
@@ -280,6 +283,9 @@ class Operator:
             self._run("service", "rm", self._database())
             self._settings.recreating(OF_DATABASE)
         self._site.wait(self._rng.choice((0, 3)))
+        self._deploy_again()
+
+    def _deploy_again(self) -> None:
         file = replace(self._files[-1], is_broken=False)
         if not self._until(lambda: self._deploy(file)):
             self._stuck("its stack cannot be deployed again")
@@ -370,7 +376,7 @@ class Operator:
         path = self._site.directory / "compose.yaml"
         path.write_text(json.dumps(self._compose(file)))
         self._oracle.note(f"  {file}")
-        is_renamed = self._files and self._database() != f"{STACK}_{file.database}"
+        is_renamed = self._files and self._database(default="") != f"{STACK}_{file.database}"
         is_new = all(one.version != file.version for one in self._files)
         flags = ("--detach", "--prune", "--resolve-image=never", *flags)
         code, _ = self._run("stack", "deploy", *flags, "-c", str(path), STACK)
@@ -424,14 +430,17 @@ class Operator:
     def _history(self) -> list[dict]:
         return self._lines("stack", "history", STACK)
 
+    def _is_releasing(self) -> bool:
+        return any(one["Outcome"] == "pending" for one in self._history())
+
     def _spec(self, service: str) -> dict:
         return next((one["Spec"] for one in self._lines("service", "inspect", service)), {})
 
-    def _database(self) -> str:
+    def _database(self, default: str = f"{STACK}_{NAMES[0]}") -> str:
         """Its present name, which a rollback may have changed."""
         names = [f"{STACK}_{name}" for name in NAMES]
         found = self._site.swarmctl("service", "ls", "--format", "{{.Name}}")[1].split()
-        return next((name for name in names if name in found), names[0])
+        return next((name for name in names if name in found), default)
 
     def _inspect(self) -> None:
         for service, names in ((self._database(), OF_DATABASE), (WEB, OF_WEB)):
@@ -456,7 +465,7 @@ class Operator:
         raise StuckError
 
     def settle(self) -> None:
-        """Takes back drains and scaling, and nothing else: the swarm must do the rest by itself."""
+        """Takes back drains, scaling and removals, and nothing else: the swarm must do the rest by itself."""
         oracle, site = self._oracle, self._site
         for node in self._lines("node", "ls"):
             if node["Availability"] != "Active":
@@ -468,6 +477,8 @@ class Operator:
             mode = self._spec(self._database()).get("Mode")
             if mode and not mode["Replicated"]["Replicas"]:
                 self._scale(1)
+            elif not mode and self._has_removed and not self._is_releasing():
+                self._deploy_again()
             return False
 
         for _ in range(2):  # the end of a release may restart the database
@@ -475,7 +486,7 @@ class Operator:
             site.wait(1)
             if not self._until(runs):
                 self._stuck(f"no write for {SETTLE_SECONDS_MAX} s, although all hosts are up")
-            self._until(lambda: all(one["Outcome"] != "pending" for one in self._history()))
+            self._until(lambda: not self._is_releasing())
         self._check_migration()
         self._inspect()
         oracle.settled()

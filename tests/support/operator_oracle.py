@@ -26,7 +26,7 @@ class Rule(Enum):
     PLANNED_STOP = "a planned stop lost rows"
     LAST_COPY = "the last copy was deleted"
     NOT_EMPTY = "the database started empty"
-    PROTECTION = "protection was taken away"
+    PROTECTION = "the protection is not what the operator asked for"
     ROUTE = "an access rule, maintenance or the error limit changed"
     MIGRATION = "a successful deploy lacks a step of its migration"
     AVAILABLE = "the database stays down"
@@ -49,6 +49,8 @@ class Settings:
         self._in_file: dict[str, str] = {}
         self._maybe_in_file: set[str] = set()
         """Those of deploys that have failed since, perhaps after a part of their writes."""
+        self._lapsed: set[str] = set()
+        """Those that may have gone with their service."""
         self._undoable: dict[str, set[str]] = {name: set() for name in SETTINGS}
         """Earlier values since the service's last update that changed something else."""
 
@@ -64,7 +66,8 @@ class Settings:
 
     def deployed(self, values: Mapping[str, str], *, is_accepted: bool) -> None:
         """A file changes what it has, and what the previous one had."""
-        for name, before in self.permitted.items():
+        earlier = dict(self.permitted)
+        for name, before in earlier.items():
             after = before
             if name in values:
                 after = {values[name]}
@@ -77,13 +80,23 @@ class Settings:
             self._in_file, self._maybe_in_file = dict(values), set()
         else:
             self._maybe_in_file |= values.keys()
-        if not self.is_on(STANDBY):
-            self.permitted[FAILOVER].add(OFF)  # it needs a standby
+        if self.may_be_on(FAILOVER):  # a failover that survives the file needs the other two
+            for name in {STANDBY, LEASE} - values.keys():
+                needed = earlier[name] - {OFF}
+                self.permitted[name] = (
+                    needed if self.is_on(FAILOVER) else self.permitted[name] | needed
+                )
 
     def recreating(self, names: Collection[str]) -> None:
         """The service with these settings is removed or renamed. Only a standby is promised to outlive that."""
         for name in set(names) - {STANDBY}:
             self.permitted[name].add(OFF)
+            self._lapsed.add(name)
+
+    def observed(self, name: str, value: str) -> None:
+        """Ends the doubt. But a rollback may bring back a removed service, with what was never taken back."""
+        if value or name not in self._lapsed or value not in self.permitted[name]:
+            self.permitted[name] = {value}
 
     def released(self, names: Collection[str]) -> None:
         """The service with these settings has got a new version, so its rollback undoes none of them."""
@@ -99,6 +112,7 @@ class Settings:
     def _change(self, name: str, values: set[str]) -> None:
         if values != self.permitted[name]:
             self._undoable[name] |= self.permitted[name]
+            self._lapsed.discard(name)
         self.permitted[name] = set(values)
 
 
@@ -238,7 +252,7 @@ class Oracle:
             if value not in permitted:
                 rule = Rule.PROTECTION if name in OF_DATABASE else Rule.ROUTE
                 self.violated(rule, f"{name} is {value!r} instead of one of {sorted(permitted)}")
-            self.settings.permitted[name] = {value}
+            self.settings.observed(name, value)
 
     def check_survivors(self, disks: Mapping[str, Collection[int]]) -> None:
         """The lost host may never return, so what the others had of the data must still be there."""
