@@ -18,16 +18,19 @@ from common.model import task_errors
 from common.model.node import NodeState, Role
 from common.model.task import Task, TaskState, TaskStatus
 from common.model.volume import MoveProgress
+from common.protocol.load_messages import REPORT_SECONDS, LoadReport, ServiceTraffic
 from common.services.disconnect import is_leased
 from manager.api.interfaces import LocalState
 from manager.data.standbys.assignments import standby_assignments
+from manager.dispatcher.assignments.load import load_kind
 from manager.store.changes import ObserveTask, Update
 from tests.simulation.virtual_swarmctl import VirtualSwarmctl
 from tests.support.api_swarm import ApiSwarm
-from tests.support.careless_operator import LEASE_SECONDS, LOSS_SECONDS, MANAGER
+from tests.support.careless_operator import LEASE_SECONDS, LOSS_SECONDS, MANAGER, WEB
 from tests.support.fake_standbys import with_standbys
 from tests.support.fake_swarm import FakeEngine, FakeManager, FakeNode
 from tests.support.operator_oracle import Oracle
+from tests.support.routes import SERVING
 from tests.support.world import container_of, steady, world
 from worker.agent import task_machine
 from worker.agent.last_sync import await_last_writes
@@ -126,6 +129,18 @@ class Hosts:
                 if is_up and self.has_manager and clock.now() >= since + DOWN_AFTER_SECONDS:
                     self.oracle.note(f"  {node} is marked down")
                     await self.world.change_node(node, state=NodeState.DOWN)
+
+    async def report_requests(self):
+        """The manager's node is the only router, and gets no requests. An update with an error limit waits for that."""
+        made = self.world
+        kinds = load_kind(made.measurements, made.clock).reports
+        [kind] = (one for one in kinds if one.message is LoadReport)
+        while True:
+            await made.clock.sleep(REPORT_SECONDS)
+            if web := made.state.service_named(WEB):
+                report = LoadReport(traffic=(ServiceTraffic(service_id=web.id),))
+                for update in kind.updates(made.state, MANAGER, report):
+                    await made.store.propose([update.change(made.state)])
 
     def stop(self, node, status):
         if task := self.databases.pop(node, None):
@@ -281,7 +296,10 @@ async def _serve(seed, hosts, started, ended):
         hosts.world, hosts.agents, made.disks.copy_seconds = made, agents, 2.0
         hosts.oracle = Oracle(clock.now, LEASE_SECONDS, LOSS_SECONDS)
         hosts.hold_moves()
-        manager = replace(manager, spec=replace(manager.spec, role=Role.MANAGER))
+        spec = replace(manager.spec, role=Role.MANAGER)
+        manager = replace(
+            manager, spec=spec, description=replace(manager.description, router=SERVING)
+        )
         await made.store.propose([Update(object=manager)])
         await made.upgrade()
         node = FakeNode(clock)
@@ -289,10 +307,11 @@ async def _serve(seed, hosts, started, ended):
         endpoints = ApiSwarm(clock, node, FakeEngine(), EventLog(clock)).endpoints(seed)
         runner = web.AppRunner(engine_application(endpoints, server="swarmd/test"), access_log=None)
         await runner.setup()
-        running = group.create_task(hosts.run())
+        running = [group.create_task(hosts.run()), group.create_task(hosts.report_requests())]
         started.set_result(runner.server)
         await ended.wait()
-        running.cancel()
+        for task in running:
+            task.cancel()
         await runner.cleanup()
 
 

@@ -244,7 +244,7 @@ class Operator:
             self._run(*words, "--yes")
 
     def _abandon(self, *words: str) -> None:
-        if "empty" in self._run(*words)[1]:
+        if " empty" in self._run(*words)[1]:
             self._oracle.warned_of_empty_start()
 
     # ---------------------------------------------------------------------------- operations
@@ -288,7 +288,7 @@ class Operator:
     def _deploy_again(self) -> None:
         file = replace(self._files[-1], is_broken=False)
         if not self._until(lambda: self._deploy(file)):
-            self._stuck("its stack cannot be deployed again")
+            self._stuck(Rule.AVAILABLE, "its stack cannot be deployed again")
 
     def prune(self) -> None:
         for node in self._site.workers:
@@ -459,9 +459,9 @@ class Operator:
         since = self._site.now()
         return lambda: self._oracle.has_written(since)
 
-    def _stuck(self, detail: str) -> None:
+    def _stuck(self, rule: Rule, detail: str) -> None:
         self._run("status")
-        self._oracle.violated(Rule.AVAILABLE, detail)
+        self._oracle.violated(rule, detail)
         raise StuckError
 
     def settle(self) -> None:
@@ -470,6 +470,25 @@ class Operator:
         for node in self._lines("node", "ls"):
             if node["Availability"] != "Active":
                 self._run("node", "update", "--availability", "active", node["Hostname"])
+
+        for _ in range(2):  # the end of a release may restart the database
+            self._await_write()
+            if not self._until(lambda: not self._is_releasing()):
+                self._run("stack", "history", STACK)
+                self._stuck(Rule.RELEASE, f"it is still pending after {SETTLE_SECONDS_MAX} s")
+        self._check_migration()
+        self._inspect()
+        oracle.settled()
+        since = site.now()
+        if self._settings.is_on(STANDBY) and not self._until(
+            lambda: oracle.is_replicated(site.disks(), since)
+        ):
+            self._run("status")
+            oracle.missed_standby()
+        site.wait(POLL_SECONDS)  # the sync that has brought the row may not have ended
+
+    def _await_write(self) -> None:
+        has_written = self._writes_from_now()
 
         def runs() -> bool:
             if has_written():
@@ -481,22 +500,9 @@ class Operator:
                 self._deploy_again()
             return False
 
-        for _ in range(2):  # the end of a release may restart the database
-            has_written = self._writes_from_now()
-            site.wait(1)
-            if not self._until(runs):
-                self._stuck(f"no write for {SETTLE_SECONDS_MAX} s, although all hosts are up")
-            self._until(lambda: not self._is_releasing())
-        self._check_migration()
-        self._inspect()
-        oracle.settled()
-        since = site.now()
-        if self._settings.is_on(STANDBY) and not self._until(
-            lambda: oracle.is_replicated(site.disks(), since)
-        ):
-            self._run("status")
-            oracle.missed_standby()
-        site.wait(POLL_SECONDS)  # the sync that has brought the row may not have ended
+        self._site.wait(1)
+        if not self._until(runs):
+            self._stuck(Rule.AVAILABLE, f"no write for {SETTLE_SECONDS_MAX} s with all hosts up")
 
     def _check_migration(self) -> None:
         """After a loss of data, the migration has until the timeout to run again."""

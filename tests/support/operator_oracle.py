@@ -29,6 +29,7 @@ class Rule(Enum):
     PROTECTION = "the protection is not what the operator asked for"
     ROUTE = "an access rule, maintenance or the error limit changed"
     MIGRATION = "a successful deploy lacks a step of its migration"
+    RELEASE = "a release does not end"
     AVAILABLE = "the database stays down"
 
 
