@@ -238,6 +238,8 @@ class Operator:
 
     def _recover(self) -> None:
         """Accepts the loss that the plan prints."""
+        if self._has_removed and not self._database(default=""):
+            self._deploy_again()  # a recovery is only for volumes that a service waits for
         words = ("node", "recover", self._lost)
         if times := _PRINTED_TIME.findall(self._run(*words, "--dry-run")[1]):
             self._oracle.accepted_loss(datetime.fromisoformat(min(times)).timestamp())

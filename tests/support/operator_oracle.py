@@ -140,8 +140,8 @@ class Oracle:
         self._replicated = 0
         """A row that was seen on two hosts, while the operator has wanted a standby ever since."""
         self._is_standby_in_place = False
-        self._stopped_at = self._synced_at = -math.inf
-        """The last planned stop since the last start; the last one that a sync could follow."""
+        self._stopped_row = self._synced_row = 0
+        """The last row before a planned stop: one since the last start, and any that a sync could follow."""
 
     def note(self, text: str) -> None:
         self.log.append(f"{self._now() - self._began:7.1f} {text}")
@@ -171,7 +171,7 @@ class Oracle:
             self.rows = {row: at for row, at in self.rows.items() if row in found}
         if lost or node != self.writer:
             self._is_standby_in_place = False
-        self.writer, self._started_at, self._stopped_at = node, self._now(), -math.inf
+        self.writer, self._started_at, self._stopped_row = node, self._now(), 0
 
     def _judge_loss(self, lost: Mapping[int, float], detail: str) -> None:
         first, last = min(lost.values()), max(lost.values())
@@ -180,11 +180,11 @@ class Oracle:
                 self.violated(Rule.NOT_EMPTY, detail)
         elif min(lost) < max(self.rows.keys() - lost.keys()):
             self.violated(Rule.NO_LOSS, f"{detail}, but has later ones")
-        elif first <= self._synced_at:
+        elif min(lost) <= self._synced_row:
             self.violated(Rule.PLANNED_STOP, detail)
         elif first >= self._accepted_after:
             pass
-        elif first <= self._stopped_at or (self._stops_in_outage and not self._may_fail_over):
+        elif min(lost) <= self._stopped_row or (self._stops_in_outage and not self._may_fail_over):
             self.violated(Rule.PLANNED_STOP, f"{detail}, after a failover of a stopped service")
         elif not self._may_fail_over:
             self.violated(Rule.NO_LOSS, f"{detail}, without an accepted failover or recovery")
@@ -218,14 +218,14 @@ class Oracle:
     def stopped(self) -> None:
         """A command or a shutdown that stops the database has ended successfully."""
         if self._outage is None or self._outage[0] != self.writer:
-            self._stopped_at = self._now()
+            self._stopped_row = max(self.rows, default=0)
         if self._is_standby_in_place:
-            self._synced_at = self._now()
+            self._synced_row = max(self.rows, default=0)
 
     def daemon_stopped(self, began: float) -> None:
         """swarmd has exited gracefully while the database was running."""
         if self._is_standby_in_place:
-            self._synced_at = began
+            self._synced_row = max((row for row, at in self.rows.items() if at < began), default=0)
 
     def relocating(self) -> None:
         """The data or its standby is told to leave its node, so a standby may be missing for a while."""
