@@ -238,6 +238,7 @@ class Operator:
 
     def _recover(self) -> None:
         """Accepts the loss that the plan prints."""
+        self._end_drains()  # or no node may be left for the data
         if self._has_removed and not self._database(default=""):
             self._deploy_again()  # a recovery is only for volumes that a service waits for
         words = ("node", "recover", self._lost)
@@ -469,9 +470,7 @@ class Operator:
     def settle(self) -> None:
         """Takes back drains, scaling and removals, and nothing else: the swarm must do the rest by itself."""
         oracle, site = self._oracle, self._site
-        for node in self._lines("node", "ls"):
-            if node["Availability"] != "Active":
-                self._run("node", "update", "--availability", "active", node["Hostname"])
+        self._end_drains()
 
         for _ in range(2):  # the end of a release may restart the database
             self._await_write()
@@ -488,6 +487,11 @@ class Operator:
             self._run("status")
             oracle.missed_standby()
         site.wait(POLL_SECONDS)  # the sync that has brought the row may not have ended
+
+    def _end_drains(self) -> None:
+        for node in self._lines("node", "ls"):
+            if node["Availability"] != "Active" and node["Hostname"] != self._lost:
+                self._run("node", "update", "--availability", "active", node["Hostname"])
 
     def _await_write(self) -> None:
         has_written = self._writes_from_now()
