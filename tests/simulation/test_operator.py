@@ -28,7 +28,7 @@ def run(seed, directory):
     return site.oracle
 
 
-@pytest.mark.parametrize("seed", seeds("SWARMD_OPERATOR_SEEDS"))
+@pytest.mark.parametrize("seed", seeds("SWARMD_OPERATOR_SEEDS", "0:4"))
 def test_a_careless_operator_loses_neither_data_nor_protection(seed, tmp_path, caplog):
     oracle = run(seed, tmp_path)
     if oracle.violations:

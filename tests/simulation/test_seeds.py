@@ -18,10 +18,9 @@ SETTLE_SECONDS = 400
 """A stop may take a minute, and slots are updated two at a time."""
 
 
-def seeds(variable: str = "SWARMD_SEEDS") -> range:
-    first, _, end = (os.environ.get(variable) or os.environ.get("SWARMD_SEEDS", "0:6")).partition(
-        ":"
-    )
+def seeds(variable: str = "SWARMD_SEEDS", default: str = "0:6") -> range:
+    wanted = os.environ.get(variable) or os.environ.get("SWARMD_SEEDS", default)
+    first, _, end = wanted.partition(":")
     return range(int(first), int(end))
 
 
