@@ -32,7 +32,7 @@ STANDBY: Final = "standby"
 REQUESTS: Final = "requests"
 """Managers judge rollouts by responses, autoscale services and let them sleep; agents report their load."""
 PROTECTION: Final = "protection"
-"""Managers keep settings across releases, and delete a copy only after a confirmation; agents confirm their copies."""
+"""Managers store read checks, planned stops and the standby settings of volumes; agents answer read checks."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),

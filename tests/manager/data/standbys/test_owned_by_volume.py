@@ -288,3 +288,15 @@ async def test_the_services_that_are_named_are_those_that_start_empty(how):
         await give_up_node(one, how)
         started = {name: one.rows(name) for name in ("db", "files", "renamed")}
         assert started == {"db": {}, "files": {"1@w2": []}, "renamed": {"1@w2": []}}
+
+
+async def test_without_a_service_the_last_sync_is_the_last():
+    async with site() as one:
+        await one.made.write("b")
+        await remove(one)
+        syncs = len(one.agents.freezes)
+        await one.advance(200)
+        assert (one.standbys(), len(one.agents.freezes)) == ({"w2": NEW}, syncs)
+        await one.made.create("db", "data", "wal")
+        await one.advance(70)
+        assert len(one.agents.freezes) > syncs
