@@ -15,7 +15,7 @@ from common.services.service_volumes import mounts_volumes, volumes_of_task
 from manager.store.decision import INLINE_TASKS_MAX, Decision, Deferred, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes import adoption, deletion, upkeep
+from manager.volumes import adoption, deletion
 from manager.volumes.claims import tracks_volumes
 from manager.volumes.placed_tasks import work_per_task
 
@@ -96,6 +96,8 @@ class CopyLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one copy."""
+        from manager.volumes import upkeep  # noqa: PLC0415 - only with volumes
+
         copy = state.copies.get(key)
         return Decision() if copy is None else upkeep.decide(state, copy, now)
 

@@ -17,7 +17,6 @@ from common.model.task import ReplaceReason, Task
 from common.services.revisions import current_revision
 from manager.orchestrator.slot_rollouts import reason_of
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
-from manager.services.rebalance.planner import has_local_data, plan, task_totals
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -111,6 +110,8 @@ class RebalanceLoop:
         self._now = now
         if not self._is_automatic(state, key):
             return Decision()
+        from manager.services.rebalance.planner import plan  # noqa: PLC0415 - only with rebalancing
+
         failures = self._failures_of(state.services[key])
         if (retry_at := failures.last_at + RETRY_SECONDS) > now:
             return Decision(look_again_at=retry_at)
@@ -134,6 +135,8 @@ class RebalanceLoop:
 
     def _totals_at(self, state: State) -> Counter[str]:
         """Services that are planned in the same state share them, or all would choose the same node."""
+        from manager.services.rebalance.planner import task_totals  # noqa: PLC0415 - only after a restore
+
         if self._totals is None or self._totals[0] != state.index:
             self._totals = state.index, task_totals(state)
         return self._totals[1]
@@ -154,6 +157,8 @@ class RebalanceLoop:
         restore = self._recent_restore(state)
         if restore is None or service.created_at > restore.created_at:
             return False
+        from manager.services.rebalance.planner import has_local_data  # noqa: PLC0415 - only after a restore
+
         return service.spec.labels.get(REBALANCE.name) != "manual" and not has_local_data(service)
 
     def _recent_restore(self, state: State) -> Restore | None:
