@@ -1,4 +1,7 @@
-"""A swarm that 0.3.0 created is upgraded one host at a time while it serves requests, and rolled back."""
+"""A swarm that 0.3.0 created is upgraded one host at a time while it serves requests.
+
+A manager is rolled back before the new feature is enabled, and a demoted one afterwards.
+"""
 
 import contextlib
 import json
@@ -19,7 +22,7 @@ from integration.support.links import inside, run
 from integration.support.routes.application import IMAGE, import_image
 from integration.support.routes.clients import Answer, Connection
 
-HOSTS = ("m1", "w1")
+HOSTS = ("m1", "m2")
 SITE, PAGE = "shop.test", Answer(200, "shop", 1)
 SWARM_SPEC = {"Dispatcher": {"HeartbeatPeriod": 30 * 10**9}}
 """So that a slow restart on a busy machine does not mark its node as down."""
@@ -52,7 +55,7 @@ def create_data(cluster: Cluster) -> None:
         "secrets": ["password"],
         "deploy": {
             "labels": {"swarmd.route": f"{SITE}:80"},
-            "placement": {"constraints": ["node.hostname==w1"]},
+            "placement": {"constraints": ["node.hostname==m2"]},
             "update_config": {"monitor": "100ms"},
         },
     }
@@ -158,7 +161,7 @@ def test_an_upgrade_and_a_rollback_keep_the_data_and_the_requests() -> None:
         for host in cluster.hosts.values():
             host.release = old
         cluster.start()
-        cluster.form(("m1",), ("w1",), SWARM_SPEC)
+        cluster.form(HOSTS, (), SWARM_SPEC)
         create_data(cluster)
         (standby,) = (
             host
@@ -174,14 +177,25 @@ def test_an_upgrade_and_a_rollback_keep_the_data_and_the_requests() -> None:
             install(cluster, node, release)
             rows.append(row)
             write_row(cluster, standby, row)
+            features = before["/swarm"]["SwarmdFeatures"]
+            wait_for(
+                "the features", lambda: manager.engine.get("/swarm")["SwarmdFeatures"] == features
+            )
             assert snapshot(cluster, ca) == before
 
         with serving(cluster, ca):
             step("m1", TODAY, "manager-upgraded")
-            step("w1", TODAY, "worker-upgraded")
+            step("m1", old, "manager-rolled-back")
+            step("m1", TODAY, "manager-upgraded-again")
+            before["/swarm"]["SwarmdFeatures"].append("protection")
+            step("m2", TODAY, "all-upgraded")
             check_credential(cluster)
             backup = manager.ctl("backup", "now", "-q").stdout
-            step("m1", old, "manager-rolled-back")
+            manager.ctl("node", "demote", "m2")
+            # Until then the installer refuses the rollback.
+            features = cluster["m2"].data_root / "swarm/raft/features"
+            wait_for("m2 to give up the swarm's state", lambda: not features.exists())
+            step("m2", old, "worker-rolled-back")
 
         assert manager.engine.get(f"/swarmd/backups/{backup.strip()}")["Outcome"] == "complete"
         assert in_task(cluster, "shop_web", "cat /run/secrets/password") == "s3cret"

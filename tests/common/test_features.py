@@ -10,7 +10,7 @@ FEATURES = {
     "": (),
     "0.1.0": (),
     "0.2.0": ("volumes", "rollouts", "jobs", "access", "backups", "metrics"),
-    "0.3.0": SUPPORTED,
+    "0.3.0": tuple(one for one in SUPPORTED if one != "protection"),
     VERSION: SUPPORTED,
     "0.100.0": SUPPORTED,
     "9" * 5000: SUPPORTED,
