@@ -94,7 +94,7 @@ def own_ancestors() -> frozenset[int]:
     """This process and its ancestors, which are never killed with a host."""
     found: set[int] = set()
     pid = os.getpid()
-    while pid > 1 and pid not in found:
+    while pid > 0 and pid not in found:
         found.add(pid)
         try:
             text = (_PROC / str(pid) / "stat").read_text()
