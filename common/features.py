@@ -32,7 +32,7 @@ STANDBY: Final = "standby"
 REQUESTS: Final = "requests"
 """Managers judge rollouts by responses, autoscale services and let them sleep; agents report their load."""
 PROTECTION: Final = "protection"
-"""Managers store read checks, planned stops and the standby settings of volumes; agents answer read checks."""
+"""Managers store read checks, planned stops, stops by the lease and standby settings; agents answer read checks."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),

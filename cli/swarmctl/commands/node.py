@@ -130,7 +130,7 @@ def _change(name: str, fields: dict[str, Any]) -> bool:
     spec = {**node["Spec"], **fields}
     if spec == node["Spec"]:
         return False
-    begins_drain = spec["Availability"] == "drain" != node["Spec"]["Availability"]
+    begins_drain = fields.get("Availability") == "drain" != node["Spec"].get("Availability")
     if begins_drain and node["Status"]["State"] == "down":
         from common.services.volume_labels import leaves_volumes  # noqa: PLC0415 - `node ls` starts without it
 
