@@ -1,6 +1,7 @@
 """A stack and its releases."""
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -22,11 +23,27 @@ def check_stack_name(name: str) -> None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SavedSettings:
+    """The settings of a service at its removal, for a rollback that recreates it or its predecessor."""
+
+    name: str
+    labels: Mapping[str, str]
+    """Its settings and its routes."""
+    file_settings: tuple[str, ...] = ()
+    data: tuple[str, ...] = ()
+    """Its ``written_data``."""
+    is_updated: bool = False
+    """Its spec has changed since its creation."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Stack(Stored):
     """A stack; its id is its name. Its releases are separate objects, so that a write carries only one of them."""
 
     release_ids: tuple[str, ...] = ()
     """Oldest first. Only the last one can be pending."""
+    removed: tuple[SavedSettings, ...] = ()
+    """Oldest first. Empty until the stack has had a setting."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

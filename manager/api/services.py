@@ -4,7 +4,7 @@ import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -76,8 +76,8 @@ from manager.api.volumes import removal_response
 from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
 from manager.orchestrator.tasks import is_allocated
-from manager.services.stacks import releases
-from manager.store.changes import Change, Create, Delete
+from manager.services.stacks import releases, removals
+from manager.store.changes import Change, Create
 from manager.store.state import State
 from manager.store.watch import WatchLaggedError
 
@@ -99,6 +99,7 @@ class Services:
         self._node, self._engine, self._clock, self._rng = node, engine, clock, rng
         self._new_id = id_source(rng)
         self._images = ImagePinning(engine, clock)
+        self._removal_lock = asyncio.Lock()
 
     async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /services``."""
@@ -269,14 +270,18 @@ class Services:
         """``DELETE /services/{id}``."""
         store = ClientStore(self._node, request)
         service = store.state.find_service(request.match_info["id"])
-        changes = [Delete(table="service", id=service.id)]
-        if release_id := release_id_of(request):
-            now = self._clock.now()
-            await update_in_sequence(
-                store, lambda: releases.recorded(store.state, release_id, changes, now)
-            )
-        else:
-            await store.propose(changes)
+        release_id, now = release_id_of(request), self._clock.now()
+
+        def decide() -> list[Change]:
+            state = store.state
+            delete, *records = removals.removed(state, [state.find_service(service.id)])
+            writes = releases.recorded(state, release_id, [delete], now) if release_id else [delete]
+            return [*writes, *records]
+
+        # Removals that update the record of their stack would make each other stale.
+        is_recorded = len(removals.removed(store.state, [service])) > 1
+        async with self._removal_lock if is_recorded else nullcontext():
+            await update_in_sequence(store, decide)
         return removal_response(store.state, service)
 
 

@@ -8,7 +8,7 @@ from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
 from common.model.task import Task
 from manager.orchestrator.convergence import Convergence
-from manager.services.stacks import releases, restore
+from manager.services.stacks import releases
 from manager.services.stacks.history import history_of, services_of
 from manager.services.stacks.outcome import judge
 from manager.store.decision import Decision, NewId, soonest
@@ -70,6 +70,8 @@ class ReleaseLoop:
         if self._pending.get(key, (0, 0.0))[0] != release.version:
             self._pending[key] = release.version, now
         if release.is_rollback and not release.is_submitted:
+            from manager.services.stacks import restore  # noqa: PLC0415 - loaded on first use
+
             return restore.advance(state, history, now, new_id)
         convergence = _convergence(state, release, self._pending[key][1] + LEASE_SECONDS, now)
         if convergence.outcome is Outcome.PENDING:

@@ -24,7 +24,6 @@ from manager.services.stacks.history import (
     trimmed,
 )
 from manager.services.stacks.outcome import judge
-from manager.services.stacks.restore import warnings_of
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import NewId
 from manager.store.state import State
@@ -94,7 +93,13 @@ def _as_rollback(state: State, draft: Release, history: History, to: int) -> Rel
         raise NotFoundError(f"nothing found in stack: {draft.stack}")
     target = rollback_target(state, draft.stack, history, to)
     draft = replace(draft, previous=target.number, message=f"rollback to {target.number}")
-    return replace(draft, warnings=warnings_of(state, target))
+    return replace(draft, warnings=_rollback_warnings(state, target))
+
+
+def _rollback_warnings(state: State, target: Release | None) -> tuple[str, ...]:
+    from manager.services.stacks import restore  # noqa: PLC0415 - loaded on first use
+
+    return restore.warnings_of(state, target)
 
 
 def _settled(state: State, history: list[Release], now: float) -> list[Release]:
@@ -308,7 +313,7 @@ def ended(state: State, release: Release, convergence: Convergence, new_id: NewI
             previous=release.previous,
             is_rollback=True,
             undoes=release.number,
-            warnings=warnings_of(state, numbered(history, release.previous)),
+            warnings=_rollback_warnings(state, numbered(history, release.previous)),
         )
         history.append(rollback)
     return _stored(state, history)

@@ -18,6 +18,7 @@ from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
 from manager.services.setting_warnings import handover_warnings, ineffective_warnings
+from manager.services.stacks import removals
 from manager.services.stacks.history import (
     History,
     file_settings_of,
@@ -41,16 +42,27 @@ WARNINGS_MAX: Final = 20
 
 def warnings_of(state: State, target: Release | None) -> tuple[str, ...]:
     """What a user may not expect of a rollback to the release, with the command that changes it."""
-    found = [text for one in (target.members if target else ()) for text in _warnings(state, one)]
+    if target is None:
+        return ()
+    found = [text for one in target.members for text in _warnings(state, target, one)]
     more = len(found) - WARNINGS_MAX
     return (*found[:WARNINGS_MAX], *([f"and {more} more such warnings"] if more > 0 else ()))
 
 
-def _warnings(state: State, member: Member) -> Iterator[str]:
+def _with_settings(
+    state: State, target: Release, member: Member, spec: ServiceSpec
+) -> tuple[Merged, tuple[str, ...] | None]:
+    """The saved spec of a member with the present settings, and its ``file_settings``."""
+    if service := state.service_holding_name(member.name):
+        return restored(spec, service.spec), file_settings_of(state, service)
+    return removals.recreated(state, target, spec) or (Merged(spec), member.file_settings)
+
+
+def _warnings(state: State, target: Release, member: Member) -> Iterator[str]:
     spec, service = saved_spec(state, member), state.service_named(member.name)
     if spec is None:
         return
-    merged = restored(spec, service.spec) if service else Merged(spec)
+    merged = _with_settings(state, target, member, spec)[0]
     hosts = {route.host for route in plain_routes(merged.spec.labels)}
     owners = {one.id: one.spec for host in sorted(hosts) for one in state.services_with_host(host)}
     for owner in owners.values():
@@ -58,9 +70,7 @@ def _warnings(state: State, member: Member) -> Iterator[str]:
             STACK_LABEL
         ):
             yield from handover_warnings(owner, merged.spec)
-    if service is None:
-        return
-    old, new = shown_spec(service).mode, spec.mode
+    old, new = shown_spec(service).mode if service else None, spec.mode
     if (
         isinstance(old, Replicated)
         and isinstance(new, Replicated)
@@ -95,14 +105,15 @@ def advance(state: State, history: History, now: float, new_id: NewId) -> Decisi
         if service.id in later and service.spec.name not in names
     ]
     in_use = {what for service in surplus for what in _data_of(service.spec)}
-    if ready := [one for one in todo if not (in_use and _takes_over(state, one, in_use))]:
-        return Decision(changes=_restore_some(state, release, ready, now, new_id))
+    ready = [one for one in todo if not (in_use and _takes_over(state, one, in_use))]
+    if target and ready:
+        return Decision(changes=_restore_some(state, release, target, ready, now, new_id))
     due = release.created_at + REMOVAL_DELAY_SECONDS
     if surplus and release.undoes and now < due:
         return Decision(look_again_at=due)
     if surplus:
-        removals = (Delete(table="service", id=one.id) for one in surplus[:SERVICES_PER_ENTRY_MAX])
-        return Decision(changes=(*removals, Update(object=release)))
+        changes = removals.removed(state, surplus[:SERVICES_PER_ENTRY_MAX])
+        return Decision(changes=(*changes, Update(object=release)))
     return Decision(changes=(Update(object=_submitted(state, release, wanted)),))
 
 
@@ -133,21 +144,26 @@ def _submitted(state: State, release: Release, wanted: Sequence[Member]) -> Rele
 
 
 def _restore_some(
-    state: State, release: Release, todo: Sequence[Member], now: float, new_id: NewId
+    state: State,
+    release: Release,
+    target: Release,
+    todo: Sequence[Member],
+    now: float,
+    new_id: NewId,
 ) -> tuple[Change, ...]:
     changes: list[Change] = []
     members, size = list(release.members), 0
     for member in todo[:SERVICES_PER_ENTRY_MAX]:
         spec, before = saved_spec(state, member), state.service_holding_name(member.name)
         assert spec is not None  # noqa: S101 - it is restorable
-        spec = restored(spec, before.spec).spec if before else spec
+        merged, in_files = _with_settings(state, target, member, spec)
+        spec = merged.spec
         if before and (type(before.spec.mode), before.spec.name) == (type(spec.mode), spec.name):
             after = runs.restored(before, _restored(state, before, member, spec, now), now)
             after = _attributed(before, after, member, release)
             changes.append(Update(object=after))
         else:
             after = runs.restored(None, transitions.created(new_id(), spec, now, member.image), now)
-            in_files = file_settings_of(state, before) if before else member.file_settings
             after = _attributed(None, replace(after, file_settings=in_files), member, release)
             changes += [Delete(table="service", id=before.id)] if before else []
             changes.append(Create(object=after))

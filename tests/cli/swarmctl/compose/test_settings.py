@@ -237,10 +237,10 @@ async def test_a_rollback_of_the_stack_keeps_the_present_settings(shop):
     assert (shop.service.spec.task_template.container_spec.image, shop.settings) == ("a:1", OFFICE)
 
 
-async def test_a_rollback_of_a_rename_warns_of_the_route_that_it_opens(shop):
+async def test_a_rollback_of_a_rename_names_the_access_rule_that_it_keeps(shop):
     await shop.deploy()
     await shop.deploy(name="www", labels=OFFICE)
-    assert f"from service shop_www, without its {ALLOW}" in await shop.roll_stack_back()
+    assert f"keeps the present settings: {ALLOW}=" in await shop.roll_stack_back()
 
 
 async def test_a_whole_spec_changes_settings_with_a_warning_for_each(shop):
