@@ -45,9 +45,8 @@ LIVE_FIELDS = ("Containers", "OpenProblems", "Pending", "DeliveredAt")
 SHOP_PORT, PROBE_PORT, NOTES_PORT, API_PORT = 8080, 8081, 8082, 2376
 OLD_FEATURES = ("volumes", "rollouts", "jobs", "access", "backups", "metrics")
 OUTDATED = [f"others run {VERSION}"]
-BLOCKS = [
-    f"{OUTDATED[0]}; upgrade this manager to enable the features: outcomes, recovery, routes, standby, requests"
-]
+LATER_FEATURES = "outcomes, recovery, routes, standby, requests, protection"
+BLOCKS = [f"{OUTDATED[0]}; upgrade this manager to enable the features: {LATER_FEATURES}"]
 FAST = {"update_config": {"monitor": "100ms"}, "labels": {"swarmd.drain": "0s"}}
 SERVER = {
     "image": "hello:1",
