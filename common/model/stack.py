@@ -24,7 +24,7 @@ def check_stack_name(name: str) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SavedSettings:
-    """The settings of a service at its removal, for a rollback that recreates it or its predecessor."""
+    """The settings of a service at its removal, for the service that takes its place."""
 
     name: str
     labels: Mapping[str, str]
@@ -34,6 +34,10 @@ class SavedSettings:
     """Its ``written_data``."""
     is_updated: bool = False
     """Its spec has changed since its creation."""
+    release_id: str = ""
+    """The release that has removed it, if any."""
+    is_of_routes: bool = False
+    """The service has stayed, and has only lost routes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

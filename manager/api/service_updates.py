@@ -1,12 +1,13 @@
 """What an update stores, and the warnings about a written service. ``stack plan`` runs the same functions."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 
 from common.errors import InvalidInputError
 from common.labels.validation import settings_in
 from common.model.service import Global, PinnedImage, Service, ServiceSpec
+from common.model.stack import STACK_LABEL, SavedSettings
 from common.text.wording import and_more
 from manager.api.route_checks import route_warnings
 from manager.api.service_checks import check_service, scale_warnings
@@ -15,6 +16,7 @@ from manager.orchestrator.label_settings import Merged, change_warnings, merged
 from manager.orchestrator.tasks import satisfies_placement
 from manager.services.setting_warnings import ineffective_warnings
 from manager.services.stacks.history import file_settings_of
+from manager.services.stacks.removals import records_of
 from manager.store.state import State
 from manager.volumes.warnings import service_warnings
 
@@ -30,6 +32,30 @@ class Source(Enum):
     """Docker's clients send the same request for both."""
 
 
+def from_files(
+    state: State,
+    records: Sequence[SavedSettings],
+    spec: ServiceSpec,
+    service: Service | None,
+    release_id: str = "",
+) -> Merged:
+    """A spec from the files of a deploy with the settings that outlive it; ``records`` are those of its stack."""
+    if records:
+        from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
+
+        return successors.deployed(state, records, spec, service, release_id)
+    return merged(spec, service.spec, file_settings_of(state, service)) if service else Merged(spec)
+
+
+def created_warnings(state: State, spec: ServiceSpec) -> list[str]:
+    """About the settings that a service does not take over, because no deploy by swarmctl creates it."""
+    if not records_of(state, spec.labels.get(STACK_LABEL, "")):
+        return []
+    from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
+
+    return successors.unknown_source_warnings(state, spec)
+
+
 def updated(  # noqa: PLR0913 - those of the transition
     state: State,
     service: Service,
@@ -39,13 +65,13 @@ def updated(  # noqa: PLR0913 - those of the transition
     source: Source,
     image: PinnedImage | None,
     redeploys: bool,
+    records: Sequence[SavedSettings] = (),
 ) -> tuple[Service, Merged]:
     """The service after a client has sent a spec, and how its settings were merged. See ``checked`` for the rest."""
     merge, names = Merged(spec), service.file_settings
     if source is Source.FILES:
-        last = file_settings_of(state, service)
-        merge = merged(spec, service.spec, last)
-        names = file_settings_in(spec) or (() if last else names)
+        merge = from_files(state, records, spec, service)
+        names = file_settings_in(spec) or (() if file_settings_of(state, service) else names)
     elif source is Source.UNKNOWN:
         merge = Merged(spec, warnings=change_warnings(service.spec, spec, "update"))
     tasks = state.tasks_of_service(service.id)
@@ -53,14 +79,14 @@ def updated(  # noqa: PLR0913 - those of the transition
     return replace(after, file_settings=names), merge
 
 
-def checked(state: State, before: Service, after: Service, merge: Merged) -> list[str]:
-    """The warnings about the result of ``updated``; raises as ``check_service``."""
+def checked(state: State, before: Service | None, after: Service, merge: Merged) -> list[str]:
+    """The warnings about the result of ``updated`` or ``from_files``; raises as ``check_service``."""
     if merge.fault:
         raise InvalidInputError(
             merge.fault, hint="that includes the settings that the service keeps"
         )
-    check_service(state, after.spec, own_id=before.id, kept=merge.kept)
-    return [*merge.warnings, *scale_warnings(before, after)]
+    check_service(state, after.spec, own_id=before.id if before else "", kept=merge.kept)
+    return [*merge.warnings, *(scale_warnings(before, after) if before else ())]
 
 
 def file_settings_in(spec: ServiceSpec) -> tuple[str, ...]:

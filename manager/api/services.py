@@ -39,6 +39,7 @@ from common.model.service import (
     Service,
     ServiceSpec,
 )
+from common.model.stack import STACK_LABEL
 from common.model.task import TaskState, is_known_to_run
 from common.services.jobs import is_of_run, last_run
 from common.services.scaling import wanted_replicas, without_shown_count
@@ -61,23 +62,32 @@ from manager.api.rollouts import (
     revision_field,
     split_action,
 )
-from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
+from manager.api.service_checks import PORT_OR_DEPENDENCY
 from manager.api.service_images import (
     ImagePinning,
     moved_tag_warnings,
     with_newest_tag,
     with_registry_facts,
 )
-from manager.api.service_updates import Source, checked, file_settings_in, updated, written_warnings
+from manager.api.service_updates import (
+    Source,
+    checked,
+    created_warnings,
+    file_settings_in,
+    from_files,
+    updated,
+    written_warnings,
+)
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
 from manager.api.stacks import release_id_of
 from manager.api.version_check import check_in_sequence, update_in_sequence
 from manager.api.volumes import removal_response
 from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
+from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.tasks import is_allocated
 from manager.services.stacks import releases, removals
-from manager.store.changes import Change, Create
+from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
 from manager.store.watch import WatchLaggedError
 
@@ -134,21 +144,24 @@ class Services:
             raise InvalidInputError(f"{UPDATE_ACTION.name} applies to an existing service")
         spec, warnings = await with_registry_facts(spec, request, self._engine)
         image, about_image = await self._images.for_create(spec, manager, store.state)
-        service = await self._committed(store, spec, image, release_id_of(request))
-        warnings = [*ignored, *warnings, *about_image, *await _warnings(store, service.id)]
+        if release_id := release_id_of(request):
+            service, about_settings = await self._commit_in_release(store, spec, image, release_id)
+        else:
+            service = await self._committed(store, spec, image)
+            about_settings = created_warnings(store.state, service.spec)
+        warnings = [*ignored, *warnings, *about_image, *about_settings]
+        warnings += await _warnings(store, service.id)
         answer = {"ID": service.id, "Warnings": warnings}
         return json_response(answer | revision_field(store.state, service), status=201)
 
     async def _committed(
-        self, store: ClientStore, spec: ServiceSpec, image: PinnedImage, release_id: str
+        self, store: ClientStore, spec: ServiceSpec, image: PinnedImage
     ) -> Service:
         """The new service once it is committed.
 
         The commit shows that this manager led all the while, so a leader asks the others beforehand only if it would
         refuse the service: its state may be outdated.
         """
-        if release_id:
-            return await self._commit_in_release(store, spec, image, release_id)
         if manager_of(self._node).leads:
             try:
                 return await self._commit(store, spec, image, only_this_epoch=True)
@@ -167,7 +180,7 @@ class Services:
         *,
         only_this_epoch: bool = False,
     ) -> Service:
-        service = self._new_service(store, spec, image)
+        service = self._new_service(store, Merged(spec), image)
         try:
             await store.propose([Create(object=service)], only_this_epoch=only_this_epoch)
         except ConflictError:
@@ -176,19 +189,23 @@ class Services:
 
     async def _commit_in_release(
         self, store: ClientStore, spec: ServiceSpec, image: PinnedImage, release_id: str
-    ) -> Service:
+    ) -> tuple[Service, Sequence[str]]:
+        """The new service, and the warnings about its settings."""
         await store.up_to_date()
-        releases.open_release(store.state, release_id)
-        service = self._new_service(store, spec, image)
+        records = removals.records_of(
+            store.state, releases.open_release(store.state, release_id).stack
+        )
+        merge = from_files(store.state, records, spec, None, release_id)
+        service = self._new_service(store, merge, image)
         service = replace(service, file_settings=file_settings_in(spec) or None)
         changes = [Create(object=service)]
         await update_in_sequence(
             store, lambda: releases.recorded(store.state, release_id, changes, self._clock.now())
         )
-        return service
+        return service, merge.warnings
 
-    def _new_service(self, store: ClientStore, spec: ServiceSpec, image: PinnedImage) -> Service:
-        state = store.state
+    def _new_service(self, store: ClientStore, merge: Merged, image: PinnedImage) -> Service:
+        state, spec = store.state, merge.spec
         taken = state.service_holding_name
         if not spec.name:
             spec = replace(spec, name=unused_name(self._rng, lambda name: taken(name) is not None))
@@ -196,7 +213,8 @@ class Services:
             raise _name_taken(spec.name)
         spec = store.with_network_ids(spec, self._engine)
         check_features(state, spec)
-        store.unfiltered(lambda whole: check_service(whole, spec), PORT_OR_DEPENDENCY)
+        unsaved = Service(id="", spec=spec)
+        store.unfiltered(lambda whole: checked(whole, None, unsaved, merge), PORT_OR_DEPENDENCY)
         return transitions.created(self._new_id(), spec, self._clock.now(), image, store.author())
 
     async def update(self, request: web.Request) -> web.Response:
@@ -230,8 +248,16 @@ class Services:
 
         def transition(state: State, service: Service) -> tuple[Service, list[str]]:
             source, now = _source_of(request), self._clock.now()
+            records = removals.records_of(state, service.spec.labels.get(STACK_LABEL, ""))
             after, merge = updated(
-                state, service, spec, now, source=source, image=image, redeploys=redeploys
+                state,
+                service,
+                spec,
+                now,
+                source=source,
+                image=image,
+                redeploys=redeploys,
+                records=records,
             )
             return after, [*ignored, *warnings, *checked(state, service, after, merge)]
 
@@ -259,7 +285,11 @@ class Services:
             answer.update(revision_field(store.state, after), Warnings=warnings)
             now = self._clock.now()
             changes = changes_of(state, service, after, now)
-            return releases.recorded(state, release_id, changes, now) if release_id else changes
+            writes = releases.recorded(state, release_id, changes, now) if release_id else changes
+            return [
+                *writes,
+                *removals.stored(state, service, removals.of_update(state, service, after)),
+            ]
 
         await update_in_sequence(store, decide)
         warnings = [*answer["Warnings"], *await _warnings(store, before.id)]
@@ -273,16 +303,18 @@ class Services:
         release_id, now = release_id_of(request), self._clock.now()
 
         def decide() -> list[Change]:
-            state = store.state
-            delete, *records = removals.removed(state, [state.find_service(service.id)])
+            state, delete = store.state, Delete(table="service", id=service.id)
+            records = removals.of_removal(state, [state.find_service(service.id)], release_id)
             writes = releases.recorded(state, release_id, [delete], now) if release_id else [delete]
-            return [*writes, *records]
+            return [*writes, *removals.stored(state, service, records)]
 
         # Removals that update the record of their stack would make each other stale.
-        is_recorded = len(removals.removed(store.state, [service])) > 1
+        is_recorded = removals.recording_stack(store.state, [service]) is not None
         async with self._removal_lock if is_recorded else nullcontext():
             await update_in_sequence(store, decide)
-        return removal_response(store.state, service)
+        return removal_response(
+            store.state, service, removals.unrecorded_warnings(store.state, service)
+        )
 
 
 def _source_of(request: web.Request) -> Source:

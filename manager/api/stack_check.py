@@ -50,12 +50,12 @@ from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
 from manager.api.rollouts import check_features
 from manager.api.secrets_and_configs import CONFIGS, SECRETS
-from manager.api.service_checks import check_service
-from manager.api.service_updates import Source, checked, updated
+from manager.api.service_updates import Source, checked, from_files, updated
 from manager.api.stack_forecast import Effect, Forecast
 from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.spec_changes import auth_of, image_of
 from manager.orchestrator.transitions import check_same_kind, created
+from manager.services.stacks import removals
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -65,6 +65,8 @@ WRITES_MAX: Final = 50_000
 ERRORS_MAX: Final = 50
 MESSAGE_CHARACTERS_MAX: Final = 1000
 _KINDS: Final = ("removal", "network", "secret", "config", "service")
+_RELEASE_ID: Final = "planned"
+"""Stands for the release that the deploy would start."""
 
 
 class _PlannedState(State):
@@ -156,6 +158,8 @@ class _DryRun:
     ) -> None:
         self._state, self._actual = _PlannedState(actual), actual
         self._engine, self._stack, self._caller = engine, stack, caller
+        self._records = list(removals.records_of(actual, stack))
+        """With those that the earlier writes would add."""
 
     def _admit(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """The admission of the write. Registries are not asked: this request has no credentials for them."""
@@ -188,6 +192,8 @@ class _DryRun:
     def _removal(self, name: str) -> Effect:
         if (service := self._actual.service_named(name)) is not None:
             self._admit(service, None)
+            if service.spec.labels.get(STACK_LABEL) == self._stack:
+                self._records += removals.of_removal(self._actual, [service], _RELEASE_ID)
         self._state.removed.add(name)
         return Effect(before=service)
 
@@ -231,13 +237,11 @@ class _DryRun:
         if UPDATE_ACTION.name in spec.labels:
             raise InvalidInputError(f"{UPDATE_ACTION.name} cannot be part of a stack")
         warnings = no_effect.of_service(spec, raw)
-        after, merge = _as_written(self._actual, before, self._with_network_ids(spec))
+        after, merge = self._as_written(before, self._with_network_ids(spec))
         self._admit(before, after)
         check_features(state, spec)
-        if before is None:
-            check_service(state, after.spec)
-        else:
-            warnings += checked(state, before, after, merge)
+        warnings += checked(state, before, after, merge)
+        self._records += removals.of_update(self._actual, before, after) if before else ()
         labels, spec = None if merge.spec.labels == spec.labels else merge.spec.labels, after.spec
         container = spec.task_template.container_spec
         if container is not None and slot_count(spec.mode) != 0:
@@ -245,16 +249,26 @@ class _DryRun:
         state.add(Service(id=spec.name, spec=spec))
         return Effect(before, after, warnings, labels)
 
-
-def _as_written(state: State, before: Service | None, spec: ServiceSpec) -> tuple[Service, Merged]:
-    """The service after the write, if its tag keeps its meaning and it keeps its registry credentials."""
-    if before is None:
-        return created(spec.name, spec, 0.0), Merged(spec)
-    template = with_registry_auth(spec.task_template, auth_of(before.spec))
-    spec = without_shown_count(replace(spec, task_template=template), before)
-    has_same_image = image_of(spec) == image_of(before.spec)
-    image = current_revision(before).image if has_same_image else PinnedImage()
-    return updated(state, before, spec, 0.0, source=Source.FILES, image=image, redeploys=True)
+    def _as_written(self, before: Service | None, spec: ServiceSpec) -> tuple[Service, Merged]:
+        """The service after the write, if its tag keeps its meaning and it keeps its registry credentials."""
+        state, records = self._actual, self._records
+        if before is None:
+            merge = from_files(state, records, spec, None, _RELEASE_ID)
+            return created(spec.name, merge.spec, 0.0), merge
+        template = with_registry_auth(spec.task_template, auth_of(before.spec))
+        spec = without_shown_count(replace(spec, task_template=template), before)
+        has_same_image = image_of(spec) == image_of(before.spec)
+        image = current_revision(before).image if has_same_image else PinnedImage()
+        return updated(
+            state,
+            before,
+            spec,
+            0.0,
+            source=Source.FILES,
+            image=image,
+            redeploys=True,
+            records=records,
+        )
 
 
 class _ConfinedDryRun:

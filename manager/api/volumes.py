@@ -191,13 +191,12 @@ async def end_standby(store: ClientStore, name: str, node: str) -> web.Response 
     return None if ended is None else json_response({"Warnings": ended[1]})
 
 
-def removal_response(state: State, service: Service) -> web.Response:
-    """Docker's empty response to the removal of a service, unless standbys of its volumes stay."""
-    if not state.standbys:
-        return web.Response()
-    from manager.data.standbys import idle  # noqa: PLC0415 - only with standbys
+def removal_response(state: State, service: Service, warnings: Sequence[str]) -> web.Response:
+    """Docker's empty response to the removal of a service, unless it has warnings or standbys of its volumes stay."""
+    if state.standbys:
+        from manager.data.standbys import idle  # noqa: PLC0415 - only with standbys
 
-    warnings = idle.removal_warnings(state, service.spec.name)[:WARNINGS_MAX]
+        warnings = [*warnings, *idle.removal_warnings(state, service.spec.name)][:WARNINGS_MAX]
     return json_response({"Warnings": warnings}) if warnings else web.Response()
 
 

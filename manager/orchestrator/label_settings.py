@@ -30,6 +30,8 @@ WARNINGS_MAX: Final = 20
 """Per service; its routes can have hundreds of settings."""
 _SHOWN_MAX: Final = 100
 _ACCESS: Final = (ROUTE_ALLOW.name, ROUTE_BASIC_AUTH.name)
+CLOSING: Final = (*_ACCESS, ROUTE_MAINTENANCE.name)
+"""The settings that can keep clients out of a route."""
 
 
 class Merged(NamedTuple):
@@ -185,7 +187,7 @@ class _Merge:
             and (option, route.name) not in self._options
             and (option, parent.name) in self._options
             and not self._closes(option, parent.name)
-            for option in (*_ACCESS, ROUTE_MAINTENANCE.name)
+            for option in CLOSING
         )
 
     def _closes(self, option: str, route_name: str) -> bool:

@@ -26,7 +26,7 @@ from manager.dispatcher.assignments.load import load_kind
 from manager.store.changes import ObserveTask, Update
 from tests.simulation.virtual_swarmctl import VirtualSwarmctl
 from tests.support.api_swarm import ApiSwarm
-from tests.support.careless_operator import LEASE_SECONDS, LOSS_SECONDS, MANAGER, WEB
+from tests.support.careless_operator import LEASE_SECONDS, LOSS_SECONDS, MANAGER, STACK, WEB_NAMES
 from tests.support.fake_standbys import with_standbys
 from tests.support.fake_swarm import FakeEngine, FakeManager, FakeNode
 from tests.support.operator_oracle import Oracle
@@ -137,8 +137,9 @@ class Hosts:
         [kind] = (one for one in kinds if one.message is LoadReport)
         while True:
             await made.clock.sleep(REPORT_SECONDS)
-            if web := made.state.service_named(WEB):
-                report = LoadReport(traffic=(ServiceTraffic(service_id=web.id),))
+            found = (made.state.service_named(f"{STACK}_{name}") for name in WEB_NAMES)
+            for service in filter(None, found):
+                report = LoadReport(traffic=(ServiceTraffic(service_id=service.id),))
                 for update in kind.updates(made.state, MANAGER, report):
                     await made.store.propose([update.change(made.state)])
 

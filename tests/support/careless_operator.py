@@ -28,8 +28,9 @@ from tests.support.operator_oracle import (
     Rule,
 )
 
-STACK, VOLUME, WEB, MANAGER = "shop", "shop_data", "shop_web", "m1"
-NAMES = ("db", "store")
+STACK, VOLUME, MANAGER = "shop", "shop_data", "m1"
+NAMES, WEB_NAMES = ("db", "store"), ("web", "www")
+"""A renamed file renames both services."""
 STANDBY_SECONDS, LEASE_SECONDS, LOSS_SECONDS = 15, 15, 120
 PROTECTION = {
     STANDBY: f"{STANDBY_SECONDS}s",
@@ -281,10 +282,9 @@ class Operator:
         self._has_removed = True
         if self._rng.random() < 0.5:
             self._run("stack", "rm", "--detach", STACK)
-            self._settings.recreating((*OF_DATABASE, *OF_WEB))
+            self._settings.stack_removed()
         else:
             self._run("service", "rm", self._database())
-            self._settings.recreating(OF_DATABASE)
         self._site.wait(self._rng.choice((0, 3)))
         self._deploy_again()
 
@@ -306,11 +306,11 @@ class Operator:
             self._oracle.scaled(is_wanted=True)
 
     def service_rollback(self) -> None:
-        service, names = self._rng.choice(((self._database(), OF_DATABASE), (WEB, OF_WEB)))
+        service, names = self._rng.choice(self._services())
         code, output = self._run("service", "rollback", "--detach", service)
         if code == 0:
             self._settings.rolled_back(names, output)
-            if service != WEB:
+            if names is OF_DATABASE:
                 self._oracle.scaled(is_wanted=True)
 
     def scale(self) -> None:
@@ -333,7 +333,7 @@ class Operator:
     def change_route(self) -> None:
         name = self._rng.choice(OF_WEB)
         is_removed = self._settings.is_on(name) and self._rng.random() < 0.6
-        self._set(WEB, {name: OFF if is_removed else self._rng.choice(ROUTE_VALUES[name])})
+        self._set(self._web(), {name: OFF if is_removed else self._rng.choice(ROUTE_VALUES[name])})
 
     # ------------------------------------------------------------------------------ commands
 
@@ -379,12 +379,9 @@ class Operator:
         path = self._site.directory / "compose.yaml"
         path.write_text(json.dumps(self._compose(file)))
         self._oracle.note(f"  {file}")
-        is_renamed = self._files and self._database(default="") != f"{STACK}_{file.database}"
         is_new = all(one.version != file.version for one in self._files)
         flags = ("--detach", "--prune", "--resolve-image=never", *flags)
         code, _ = self._run("stack", "deploy", *flags, "-c", str(path), STACK)
-        if is_renamed:
-            self._settings.recreating(OF_DATABASE)
         self._settings.deployed(file.settings, is_accepted=code == 0)
         self._oracle.scaled(is_wanted=True)
         self._release = file if code == 0 else None
@@ -420,7 +417,11 @@ class Operator:
                 "manager", OF_WEB, update_config={"monitor": "2s", "failure_action": "rollback"}
             ),
         }
-        services = {file.database: database, "migrate": migration, "web": web}
+        services = {
+            file.database: database,
+            "migrate": migration,
+            WEB_NAMES[NAMES.index(file.database)]: web,
+        }
         return {"services": services, "volumes": {"data": {}}}
 
     # --------------------------------------------------------------------------- inspections
@@ -440,13 +441,21 @@ class Operator:
         return next((one["Spec"] for one in self._lines("service", "inspect", service)), {})
 
     def _database(self, default: str = f"{STACK}_{NAMES[0]}") -> str:
-        """Its present name, which a rollback may have changed."""
-        names = [f"{STACK}_{name}" for name in NAMES]
+        return self._present(NAMES) or default
+
+    def _web(self) -> str:
+        return self._present(WEB_NAMES) or f"{STACK}_{WEB_NAMES[0]}"
+
+    def _services(self) -> tuple[tuple[str, Collection[str]], ...]:
+        return (self._database(), OF_DATABASE), (self._web(), OF_WEB)
+
+    def _present(self, names: Collection[str]) -> str:
+        """The name that a service has now, which a rollback may have changed."""
         found = self._site.swarmctl("service", "ls", "--format", "{{.Name}}")[1].split()
-        return next((name for name in names if name in found), default)
+        return next((f"{STACK}_{name}" for name in names if f"{STACK}_{name}" in found), "")
 
     def _inspect(self) -> None:
-        for service, names in ((self._database(), OF_DATABASE), (WEB, OF_WEB)):
+        for service, names in self._services():
             if spec := self._spec(service):
                 self._oracle.check_settings(spec["Labels"], names)
 

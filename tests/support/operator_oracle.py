@@ -51,7 +51,7 @@ class Settings:
         self._maybe_in_file: set[str] = set()
         """Those of deploys that have failed since, perhaps after a part of their writes."""
         self._lapsed: set[str] = set()
-        """Those that may have gone with their service."""
+        """Those that may have gone with their stack."""
         self._undoable: dict[str, set[str]] = {name: set() for name in SETTINGS}
         """Earlier values since the service's last update that changed something else."""
 
@@ -88,9 +88,9 @@ class Settings:
                     needed if self.is_on(FAILOVER) else self.permitted[name] | needed
                 )
 
-    def recreating(self, names: Collection[str]) -> None:
-        """The service with these settings is removed or renamed. Only a standby is promised to outlive that."""
-        for name in set(names) - {STANDBY}:
+    def stack_removed(self) -> None:
+        """Only a standby is promised to outlive that."""
+        for name in set(SETTINGS) - {STANDBY}:
             self.permitted[name].add(OFF)
             self._lapsed.add(name)
 

@@ -18,7 +18,7 @@ from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
 from manager.services.setting_warnings import handover_warnings, ineffective_warnings
-from manager.services.stacks import removals
+from manager.services.stacks import removals, successors
 from manager.services.stacks.history import (
     History,
     file_settings_of,
@@ -55,7 +55,7 @@ def _with_settings(
     """The saved spec of a member with the present settings, and its ``file_settings``."""
     if service := state.service_holding_name(member.name):
         return restored(spec, service.spec), file_settings_of(state, service)
-    return removals.recreated(state, target, spec) or (Merged(spec), member.file_settings)
+    return successors.recreated(state, target, spec) or (Merged(spec), member.file_settings)
 
 
 def _warnings(state: State, target: Release, member: Member) -> Iterator[str]:
@@ -112,8 +112,12 @@ def advance(state: State, history: History, now: float, new_id: NewId) -> Decisi
     if surplus and release.undoes and now < due:
         return Decision(look_again_at=due)
     if surplus:
-        changes = removals.removed(state, surplus[:SERVICES_PER_ENTRY_MAX])
-        return Decision(changes=(*changes, Update(object=release)))
+        leaving = surplus[:SERVICES_PER_ENTRY_MAX]
+        deletes = (Delete(table="service", id=one.id) for one in leaving)
+        records = removals.stored(
+            state, leaving[0], removals.of_removal(state, leaving, release.id)
+        )
+        return Decision(changes=(*deletes, *records, Update(object=release)))
     return Decision(changes=(Update(object=_submitted(state, release, wanted)),))
 
 

@@ -45,10 +45,10 @@ class Shop:
         labels = self.service.spec.labels
         return {name: labels[name] for name in (ALLOW, PAGE, AUTH, *FAILOVER) if name in labels}
 
-    def _planner(self, image="a:1", labels=None, name="web", **keys):
+    def _planner(self, image="a:1", labels=None, name="web", others=None, **keys):
         service = {"image": image, "deploy": {"labels": ROUTE | (labels or {})}, **keys}
         files = {
-            "services": {name: {"volumes": ["data:/data"], **service}},
+            "services": {name: {"volumes": ["data:/data"], **service}, **(others or {})},
             "volumes": {"data": {}},
         }
         return Planner(self.client, self._folder.load(json.dumps(files)), OPTIONS)
@@ -154,6 +154,10 @@ DEPLOYS = {
     "no volume": ({"volumes": []}, "swarmd.volume.standby=1m ends"),
     "a slow stop": ({"stop_grace_period": "10m"}, "might not fail over"),
     "a rename": ({"name": "www"}, "takes over shop.test from service shop_web, without its"),
+    "a rename that keeps settings": (
+        {"name": "www"},
+        "gets the settings of service shop_web: swarmd.disconnect",
+    ),
     "an anonymous volume": (
         {"labels": OFFICE, "volumes": ["data:/data", "/x"]},
         "anonymous volume",
