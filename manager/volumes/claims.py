@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from common.features import VOLUMES, is_enabled
 from common.labels.table import VOLUME_STANDBY
-from common.model.node import Availability, Node, is_down, is_down_or_removed, node_name
+from common.model.node import Availability, Node, NodeState, is_down, is_down_or_removed, node_name
 from common.model.service import ReplicatedJob, Service
 from common.model.task import Task, TaskSpec, TaskState, may_run
 from common.model.volume import StaleReason, VolumeCopy, VolumeMove, VolumeUser
@@ -241,6 +241,12 @@ def is_abandoned(state: State, copy: VolumeCopy) -> bool:
 def is_node_lost(state: State, node_id: str) -> bool:
     """Whether the node is down, or was removed."""
     return is_down_or_removed(state.nodes.get(node_id))
+
+
+def is_node_ready(state: State, node_id: str) -> bool:
+    """Whether the node has a session. That is no evidence of its data: a dead host is Ready for some seconds."""
+    node = state.nodes.get(node_id)
+    return node is not None and node.status.state is NodeState.READY
 
 
 def same_directory(state: State, copy: VolumeCopy) -> VolumeCopy | None:

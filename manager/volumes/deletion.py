@@ -13,14 +13,20 @@ from enum import Enum, auto
 from typing import Final
 
 from common.features import PROTECTION, is_enabled, supports
-from common.model.node import NodeState
 from common.model.read_check import ReadCheck, ReadResult
 from common.model.standby import Standby
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from manager.store.changes import Change, Create, Delete
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.volumes.claims import has_data, is_left_by_move, is_missing, is_node_lost, name_of_node
+from manager.volumes.claims import (
+    has_data,
+    is_left_by_move,
+    is_missing,
+    is_node_lost,
+    is_node_ready,
+    name_of_node,
+)
 from manager.volumes.histories import history_id, stale_data_at
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import InBackup, Inventory
@@ -193,7 +199,7 @@ def request_checks(state: State, subject: Subject, new_id: NewId) -> tuple[Chang
     for name, copies in _holders(state, subject).items():
         for copy in copies:
             node_id = copy.node_id
-            can_answer = _is_ready(state, node_id) and not _why_cannot_confirm(state, node_id)
+            can_answer = is_node_ready(state, node_id) and not _why_cannot_confirm(state, node_id)
             if can_answer and copy.facts and _check_of(state, subject, copy) is None:
                 wanted[node_id][name] = copy.facts.created_at
     return tuple(
@@ -224,7 +230,7 @@ def decide(state: State, subject_id: str, now: float, new_id: NewId) -> Decision
     )
     checks = list(state.read_checks_by_subject.of(subject_id))
     # A node that was away must not find an old confirmation when it returns.
-    is_waiting = subject is not None and is_due(subject) and _is_ready(state, _node_of(subject))
+    is_waiting = subject is not None and is_due(subject) and is_node_ready(state, _node_of(subject))
     # The placement requests and cancels the checks of a standby that is still in service.
     are_needed = is_waiting or (isinstance(subject, Standby) and not subject.is_deleting)
     ends = [_end_of(state, one) for one in checks]
@@ -264,7 +270,7 @@ def _check_of(state: State, subject: Subject, holder: VolumeCopy) -> ReadCheck |
 
 def _is_current(state: State, check: ReadCheck) -> bool:
     """Not if its node has been away since, or it comes from a snapshot."""
-    return _is_ready(state, check.node_id) and check.created_at >= rolled_back_at(state)
+    return is_node_ready(state, check.node_id) and check.created_at >= rolled_back_at(state)
 
 
 def _end_of(state: State, check: ReadCheck) -> float:
@@ -275,11 +281,6 @@ def _end_of(state: State, check: ReadCheck) -> float:
 
 def _node_of(subject: Subject) -> str:
     return subject.node_id if isinstance(subject, VolumeCopy) else subject.target_id
-
-
-def _is_ready(state: State, node_id: str) -> bool:
-    node = state.nodes.get(node_id)
-    return node is not None and node.status.state is NodeState.READY
 
 
 def _delete(check: ReadCheck) -> Change:

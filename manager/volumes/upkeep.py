@@ -2,7 +2,7 @@
 
 from common.features import PROTECTION, is_enabled
 from common.model.copy import changed
-from common.model.node import NodeState, is_down_or_removed
+from common.model.node import is_down_or_removed
 from common.model.volume import StaleReason, VolumeCopy
 from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision
@@ -14,6 +14,7 @@ from manager.volumes.claims import (
     is_abandoned,
     is_missing,
     is_node_lost,
+    is_node_ready,
     is_outdated,
     same_directory,
     tasks_of_users,
@@ -69,7 +70,7 @@ def _dated(state: State, copy: VolumeCopy, now: float) -> VolumeCopy:
     if is_node_lost(state, copy.node_id) and (copy.users or copy.former_users):
         return copy if copy.lost_at else changed(copy, lost_at=now)
     was_lost = copy.lost_at or copy.former_users
-    if was_lost and _is_ready(state, copy) and not is_being_recovered(state, copy):
+    if was_lost and is_node_ready(state, copy.node_id) and not is_being_recovered(state, copy):
         return changed(copy, lost_at=0.0, former_users=())
     return copy
 
@@ -133,7 +134,9 @@ def _expire(state: State, copy: VolumeCopy, now: float) -> Decision:
         return Decision(look_again_at=stale.since + STALE_SECONDS)
     # An agent that is away must not find an old order when it returns.
     others = state.volumes.named(copy.name)
-    is_expired = _is_ready(state, copy) and not any(_may_be_lost(state, one) for one in others)
+    is_expired = is_node_ready(state, copy.node_id) and not any(
+        _may_be_lost(state, one) for one in others
+    )
     is_expired = is_expired and not Inventory(state).of(copy.name).is_last_copy(copy)
     if is_expired and has_data(copy):
         # A manager of release 0.3.0 would take the mark for the order itself.
@@ -146,12 +149,7 @@ def _expire(state: State, copy: VolumeCopy, now: float) -> Decision:
     )
 
 
-def _is_ready(state: State, copy: VolumeCopy) -> bool:
-    node = state.nodes.get(copy.node_id)
-    return node is not None and node.status.state is NodeState.READY
-
-
 def _may_be_lost(state: State, copy: VolumeCopy) -> bool:
     if copy.stale is not None:
         return copy.stale.reason is StaleReason.ABANDONED
-    return is_missing(copy) or not _is_ready(state, copy)
+    return is_missing(copy) or not is_node_ready(state, copy.node_id)

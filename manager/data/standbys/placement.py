@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from common.model.node import Node, NodeState
+from common.model.node import Node
 from common.model.standby import Standby, StandbyProgress, StandbyVolume
 from common.model.volume import StaleReason
 from manager.data.recovery.retirement import detach, retire, retire_unwanted
@@ -12,7 +12,7 @@ from manager.data.standbys import targets
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.volumes.claims import is_missing, is_node_lost
+from manager.volumes.claims import is_missing, is_node_lost, is_node_ready
 from manager.volumes.groups import VolumeGroup, groups_on, suits_all
 from manager.volumes.histories import history_id, history_of
 from manager.volumes.standby_settings import recorded, records_settings
@@ -47,7 +47,7 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     cluster = state.cluster()
     if cluster is None or not cluster.has_adopted_volumes:
         return Decision(look_again_at=now + RECHECK_SECONDS)
-    if not _is_ready(state, node_id):  # its standbys may be all that is left
+    if not is_node_ready(state, node_id):  # its standbys may be all that is left
         unusable = (one for one in standbys if _is_passed_over(state, one))
         return Decision(
             changes=tuple(retire(state, one) for one in unusable),
@@ -88,14 +88,9 @@ def _is_passed_over(state: State, standby: Standby) -> bool:
     return (
         is_node_lost(state, standby.source_id)
         and all(mark and mark.reason is not StaleReason.ABANDONED for mark in marks)
-        and _is_ready(state, standby.target_id)
+        and is_node_ready(state, standby.target_id)
         and not is_used_by_recovery(state, standby)
     )
-
-
-def _is_ready(state: State, node_id: str) -> bool:
-    node = state.nodes.get(node_id)
-    return node is not None and node.status.state is NodeState.READY
 
 
 def _relocated(state: State, standby: Standby) -> Change | None:
