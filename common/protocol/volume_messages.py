@@ -54,13 +54,13 @@ class MoveReports:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AssignedVolume:
-    """What the swarm knows about a volume of the node. It is not dangling, and no prune removes it."""
+    """What the swarm knows about a volume of the node. A prune removes it only if it is claimed without services."""
 
     name: str
     services: tuple[str, ...] = ()
     """Some of the services that refer to it, or would after a rollback."""
     is_claimed: bool = False
-    """It holds the data of an existing service: if it disappears, no empty one is created in its place."""
+    """It has the data of an existing service, or has had a standby: if it disappears, no empty one takes its place."""
     stale: str = ""
     """Why it is stale, such as "it was moved to w2"; "" if it is not."""
     is_replaceable: bool = False

@@ -30,6 +30,7 @@ from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import (
     follows_volumes,
+    has_options,
     is_outdated,
     live_users,
     tasks_mounting,
@@ -48,11 +49,11 @@ SERVICES_MAX = 8
 
 
 def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
-    """The volumes of a node that services or rollbacks need or that are stale, its moves and its sleeping services."""
+    """The volumes of a node that are needed, stale or have had a standby, its moves and its sleeping services."""
     volumes = (_volume(state, copy) for copy in state.volumes.on_node(node_id))
     moves = state.volumes.moves_of_node(node_id)
     return VolumeAssignments(
-        volumes=tuple(volume for volume in volumes if volume.services or volume.stale),
+        volumes=tuple(one for one in volumes if one.services or one.stale or one.is_claimed),
         moves=tuple(
             _move(state, move, node_id)
             for move in moves
@@ -173,17 +174,21 @@ def copies_of_changed_service(state: State, changed: Changed) -> Iterator[Volume
 def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
     services = [need.service.spec.name for need in needs_of(state, copy.name, copy.node_id)]
     stale = copy.stale
+    is_protected = copy.has_had_standby and not (stale or has_options(copy))
+    is_claimed = is_protected or (bool(services) and any(live_users(state, copy)))
     return AssignedVolume(
         name=copy.name,
         services=tuple(services[:SERVICES_MAX]),
-        is_claimed=bool(services) and any(live_users(state, copy)),
+        is_claimed=is_claimed,
         stale="" if stale is None else stale_text(stale),
         is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
         is_expired=is_due(copy) and judge(state, copy).may_delete,
         restated_at=copy.restated_at or copy.created_at,
         is_outdated=is_outdated(copy),
         is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,
-        history_note=assigned_history_note(state, copy) if services or stale else None,
+        history_note=assigned_history_note(state, copy)
+        if services or stale or is_claimed
+        else None,
     )
 
 

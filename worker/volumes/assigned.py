@@ -26,6 +26,7 @@ from worker.volumes.volume import Volume
 NODE_REMOVED = "this node was removed from the swarm"
 OUTDATED = "it was moved or replaced before the swarm's state was rolled back"
 SET_ASIDE = "a restore replaced its data"
+KEPT = "it was kept because it may be the last copy of its data"
 REPLACED_MAX = 1000
 """How many stale copies are remembered beyond their assignment."""
 VANISHED_MAX = 1000
@@ -50,7 +51,7 @@ class _State:
     recreated: tuple[str, ...] = ()
     """Volumes that were created or became current after the record that calls them stale, which is about other data."""
     left_behind: Mapping[str, AssignedVolume] = field(default_factory=dict)
-    """Stale copies of an earlier membership, and data that a restore set aside, until a manager assigns them."""
+    """Stale copies of an earlier membership, and data that was set aside, until a manager assigns them."""
     replaced: Mapping[str, float] = field(default_factory=dict)
     """``restated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
     history_notes: Mapping[str, HistoryNote] = field(default_factory=dict)
@@ -159,6 +160,11 @@ class AssignedVolumes:
             return AssignedVolume(name=name, services=found.services)
         return found
 
+    def is_needed(self, name: str) -> bool:
+        """Whether the swarm keeps the volume from a prune. That it has had a standby does not."""
+        found = self.get(name)
+        return found is not None and (bool(found.services) or not found.is_claimed)
+
     def stale(self, name: str) -> str:
         """Why the volume is stale; "" if it is not."""
         found = self.get(name)
@@ -172,7 +178,7 @@ class AssignedVolumes:
     def was_stale(self, name: str) -> bool:
         """Whether managers of an earlier membership have called the volume stale."""
         found = self._state.left_behind.get(name)
-        return found is not None and found.stale not in (NODE_REMOVED, SET_ASIDE)
+        return found is not None and found.stale not in (NODE_REMOVED, SET_ASIDE, KEPT)
 
     def is_outdated(self, name: str) -> bool:
         """Whether the volume is stale, although the swarm's state no longer says so."""
@@ -273,9 +279,9 @@ class AssignedVolumes:
                 history_notes={key: one for key, one in state.history_notes.items() if key != name},
             )
 
-    def note_set_aside(self, name: str) -> None:
-        """Protects replaced data from a prune until a manager knows of it."""
-        mark = AssignedVolume(name=name, stale=SET_ASIDE)
+    def note_set_aside(self, name: str, reason: str = SET_ASIDE) -> None:
+        """Protects replaced or kept data from a prune until a manager knows of it."""
+        mark = AssignedVolume(name=name, stale=reason)
         self._state = replace(self._state, left_behind={**self._state.left_behind, name: mark})
 
     def leave(self, existing: Mapping[str, Volume], *, is_removed: bool) -> None:

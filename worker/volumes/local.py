@@ -141,7 +141,7 @@ class LocalVolumes:
         name = volume.name
         return not (
             self._held.get(name)
-            or self.assigned.get(name)
+            or self.assigned.is_needed(name)
             or self.assigned.move_of(name)
             or self.assigned.sleeping_service_of(volume)
             or volume.move_id

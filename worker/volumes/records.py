@@ -13,7 +13,7 @@ from common.aio.write_retry import WriteRetry
 from common.errors import ConflictError, SwarmdError, SystemFailureError
 from common.events import EventLog
 from common.system.clock import Clock
-from worker.volumes.assigned import AssignedVolumes
+from worker.volumes.assigned import KEPT, AssignedVolumes
 from worker.volumes.disk import Content, SyncedTree, VolumeDisk
 from worker.volumes.volume import Volume
 
@@ -128,7 +128,7 @@ class VolumeRecords:
 
     async def set_aside(self, volume: Volume, kept: Volume) -> None:
         """Turns a volume into ``kept``."""
-        self.assigned.note_set_aside(kept.name)
+        self.assigned.note_set_aside(kept.name, KEPT)
         await self.save_assignments()
         await on_disk(self._disk.rename, volume, kept)
         self._volumes[kept.name] = kept

@@ -11,7 +11,7 @@ from common.model.volume import StaleReason, VolumeCopy
 from common.text.wording import and_more, kept_standby, named
 from manager.store.changes import Change, Update
 from manager.store.state import State
-from manager.volumes.claims import is_node_lost, name_of_node
+from manager.volumes.claims import is_missing, is_node_lost, name_of_node
 from manager.volumes.histories import history_of
 from manager.volumes.inventory import HistoryData
 from manager.volumes.problems import services_of
@@ -44,7 +44,7 @@ def end(state: State, name: str, node: Node) -> tuple[list[Change], list[str]] |
         warnings.append(f"the standby on {host} stays until you also remove {and_more(others)}")
     if not own:
         warnings.append(kept_standby(name, host))
-    elif any(is_node_lost(state, copy.node_id) for copy in own):
+    elif any(is_node_lost(state, copy.node_id) or is_missing(copy) for copy in own):
         warnings.append(f"the standby on {host} stays while it may be the last copy")
     ended = (replace(copy, standby_seconds=0.0) for copy in own if copy.standby_seconds)
     return [Update(object=copy) for copy in ended], warnings

@@ -257,6 +257,16 @@ async def test_a_missing_volume_is_reported_and_not_replaced_until_it_returns(tm
         assert a.read("db") == "rows"
 
 
+async def test_a_volume_that_is_claimed_without_a_service_can_be_pruned_but_not_vanish(tmp_path):
+    async with volume_nodes(tmp_path) as (a, *_):
+        for name in ("db", "old"):
+            await a.volumes.create(name)
+        a.assign(*(AssignedVolume(name=name, is_claimed=True) for name in ("db", "old")))
+        shutil.rmtree(a.directory / "volumes" / "db")
+        assert await pruned(a) == ("old",)
+        assert [a.volumes.is_missing(name) for name in ("db", "old")] == [True, False]
+
+
 @pytest.mark.parametrize("way", ["rm", "create", "unclaim"])
 async def test_the_ways_to_give_up_a_missing_volume(tmp_path, way):
     async with volume_nodes(tmp_path) as (a, *_):

@@ -8,6 +8,7 @@ from common.errors import SwarmdError
 from common.model.stack import STACK_LABEL
 from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
+from worker.volumes.assigned import KEPT
 from worker.volumes.deletion import delete_copy, kept_labels, kept_name
 from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.read_check import has_files
@@ -91,6 +92,8 @@ async def _keep(copy: StandbyCopy, volumes: LocalVolumes, clock: Clock) -> None:
             is_damaged=generation is None,
         )
         await copy.install(name, volume)
+        volumes.assigned.note_set_aside(volume.name, KEPT)
+        await volumes.membership.save()
         _log.warning(
             "the %s of volume %s has ended without confirmed newer data: kept it as volume %s",
             "standby" if generation else "damaged or incomplete standby",

@@ -321,6 +321,7 @@ async def test_a_standby_that_no_manager_knows_is_kept_as_volumes(tmp_path, leav
             b.assign()
             await eventually(lambda: not b.volumes.standbys.ids())
 
+        assert (await b.volumes.prune(lambda _: True)).names == ()
         for name, volume in zip(NAMES, b.volumes.all(), strict=True):
             assert re.fullmatch(rf"{name}-standby-\d{{8}}-\d{{6}}", volume.name)
             assert (b.read(volume.name), volume.labels) == (
