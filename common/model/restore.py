@@ -154,6 +154,11 @@ class VolumeRestore(Stored):
     kept_data_at: Timestamp = 0.0
     """The history and the time of that data."""
     is_kept_given_up: bool = False
+    standby_seconds: Seconds = 0.0
+    has_had_standby: bool = False
+    standby_labels: Mapping[str, Seconds] = field(default_factory=dict)
+    failover_service_id: str = ""
+    """In a swarm restore, this and the three fields before it are those of the lost ``VolumeCopy``."""
 
     @property
     def is_finished(self) -> bool:

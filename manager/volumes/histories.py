@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import Collection
 from dataclasses import replace
-from typing import Final
+from typing import Final, TypeVar
 
 from common.features import RECOVERY, is_enabled
 from common.model.backup import BackupTimes, VolumeBackup
@@ -15,6 +15,7 @@ from manager.store.state import State
 from manager.volumes.claims import is_outdated, name_of_node
 
 ID_LENGTH: Final = 12
+S = TypeVar("S", VolumeCopy, VolumeRestore)
 
 
 def records_histories(state: State) -> bool:
@@ -169,8 +170,8 @@ def made_current(
     return replace(current, history=_chosen_history(copy, replaced, now), chosen_at=now)
 
 
-def with_standby_of(copy: VolumeCopy, earlier: VolumeCopy) -> VolumeCopy:
-    """A copy that takes the place of another, with its standby settings."""
+def with_standby_of(copy: S, earlier: VolumeCopy | VolumeRestore) -> S:
+    """A copy that takes the place of another, with its standby settings; in a swarm restore, through its row."""
     return replace(
         copy,
         standby_seconds=earlier.standby_seconds,

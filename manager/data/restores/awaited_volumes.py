@@ -25,7 +25,8 @@ from manager.volumes.claims import (
     suits,
     tasks_mounting,
 )
-from manager.volumes.histories import is_same_copy
+from manager.volumes.histories import is_same_copy, with_standby_of
+from manager.volumes.losses import is_awaited
 from manager.volumes.node_volumes import NodeVolume, node_volumes
 
 _NOT_INCLUDED: Final = "the backup does not include it"
@@ -52,6 +53,7 @@ def _of_copies(state: State, manifest: Manifest) -> Iterator[VolumeRestore]:
         covered.update((copy.id,) if copy else ())
         node_id, users = (copy.node_id, copy.users) if copy else (saved.node_id, saved.users)
         volume = _volume(state, saved.name, node_id, users)
+        volume = with_standby_of(volume, copy) if copy else volume
         key = manifest.keys.get(saved.series, "")
         if saved.error or not (key and saved.snapshot_id):
             why = saved.error or "the manifest has no snapshot or no key for it"
@@ -67,7 +69,8 @@ def _of_copies(state: State, manifest: Manifest) -> Iterator[VolumeRestore]:
                 if has_options(copy)
                 else _NOT_INCLUDED
             )
-            yield replace(_volume(state, copy.name, copy.node_id, copy.users), error=error)
+            volume = _volume(state, copy.name, copy.node_id, copy.users)
+            yield replace(with_standby_of(volume, copy), error=error)
 
 
 def _volume(state: State, name: str, node_id: str, users: Sequence[VolumeUser]) -> VolumeRestore:
@@ -87,7 +90,7 @@ def _is_missed(state: State, copy: VolumeCopy) -> bool:
     """Whether a service would start on an empty volume in place of this copy. Caches may."""
     if copy.stale or not copy.is_created:
         return False
-    if any(live_users(state, copy)):
+    if any(live_users(state, copy)) or is_awaited(state, copy):
         return True
     node, services = state.nodes.get(copy.node_id), state.volumes.services_mounting(copy.name)
     if node is None or not (has_data(copy) or has_options(copy) or is_missing(copy)):

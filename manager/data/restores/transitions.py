@@ -38,7 +38,7 @@ from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision, soonest
 from manager.store.state import State
 from manager.volumes.claims import is_missing
-from manager.volumes.histories import history_id, records_histories, restored
+from manager.volumes.histories import history_id, records_histories, restored, with_standby_of
 from manager.volumes.locks import running_users
 
 FETCHES_PER_NODE_MAX: Final = 2
@@ -370,6 +370,7 @@ class _Look:
                 copy, history=history
             )  # agents of release 0.2.0 do not name the restore
         if self._restore.is_swarm:
+            after = with_standby_of(after, volume)
             yield Update(object=replace(after, users=(*copy.users, *users), stale=None))
             yield from resumed_tasks(state, volume, self._now)
         elif after is not copy:
