@@ -173,7 +173,7 @@ class Scheduler:
         group = self._unassigned.next_group(GROUP_MAX)
         if group is None:
             return []
-        if self._with_volumes.tasks and self._with_volumes.decides_for_job(group.tasks[0]):
+        if self._with_volumes.tasks and self._with_volumes.goes_first(group.tasks[0]):
             group = replace(group, tasks=group.tasks[:1])
         if self._successors.has(group.service_id):
             group = replace(group, outgoing=self._successors.outgoing(group.service_id))

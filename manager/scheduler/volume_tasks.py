@@ -81,10 +81,10 @@ class VolumeTasks:
             self._located[task_id] = locator.locate(self.tasks[task_id])
         return [(self.tasks[task_id], self._located[task_id].location) for task_id in ids]
 
-    def decides_for_job(self, task: Task) -> bool:
-        """Whether the task must be assigned before the other slots of its job."""
+    def goes_first(self, task: Task) -> bool:
+        """Whether the task must be assigned before the other slots of its service."""
         found = self._located.get(task.id)
-        return found is not None and found.decides_for_job
+        return found is not None and found.goes_first
 
     def _mark(self, names: Iterable[str]) -> None:
         for name in names:

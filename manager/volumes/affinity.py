@@ -119,7 +119,7 @@ def affinity_without_claim(
     for lost in state.volumes.named(volume.name):
         if is_awaited(state, lost) and not _has_other_data(state, spec, volume, affinity, lost):
             waits = awaited_text(state, lost)
-            if any(copy is not lost for copy in affinity.copies):
+            if wants_one_copy(service, volume) and any(one is not lost for one in affinity.copies):
                 waits += f"; or choose another copy with `swarmctl volume use {lost.name} NODE`"
             return Affinity(name=volume.name, bond=Bond.FOUND, waits=waits)
     return affinity
@@ -147,6 +147,17 @@ def _among_available(
         current = [copy for copy in current if why_unusable(state.nodes[copy.node_id]) != DOWN]
     if wants_one_copy(service, volume):
         return _OneCopySlot(state, service, spec, volume, free).affinity(current)
+    # A mere preference would start a replica empty while such a copy is missing, or its node is full or paused.
+    left = tuple(
+        copy
+        for copy in current
+        if (has_data(copy) or is_missing(copy))
+        and _is_left_with_standby(state, copy)
+        and suits(spec, node := state.nodes[copy.node_id])
+        and not is_evacuated(node)  # its drain may have made them leave the copy
+    )
+    if left and volume.writes:
+        return replace(free, bond=Bond.FOUND, copies=left)
     # Replicas spread, but fill the nodes that already have data first.
     own = (copy for copy in state.volumes.of_service(service.spec.name) if copy.name == name)
     external = _nodes(filter(has_options, current))

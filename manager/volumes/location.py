@@ -77,8 +77,8 @@ class Located:
     """A copy that has to move to this node before the task can run."""
     affects_others: bool = False
     """Its assignment may change the location of other tasks."""
-    decides_for_job: bool = False
-    """It makes a claim that the other slots of its job share, so it is assigned before them."""
+    goes_first: bool = False
+    """Its claim decides where the other slots of its service run, so it is assigned before them."""
 
 
 class Locator:
@@ -109,11 +109,14 @@ class Locator:
             for volume, affinity in zip(volumes, affinities, strict=True)
             if affinity.bond is not Bond.EXTERNAL
         }
-        decides_for_job = any(
+        goes_first = any(
             shares_claim(task, volume)
             and located.location.nodes != frozenset((claim.previous_node_id,))
             for volume in volumes
             if (claim := claims.get(volume.name))
+        ) or any(
+            affinity.bond is Bond.FOUND and volume.writes and not wants_one_copy(service, volume)
+            for volume, affinity in zip(volumes, affinities, strict=True)
         )
         is_shared = any(
             (one.bond is not Bond.CLAIMED and not _joins_others(located, one))
@@ -123,8 +126,8 @@ class Locator:
         return replace(
             located,
             claims=tuple(claims.values()),
-            affects_others=is_shared or decides_for_job or bool(located.location.preferred),
-            decides_for_job=decides_for_job,
+            affects_others=is_shared or goes_first or bool(located.location.preferred),
+            goes_first=goes_first,
         )
 
     def affinity(self, service: Service, task: Task, volume: NamedVolume) -> Affinity:
