@@ -7,14 +7,14 @@ from typing import Final
 from common.model.engine_json import rfc3339_seconds
 from common.model.history import Origin
 from common.model.standby import Standby
-from common.model.volume import StaleReason, copy_id
+from common.model.volume import StaleReason, VolumeCopy, copy_id
 from common.text.spans import exact_span
 from common.text.wording import named
 from manager.data.restores.problems import restore_problems
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.filtered import FilteredState
 from manager.store.state import State
-from manager.volumes.claims import host_of, is_node_lost, name_of_node
+from manager.volumes.claims import has_data, host_of, is_node_lost, name_of_node
 from manager.volumes.deletion import Outcome, judge
 from manager.volumes.histories import history_id, records_histories
 from manager.volumes.inventory import HistoryData, InStandby, Inventory, OnNode, Source, VolumeData
@@ -144,11 +144,16 @@ def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
         for key, data in volume.histories.items():
             source = _last_copy(volume, data, in_policy)
             if source and not _is_recoverable(state, inventory, data):
-                forget = swarmctl("volume forget", volume.name, key)
+                is_empty = isinstance(source, OnNode) and not has_data(source.copy)
+                give_up = (
+                    swarmctl("volume rm --node", host_of(state, source.copy), volume.name)
+                    if isinstance(source, OnNode) and _is_kept_by_node(source.copy)
+                    else swarmctl("volume forget", volume.name, key)
+                )
                 fate = "becomes a volume when" if isinstance(source, InStandby) else "is kept until"
                 reason = (
                     f"{source_text(state, source, now)} is the last of an earlier history, and {fate} "
-                    f"you run `{forget}`"
+                    f"you run `{give_up}`"
                 )
                 yield Problem(
                     type=ObjectType.VOLUME,
@@ -159,8 +164,15 @@ def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
                     severity=Severity.WARNING,
                     command=swarmctl("volume history", volume.name),
                     reasons=(reason, *_damage(source)),
-                    is_note=not _damage(source) and _has_ended_on_purpose(state, volume, data),
+                    is_note=is_empty
+                    or (not _damage(source) and _has_ended_on_purpose(state, volume, data)),
                 )
+
+
+def _is_kept_by_node(copy: VolumeCopy) -> bool:
+    """Whether it was a standby or is left of a move. It has no backups, so only its removal is left to do."""
+    reasons = StaleReason.STANDBY, StaleReason.LEFTOVER
+    return copy.stale is not None and copy.stale.reason in reasons
 
 
 def _damage(source: Source) -> tuple[str, ...]:
@@ -195,7 +207,8 @@ def _last_copy(volume: VolumeData, data: HistoryData, in_policy: Collection[str]
     for one in undecided:
         stale = one.copy.stale
         has_own_problem = stale and stale.reason is StaleReason.ABANDONED
-        if one.is_available and not has_own_problem and volume.is_last_copy(one.copy):
+        is_kept = _is_kept_by_node(one.copy) or volume.is_last_copy(one.copy)
+        if one.is_available and is_kept and not has_own_problem:
             kept.append(one)
     if (last := data.last_backup) is not None and last.backup.id not in in_policy:
         kept.append(last)
