@@ -135,6 +135,8 @@ class Standby(Stored):
     """The planned stops, by the name of the service. Each that is not synced prevents a failover."""
     idle: Stop | None = None
     """The stop of all writers, planned or not; None while a task can write."""
+    interrupted: Mapping[str, str] = field(default_factory=dict)
+    """While the source is down: the ids of the services that still wrote there, by name. Needs ``protection``."""
 
     @property
     def is_deleting(self) -> bool:

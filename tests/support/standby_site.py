@@ -9,6 +9,7 @@ from manager.status.progress.kind import Query
 from tests.manager.data.recovery.test_node_recovery import Site
 from tests.support.fake_standbys import with_standbys
 from tests.support.restoring import swarm
+from tests.support.world import steady
 
 STANDBY = {"swarmd.volume.standby": "1m"}
 LEASE = {"swarmd.disconnect.stop-after": "30s"}
@@ -47,6 +48,11 @@ class StandbySite(Site):
         disk = sorted(self.on_disk(host).items())
         return [row for name, rows in disk if "-standby-" in name for row in rows]
 
+    def kill(self, host="w1"):
+        """The node stays Ready, and reports nothing."""
+        self.dead.add(self.ids[host])
+        self.world.disks.silent.add(self.ids[host])
+
     async def change_node(self, name, **fields):
         await self.world.change_node(self.ids[name], **fields)
 
@@ -61,9 +67,14 @@ class StandbySite(Site):
 @asynccontextmanager
 async def site(labels=STANDBY, others=("w2",), **service):
     """A database with the row "a" on w1, and its standby on the first of the other nodes."""
-    async with swarm() as made, with_standbys(made.world) as agents:
+    dead = set()
+
+    def behaviour(task, now):
+        return (None, None) if task.node_id in dead else steady(task, now)
+
+    async with swarm(behaviour=behaviour) as made, with_standbys(made.world) as agents:
         found = StandbySite(made)
-        found.agents = agents
+        found.agents, found.dead = agents, dead
         await found.join("w1")
         await made.create("db", "data", "wal", labels=labels, **service)
         await made.write("a")

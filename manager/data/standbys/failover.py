@@ -9,26 +9,29 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import ConflictError
+from common.features import PROTECTION, is_enabled
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
-from common.model.node import is_down
+from common.model.node import is_down, is_shutting_down
 from common.model.service import Service
 from common.model.standby import Standby
-from common.model.task import Task, may_run
+from common.model.task import Task, TaskState, may_run
 from common.model.volume import Failover
 from common.services.disconnect import fence_seconds, is_leased, lease_wait, stop_after_seconds
+from common.services.scaling import wanted_replicas
 from common.services.standby_labels import failover_seconds, max_loss_seconds
 from common.text.spans import exact_span
 from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
 from manager.data.standbys import stops
-from manager.store.changes import Change, Update
+from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.volumes.claims import name_of_node
+from manager.volumes.claims import DRAINED, LiveUser, has_data, name_of_node, suits, why_unusable
 from manager.volumes.groups import VolumeGroup, groups_on
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.locks import running_writers
+from manager.volumes.losses import waiting_users
 from manager.volumes.standbys import complete_standby, is_available, unprepared_writer
 
 RECHECK_SECONDS: Final = 2.0
@@ -42,11 +45,38 @@ def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     if changes := tuple(_fence_marks(state, node_id, now)):
         return Decision(changes=changes)
     is_due = is_down(state.nodes.get(node_id))
+    successors = list(_unclaimed_successors(state, node_id)) if is_due else []
+    if claims := tuple(_claims(state, node_id, successors)):
+        return Decision(changes=claims)
     groups = list(filter(wants_failover, groups_on(state, node_id))) if is_due else []
     for group in groups:
         if isinstance(planned := failover_plan(state, group, now), Plan):
             return Decision(changes=tuple(start(state, planned, None, now, new_id)))
-    return Decision(look_again_at=now + RECHECK_SECONDS if groups else None)
+    return Decision(look_again_at=now + RECHECK_SECONDS if groups or successors else None)
+
+
+def _unclaimed_successors(state: State, node_id: str) -> Iterator[LiveUser]:
+    """The slots of renamed services that ask for a failover. They would claim these copies if the node were up."""
+    node = state.nodes[node_id]
+    for copy in state.volumes.on_node(node_id):
+        for user in waiting_users(state, copy):
+            spec = user.service.spec
+            if user.claim in copy.users or not max_loss_seconds(spec.labels):
+                continue
+            others = (one for one in state.volumes.named(copy.name) if one.id != copy.id)
+            must_choose = user.wants_one_copy and any(
+                one.users or (has_data(one) and not one.stale) for one in others
+            )
+            if suits(spec.task_template, node) and not must_choose:
+                yield user
+
+
+def _claims(state: State, node_id: str, users: Iterable[LiveUser]) -> Iterator[Change]:
+    """A claim of a slot without a task would count as a planned stop."""
+    for user in users:
+        tasks = state.tasks_of_service(user.service.id)
+        if any(one.slot == user.slot and one.desired_state <= TaskState.RUNNING for one in tasks):
+            yield ClaimVolume(name=user.volume.name, node_id=node_id, user=user.claim)
 
 
 def wants_failover(group: VolumeGroup) -> bool:
@@ -106,7 +136,7 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     standby = complete_standby(state, group.copies[0])
     if standby is None or not set(group.names) <= set(standby.names):
         return "it has no complete standby"
-    standby = stops.noted(state, standby, now)
+    standby = _without_replaced_services(state, group, stops.noted(state, standby, now))
     why = _why_writers_prevent_it(state, group) or _awaited_node(state, standby)
     why = why or _why_no_failover(state, group, standby)
     if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
@@ -121,6 +151,21 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     failover = Failover(data_at=standby.data_at, fenced_at=_written_until(standby))
     groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
     return replace(planned, groups=tuple(groups))
+
+
+def _without_replaced_services(state: State, group: VolumeGroup, standby: Standby) -> Standby:
+    """A removal is no planned stop if the host died before the tasks ended, and a new service takes their place."""
+    node, interrupted = state.nodes[group.node_id], standby.interrupted
+    removed = {name for name, key in interrupted.items() if key not in state.services}
+    successors = [
+        one
+        for one in _writing_services(group)
+        if one.id not in interrupted.values() and one.job_status is None and wanted_replicas(one)
+    ]
+    if len(successors) < len(removed) or is_shutting_down(node) or why_unusable(node) == DRAINED:
+        return standby
+    left = {name: stop for name, stop in standby.stops.items() if name not in removed}
+    return replace(standby, stops=left)
 
 
 def _unsynced_stop(standby: Standby) -> str:
@@ -182,8 +227,22 @@ def _other_recovery(state: State, group: VolumeGroup, now: float) -> str:
 
 def _fence_marks(state: State, node_id: str, now: float) -> Iterator[Change]:
     """A task without a lease is orphaned after a day, which is more than any accepted loss."""
-    node = state.nodes.get(node_id)
     for standby in state.standbys_by_source.of(node_id):
-        is_fenced = is_down(node) and not running_writers(state, node_id, standby.names)
-        if is_fenced != bool(standby.fenced_at):
-            yield Update(object=replace(standby, fenced_at=now if is_fenced else 0.0))
+        if (after := _with_fence(state, standby, now)) != standby:
+            yield Update(object=after)
+
+
+def _with_fence(state: State, standby: Standby, now: float) -> Standby:
+    if not is_down(state.nodes.get(standby.source_id)):
+        return replace(standby, fenced_at=0.0, interrupted={})
+    writers = running_writers(state, standby.source_id, standby.names)
+    running = {
+        task.service_name: task.service_id
+        for task in (writers if is_enabled(state.cluster(), PROTECTION) else ())
+        if task.status.state is TaskState.RUNNING
+    }
+    return replace(
+        standby,
+        fenced_at=0.0 if writers else standby.fenced_at or now,
+        interrupted={**running, **standby.interrupted},
+    )

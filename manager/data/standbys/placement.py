@@ -109,7 +109,7 @@ def _relocated(state: State, standby: Standby) -> Change | None:
     if standby.target_id in holders:
         return retire(state, standby)
     moved = replace(standby, source_id=holders.pop(), source=StandbyProgress())
-    return Update(object=replace(moved, sync_id="", fenced_at=0.0))
+    return Update(object=replace(moved, sync_id="", fenced_at=0.0, interrupted={}))
 
 
 def _stays(state: State, standby: Standby, now: float) -> bool:

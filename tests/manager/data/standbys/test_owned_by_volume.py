@@ -12,12 +12,17 @@ from manager.api.volumes import forget_on_removed_node
 from manager.data.moves import requests
 from manager.data.standbys import idle
 from manager.status.problems.survey import Survey
+from manager.status.problems.volumes import last_copy_problems
 from manager.store.changes import Delete, Update
 from manager.volumes import upkeep
+from manager.volumes.assignments import volume_assignments
 from manager.volumes.empty_starts import empty_starts
 from manager.volumes.standby_settings import inherited_standby_warnings
 from manager.volumes.warnings import abandonment_warnings, service_warnings
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
+from tests.manager.data.standbys.test_planned_stops import WAITS, describe
+from tests.support.fake_disks import FakeVolume
+from tests.support.restoring import restored
 from tests.support.standby_site import FAILOVER, LEASE, STANDBY, site
 
 OFF = dict.fromkeys(STANDBY, "off")
@@ -202,6 +207,68 @@ async def test_nothing_is_recorded_while_a_manager_could_misread_it():
         assert {each.standby_seconds for each in one.state.copies.values()} == {60}
 
 
+async def test_status_says_how_to_remove_each_kept_standby_even_an_empty_one():
+    async with site() as one:
+        one.world.disks.of(one.ids["w1"])["wal"].rows.clear()
+        await remove(one)
+        for name in ("data", "wal"):
+            await remove_volume(one, name)
+        await one.advance(15)
+        found = list(last_copy_problems(one.state, 0.0))
+        assert [(each.is_note, each.reasons[0].split("`")[1]) for each in found] == [
+            (True, f"swarmctl volume rm --node w2 {name}") for name in sorted(one.on_disk("w2"))
+        ]
+        assert len(found) == 2
+
+
+# ------------------------------------------------------------------------- the failover of a successor
+
+
+@pytest.mark.parametrize(
+    ("name", "is_detected", "replicas"), [("db", True, 1), ("pg", False, 1), ("pg", True, 2)]
+)
+async def test_a_service_that_replaces_one_on_a_dead_host_fails_over(name, is_detected, replicas):
+    async with site(FAILOVER) as one:
+        await one.made.create("reader", "data:ro")
+        one.kill()
+        if is_detected:
+            await one.lose()
+        await remove(one, "reader")
+        await succeed(one, name, FAILOVER, replicas)
+        await one.lose()
+        assert one.rows("new") == {}
+        assert one.reasons()["failover-waiting"].startswith("the failover waits for the old task")
+        await one.advance(55)
+        assert one.rows("new")["1@w2"] == OLD
+
+
+@pytest.mark.parametrize("stop", ["removal", "shutdown"])
+async def test_a_successor_waits_for_the_last_writes_of_a_planned_stop(stop):
+    async with site(FAILOVER) as one:
+        one.agents.source_error = "I/O error"
+        if stop == "shutdown":
+            await describe(one, is_shutting_down=True)
+            await one.lose()
+        await remove(one)
+        one.kill()
+        await one.made.create("db", "data", "wal", labels=FAILOVER)
+        await one.lose()
+        await one.advance(60)
+        assert one.rows() == {}
+        assert one.reasons()["failover-waiting"].startswith(WAITS)
+
+
+async def test_a_renamed_service_does_not_fail_over_if_it_has_to_choose_a_copy():
+    async with site(FAILOVER, ("w2", "w3")) as one:
+        one.world.disks.install(one.ids["w3"], "data", FakeVolume(created_at=1.0, rows=["x"]))
+        await one.world.poke_disks(one.ids["w3"])
+        await one.lose()
+        await succeed(one, labels=FAILOVER)
+        await one.advance(60)
+        assert one.rows("new") == {}
+        assert "swarmctl node recover w1" in one.made.reasons("new").pop()
+
+
 # ------------------------------------------------------------------------------ it never starts empty
 
 
@@ -268,6 +335,64 @@ async def test_a_renamed_service_with_a_lease_does_not_avoid_a_node_that_takes_n
         await one.change_node("w1", availability=Availability.PAUSE)
         await succeed(one, labels=LEASE)
         assert one.rows("new") == {"1@w1": OLD}
+
+
+async def test_one_renamed_replica_takes_the_copy_on_a_node_that_takes_no_tasks():
+    async with site() as one:
+        await one.change_node("w1", availability=Availability.PAUSE)
+        await succeed(one, replicas=2)
+        assert sorted((key[2:], rows) for key, rows in one.rows("new").items()) == [
+            ("w1", OLD),
+            ("w2", []),
+        ]
+
+
+async def test_a_drain_ends_although_renamed_replicas_leave_a_copy_that_has_had_a_standby():
+    async with site() as one:
+        await succeed(one, replicas=2)
+        await one.change_node("w1", availability=Availability.DRAIN)
+        await one.advance(20)
+        assert sorted(one.rows("new")) == ["1@w2", "2@w2"]
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+async def test_a_directory_that_disappears_without_a_service_is_missing(replicas):
+    async with site() as one:
+        await remove(one)
+        assigned = volume_assignments(one.state, one.ids["w1"]).volumes
+        assert [(each.is_claimed, each.services) for each in assigned] == [(True, ())] * 2
+        volume = one.world.disks.of(one.ids["w1"])["data"]
+        volume.rows, volume.is_missing = [], True
+        await one.world.poke_disks(one.ids["w1"])
+        await one.made.create("pg", "data", "wal", mode=replicas)
+        assert one.rows("pg") == {}
+        assert "its standby with `swarmctl node recover w1`" in one.made.reasons("pg").pop()
+        assert (await one.recover(), one.rows("pg")["1@w2"]) == ("", OLD)
+
+
+async def test_a_restored_swarm_keeps_the_standby_of_a_service_without_the_label():
+    async with site() as one:
+        await succeed(one)
+        saved = one.made.back_up()
+    async with restored(saved) as new:
+        for name in ("w1", "w2"):
+            await new.join(name)
+        await new.clock.advance(20)
+        assert new.running("new") == {"1@w1": OLD}
+        assert [each.has_had_standby for each in new.state.copies.values()] == [True] * 2
+        assert [each.names for each in new.state.standbys.values()] == [("data", "wal")]
+
+
+async def test_a_renamed_service_that_waited_for_its_data_also_waits_in_a_restored_swarm():
+    async with site() as one:
+        await one.lose(removes=True)
+        await succeed(one)
+        saved = one.made.back_up(omitted=("data", "wal"))
+    async with restored(saved) as new:
+        await new.join("w2")
+        await new.clock.advance(10)
+        assert new.running("new") == {}
+        assert "--skip data@w1" in new.reasons("new").pop()
 
 
 @pytest.mark.parametrize("how", ["drain", "removal"])
