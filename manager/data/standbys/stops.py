@@ -94,9 +94,9 @@ def _stopped_services(state: State, standby: Standby, tasks: Sequence[Task]) -> 
     # The claim of a removed service does not tell whether it has written. A job that has ended was not stopped.
     writers = {task.service_name for task in tasks if may_run(task) or task.job_iteration is None}
     claiming = (user.service for copy in copies for user in copy.users)
-    removed = {
-        name for name in writers.union(() if users else claiming) if _is_removed(state, name)
-    }
+    knows_writers = users or standby.interrupted or any(map(may_run, tasks))
+    names = writers.union(() if knows_writers else claiming)
+    removed = {name for name in names if _is_removed(state, name)}
     kept = {(one.service_id, one.slot) for one in tasks if one.desired_state < TaskState.REMOVE}
     staying = {one.service.spec.name for one in users if not _is_scaled_down(state, one, kept)}
     return removed | ({one.service.spec.name for one in users} - staying)

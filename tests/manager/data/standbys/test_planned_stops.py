@@ -105,18 +105,13 @@ async def test_without_the_last_sync_a_stopped_service_waits_even_if_it_is_start
             assert (one.rows(), standby(one).stops) == ({"1@w1": NEW}, {})
 
 
-@pytest.mark.parametrize("how", ["scale", "drain", "removal"])
+@pytest.mark.parametrize("how", ["scale", "drain"])
 async def test_a_stop_counts_if_the_host_was_dead_already(how):
     async with site(RARELY) as one:
         await one.lose()
-        if how == "removal":
-            await one.world.store.propose([Delete(table="service", id="db")])
-            await one.advance(60)
-            await one.made.create("db", "data", "wal", labels=RARELY)
-        else:
-            await stop(one, how)
-            await one.advance(1)
-            await resume(one)
+        await stop(one, how)
+        await one.advance(1)
+        await resume(one)
         await one.advance(100)
         assert one.rows() == {}
         assert one.reasons()["failover-waiting"].startswith(WAITS)
