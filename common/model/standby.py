@@ -137,6 +137,8 @@ class Standby(Stored):
     """The stop of all writers, planned or not; None while a task can write."""
     interrupted: Mapping[str, str] = field(default_factory=dict)
     """While the source is down: the ids of the services that still wrote there, by name. Needs ``protection``."""
+    is_early: bool = False
+    """The latest sync was requested for an exit, before the share of freezes allowed it. Needs ``protection``."""
 
     @property
     def is_deleting(self) -> bool:

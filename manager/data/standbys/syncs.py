@@ -4,6 +4,7 @@ from dataclasses import replace
 from typing import Final
 
 from common.aio.backoff import backoff_seconds
+from common.features import PROTECTION, is_enabled
 from common.model.node import NodeState
 from common.model.standby import FREEZES_KEPT, Standby, StopStage
 from manager.data.standbys import stops
@@ -52,12 +53,16 @@ def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> 
     if group is None or interval is None or is_done or not _are_connected(state, standby):
         return Decision()
     # Without a writer there is nothing to freeze.
-    shortest = 0.0 if standby.idle else shortest_interval(state, group)
-    due = max(_due_at(state, standby, interval), standby.started_at + shortest)
+    allowed_at = standby.started_at + (0.0 if standby.idle else shortest_interval(state, group))
+    # An exit cannot wait. Two in a row do, so that a node at most doubles the share of its freezes.
+    may_be_early = _is_asked(state, standby) and not standby.is_early
+    may_be_early = may_be_early and is_enabled(state.cluster(), PROTECTION)
+    due = max(_due_at(state, standby, interval), 0.0 if may_be_early else allowed_at)
     # A start in the future means that the clock was set back.
     if standby.started_at <= now < due:
         return Decision(look_again_at=due)
-    return _write(replace(stops.after_request(standby), sync_id=new_id(), started_at=now))
+    requested = replace(stops.after_request(standby), is_early=may_be_early and now < allowed_at)
+    return _write(replace(requested, sync_id=new_id(), started_at=now))
 
 
 def usual_freeze_seconds(state: State, group: VolumeGroup) -> float:
@@ -99,10 +104,14 @@ def _are_connected(state: State, standby: Standby) -> bool:
     return all(node is not None and node.status.state is NodeState.READY for node in nodes)
 
 
-def _due_at(state: State, standby: Standby, interval: float) -> float:
+def _is_asked(state: State, standby: Standby) -> bool:
+    """Whether swarmd is about to exit on the source, and no sync has been requested since."""
     source = state.nodes[standby.source_id]
-    is_asked = source.description.wants_sync and standby.started_at < source.updated_at
-    if is_asked or stops.has_stop(standby, StopStage.STOPPED):
+    return source.description.wants_sync and standby.started_at < source.updated_at
+
+
+def _due_at(state: State, standby: Standby, interval: float) -> float:
+    if _is_asked(state, standby) or stops.has_stop(standby, StopStage.STOPPED):
         return standby.started_at + URGENT_SECONDS_MIN
     # A last sync that was cancelled counts no failure.
     if standby.failures or not standby.is_complete or stops.has_stop(standby, StopStage.REQUESTED):

@@ -289,13 +289,23 @@ async def test_a_daemon_that_exits_gets_one_sync_and_prevents_no_failover():
         assert one.rows() == {"1@w2": NEW}
 
 
-async def test_a_node_cannot_use_its_exit_to_exceed_the_share_of_freezes():
+async def test_recent_freezes_do_not_delay_the_sync_of_a_daemon_that_exits():
+    async with site(FAILOVER) as one:
+        one.agents.frozen_seconds = 10
+        await one.advance(60)
+        await one.made.write("b")
+        await describe(one, wants_sync=True)
+        await one.advance(3)
+        assert one.standbys() == {"w2": NEW}
+
+
+async def test_a_node_gets_one_sync_beyond_the_share_of_freezes_however_often_it_exits():
     async with site(RARELY) as one:
         one.agents.frozen_seconds = 10
         for number in range(60):
             await describe(one, wants_sync=True, damage=str(number))
             await one.advance(1)
-        assert len(one.agents.freezes) == 2
+        assert len(one.agents.freezes) == 3
 
 
 async def test_nothing_is_stored_before_the_feature_is_enabled():
