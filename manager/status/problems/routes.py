@@ -4,11 +4,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from common.errors import InvalidInputError
 from common.model.engine_json import rfc3339
 from common.model.routes import ROUTING_ID, Certificate, RouteHost, Source, UserCertificate
 from common.model.service import Service
-from common.routes.labels import plain_routes
+from common.routes.labels import known_routes, plain_routes
 from manager.routes import acme_steps
+from manager.routes.basic_auth import users_of
 from manager.routes.certificates import covering
 from manager.routes.routers import routing_of, selected_nodes
 from manager.routes.view import RouteView
@@ -28,6 +30,7 @@ class _HostProblem(NamedTuple):
 
 _STATES: Final = {
     "route-conflict": "route not served",
+    "route-closed": "route closed",
     "certificate-order": "no certificate",
     "certificate-renewal": "certificate not renewed",
 }
@@ -63,8 +66,8 @@ class RouteCheck:
             )
 
     def service_problems(self, service: Service) -> Iterator[Problem]:
-        """Its routes that are not served, and the certificates of the hosts whose first route it has."""
-        host_problems: list[_HostProblem] = []
+        """Its routes that are not served or closed, and the certificates of the hosts whose first route it has."""
+        host_problems = list(self._closed_routes(service))
         for route in plain_routes(service.spec.labels):
             if conflict := self._view.conflict_of(service, route):
                 command = swarmctl("route ls")
@@ -79,6 +82,16 @@ class RouteCheck:
         for kind in _STATES:
             if of_kind := [one for one in host_problems if one.kind == kind]:
                 yield _problem(service, of_kind)
+
+    def _closed_routes(self, service: Service) -> Iterator[_HostProblem]:
+        """``basic-auth`` is a setting, so it stays when a deploy or a rollback takes its secret away."""
+        for route in (one for one in known_routes(service.spec.labels) if one.secret):
+            try:
+                users_of(self._state, service.spec, route)
+            except InvalidInputError as error:
+                reason = f"every request for {route.name} is refused: {error}"
+                command = swarmctl("service inspect --pretty", service.spec.name)
+                yield _HostProblem("route-closed", reason, command, is_critical=True)
 
     def _acme_problems(self, host: RouteHost) -> Iterator[_HostProblem]:
         settings, last = routing_of(self._state).acme, host.acme_certificate

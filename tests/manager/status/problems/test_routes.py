@@ -11,7 +11,7 @@ from manager.status.problems.routes import RouteCheck
 from manager.status.problems.survey import Survey
 from manager.store.filtered import FilteredState
 from tests.support.acme_world import DAY, PRIVATE, certificate, own
-from tests.support.builders import service
+from tests.support.builders import secret, service, template_with
 from tests.support.routes import host, routed, router, swarm_of
 
 WEB, ON = routed("web", "shop.test:80 shop.test/api:80"), Routing(id=ROUTING_ID, acme=PRIVATE)
@@ -67,6 +67,19 @@ def problems(state, day=1):
 def test_each_problem_is_reported_once(objects, day, expected):
     found = problems(swarm_of(WEB, router(), *objects), day)
     assert [one[: len(expected)] for one in found] == ([expected] if expected else [])
+
+
+@pytest.mark.parametrize(
+    ("data", "expected"),
+    [(None, "the service has no secret users"), (b"ann", "line 1 is not"), (b"ann:pw", "")],
+)
+def test_a_route_that_admits_no_user_is_a_problem(data, expected):
+    secrets = [secret("users", data=data)] if data else []
+    labels = {"swarmd.route.basic-auth": "users"}
+    web = routed("web", "shop.test:80", labels=labels, spec=template_with(*secrets))
+    found = problems(swarm_of(web, host(), router(), *secrets))
+    closed = "web route-closed critical: every request for shop.test is refused"
+    assert [one.startswith(closed) and expected in one for one in found] == [True] * bool(expected)
 
 
 def test_a_hidden_service_with_the_port_is_not_named():
