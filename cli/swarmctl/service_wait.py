@@ -128,7 +128,9 @@ def _require_success(client: Client, status: Status, timed_out: str) -> None:
         return
     reason, rows = status.reason, status.rows
     if not has_stopped(status):
-        why = [*status.warnings, *status.notes[-1:]] or [why_waiting(one, rows) for one in rows[:1]]
+        why = [*status.warnings, *status.notes[-1:]]
+        why = why or [f"waiting for {one}" for one in status.waits_for]
+        why = why or [why_waiting(one, rows) for one in rows[:1]]
         reason = timed_out.replace("{}", "; ".join(why), 1)
     raise failure(with_log(client, reason, rows[0].log_tasks if rows else ()))
 

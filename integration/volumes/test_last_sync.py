@@ -67,3 +67,9 @@ def test_a_restart_stops_nothing_and_a_shutdown_ends_with_a_sync(tmp_path):
         wait_for("the next task", lambda: log.read_text() == "started\nstopped\nstarted\n")
         scaled = leader.ctl("service", "scale", "db=0")
         assert (copy.read_text(), scaled.stderr) == ("started\nstopped\n" * 2, "")
+
+        leader.ctl("service", "scale", "db=1")
+        wait_for("the third task", lambda: log.read_text().count("started") == 3)
+        removed = leader.ctl("service", "rm", "db")
+        assert copy.read_text() == "started\nstopped\n" * 3
+        assert "lacks its last writes" not in removed.stderr

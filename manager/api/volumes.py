@@ -25,6 +25,7 @@ from manager.api.parse.raw import body_object
 from manager.api.version_check import update_in_sequence
 from manager.data.moves import requests, transitions
 from manager.store.changes import Change, Delete
+from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.volumes.anonymous import departure_warnings
 from manager.volumes.claims import (
@@ -192,13 +193,19 @@ async def end_standby(store: ClientStore, name: str, node: str) -> web.Response 
 
 
 def removal_response(state: State, service: Service) -> web.Response:
-    """Docker's empty response to the removal of a service, unless standbys of its volumes stay."""
-    if not state.standbys:
+    """Docker's empty response to the removal of a service, unless its volumes have standbys."""
+    if not unfiltered(state).standbys:
         return web.Response()
     from manager.data.standbys import idle  # noqa: PLC0415 - only with standbys
+    from manager.status.progress.last_syncs import removed_writers  # noqa: PLC0415 - likewise
 
-    warnings = idle.removal_warnings(state, service.spec.name)[:WARNINGS_MAX]
-    return json_response({"Warnings": warnings}) if warnings else web.Response()
+    name = service.spec.name
+    body: dict[str, object] = {}
+    if warnings := idle.removal_warnings(state, name)[:WARNINGS_MAX]:
+        body["Warnings"] = warnings
+    if any(removed_writers(state, name.__eq__)):
+        body["SwarmdRemoval"] = name
+    return json_response(body) if body else web.Response()
 
 
 async def _body(request: web.Request, state: State) -> _Request:

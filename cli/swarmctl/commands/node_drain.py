@@ -4,14 +4,14 @@ from functools import partial
 from typing import Any
 
 from cli.swarmctl import legacy_status
-from cli.swarmctl.client import current_client
+from cli.swarmctl.client import ApiError, current_client, is_unknown_endpoint
 from cli.swarmctl.commands.node import confirm_empty_starts, node_id, update_node
 from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags.declaration import argument, command, option, switch
 from cli.swarmctl.follow import Operation, follow
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.status_screen import StatusScreen
-from cli.swarmctl.output.table import each, exit_on_failure
+from cli.swarmctl.output.table import each, exit_on_failure, show_warnings
 from common.labels.table import DRAIN_DEADLINE
 from common.operation import OperationState, Status
 from common.services import volume_labels
@@ -53,6 +53,7 @@ def drain(nodes: tuple[str, ...], volumes: str, deadline: str | None, *, detach:
     for name, node in [] if detach else drained:
         if node["Status"]["State"] == "down":
             echo(f"{name} is drained; it is down, so its tasks stop when it reconnects")
+            _show_warnings(node["ID"])
             continue
         status = _follow(name, node["ID"], moves_volumes=moves_volumes)
         has_succeeded = status.state is OperationState.SUCCEEDED
@@ -80,6 +81,15 @@ def _drain(name: str, deadline: str | None, *, moves_volumes: bool) -> dict[str,
     elif spec != {"Labels": {}, **node["Spec"]}:
         update_node(node, spec)
     return node
+
+
+def _show_warnings(node_id: str) -> None:
+    """A drain that stops the services of a node that is down prevents their failover."""
+    try:
+        show_warnings(current_client().get(f"/swarmd/operations/drain/{node_id}"))
+    except ApiError as error:
+        if not is_unknown_endpoint(error):  # such a manager has no standbys
+            raise
 
 
 def _follow(name: str, node_id: str, *, moves_volumes: bool) -> Status:

@@ -218,9 +218,23 @@ def diff(service: str) -> None:
 @command(argument("services", "SERVICE..."))
 def rm(services: tuple[str, ...]) -> None:
     """Remove one or more services."""
-    exit_on_failure(each(services, _remove)[1])
+    awaited, failed = each(services, _remove)
+    failed += each(filter(None, awaited), _await_last_sync)[1]
+    exit_on_failure(failed)
 
 
-def _remove(name: str) -> None:
-    show_warnings(current_client().delete(f"/services/{name}"))
+def _remove(name: str) -> str:
+    """Returns the service's name if a standby may await its last sync."""
+    answer = current_client().delete(f"/services/{name}") or {}
+    show_warnings(answer)
     echo(name)
+    return str(answer.get("SwarmdRemoval", ""))
+
+
+def _await_last_sync(name: str) -> None:
+    from cli.swarmctl.follow import Operation, follow  # noqa: PLC0415 - only with standbys
+    from cli.swarmctl.output.status_screen import StatusScreen  # noqa: PLC0415 - likewise
+
+    background = f"Service {name} is removed, and its last sync continues in the background."
+    operation = Operation("service-removal", name, background=background)
+    follow(current_client(), operation, StatusScreen(err=True))

@@ -41,8 +41,9 @@ class ReleaseWait:
         kind, name = ("release", self._release.state["ID"]) if self._release else ("", "")
         parameters = {"deadline": "0" if seconds else "1"}
         operation = Operation(kind, name, parameters, "", self._from_older_manager, **options)
+        deadline = self._stopwatch.read() + seconds
         try:
-            return follow(
+            status = follow(
                 self._client,
                 operation,
                 screen,
@@ -54,6 +55,10 @@ class ReleaseWait:
             if error.status != NOT_FOUND or self._release is None:
                 raise
             return Status(kind, name, OperationState.SUPERSEDED, REMOVED)
+        # A release that has succeeded is no failure, whatever is left to wait for.
+        if seconds and not has_stopped(status) and self._stopwatch.read() >= deadline:
+            screen.warn(f"timed out while waiting for {one}" for one in status.waits_for)
+        return status
 
     def _from_older_manager(self) -> Status:
         """The stored outcome of a release counts. Its services only add their progress, a pause, and canaries."""

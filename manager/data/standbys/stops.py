@@ -6,19 +6,23 @@ clock. Readers call ``noted`` too, so that none depends on the sync loop having 
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Final
 
 from common.features import PROTECTION, is_enabled
-from common.model.node import is_shutting_down
-from common.model.service import Replicated
+from common.model.node import is_down_or_removed, is_shutting_down
+from common.model.service import Replicated, Service
 from common.model.standby import Standby, Stop, StopStage
 from common.model.task import Task, TaskState, keeps_running, may_run
-from common.services.scaling import wanted_replicas
+from common.services.jobs import slot_count
+from common.services.scaling import autoscale_of, is_asleep, wanted_replicas
 from common.services.service_volumes import volumes_of_task
 from manager.store.state import State
 from manager.volumes.claims import DRAINED, LiveUser, live_users, why_unusable
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.standbys import source_copies
 
+REMOVED_MAX: Final = 100
+"""The most stops that are kept for services of which nothing else is left."""
 _STOPPING = Stop(stage=StopStage.STOPPING)
 
 
@@ -36,6 +40,10 @@ def noted(state: State, standby: Standby, now: float) -> Standby:
             # A task that is merely assigned is no evidence that the service runs again: its node may be dead.
             ending = [one for one in own if one.desired_state > TaskState.RUNNING]
             stops[name] = _advanced(state, known, ending, now)
+    gone = [name for name in stops if name not in stopped and _is_removed(state, name)]
+    # The sync that follows the latest of them follows the earlier ones too.
+    for name in sorted(gone, key=lambda name: stops[name].at)[:-REMOVED_MAX]:
+        del stops[name]
     idle = _advanced(state, standby.idle, tasks, now)
     return replace(standby, stops=stops, idle=None if idle is _STOPPING else idle)
 
@@ -85,21 +93,35 @@ def _advanced(state: State, known: Stop | None, tasks: Sequence[Task], now: floa
 
 
 def _stopped_services(state: State, standby: Standby, tasks: Sequence[Task]) -> set[str]:
-    """The names of the writing services that the operator does not want to run on the source now."""
+    """The names of the writing services that are not to run on the source now.
+
+    A stop that the operator has asked for counts at once. One that is a side effect, of sleep, the autoscaler or a spec
+    without the volumes, counts only once the source has reported it: it must not prevent the failover of a dead host.
+    """
     copies, node = source_copies(state, standby), state.nodes.get(standby.source_id)
-    users = [user for copy in copies for user in live_users(state, copy) if user.volume.writes]
+    live = [user for copy in copies for user in live_users(state, copy)]
+    users = [user for user in live if user.volume.writes]
     if node is not None and (is_shutting_down(node) or why_unusable(node) == DRAINED):
         running = (task.service_name for task in tasks if may_run(task))
         return {*running, *(user.service.spec.name for user in users)}
     # The claim of a removed service does not tell whether it has written. A job that has ended was not stopped.
     writers = {task.service_name for task in tasks if may_run(task) or task.job_iteration is None}
-    claiming = (user.service for copy in copies for user in copy.users)
-    removed = {
-        name for name in writers.union(() if users else claiming) if _is_removed(state, name)
-    }
+    former = {user.service for copy in copies for user in copy.users if not users}
+    former -= {user.service.spec.name for user in live}
+    removed = {name for name in writers | former if _is_removed(state, name)}
     kept = {(one.service_id, one.slot) for one in tasks if one.desired_state < TaskState.REMOVE}
-    staying = {one.service.spec.name for one in users if not _is_scaled_down(state, one, kept)}
-    return removed | ({one.service.spec.name for one in users} - staying)
+    scaled = {one.service.spec.name for one in users}
+    scaled -= {one.service.spec.name for one in users if not _is_scaled_down(state, one, kept)}
+    unasked = former | {one.service.spec.name for one in users if _follows_load(one.service)}
+    if not is_down_or_removed(node):
+        unasked &= {task.service_name for task in tasks if may_run(task)}
+    return removed | ((scaled | former) - unasked)
+
+
+def _follows_load(service: Service) -> bool:
+    """Whether the managers decide how many tasks it has. They do not for 0 replicas."""
+    is_automatic = is_asleep(service) or autoscale_of(service.spec) is not None
+    return is_automatic and bool(slot_count(service.spec.mode))
 
 
 def _is_removed(state: State, name: str) -> bool:

@@ -47,16 +47,17 @@ def drain_status(state: State, query: Query, now: float) -> Status:
     ended.sort(key=lambda move: (move.ended_at, move.id))
     notes = tuple(f"{name}: {_result(state, move)}" for move in ended[-EXPLAINED_MAX:])
     status = Status("drain", node.id, OperationState.RUNNING, notes=notes)
+    done = status._replace(state=OperationState.SUCCEEDED, reason=f"{name} has no tasks")
+    standbys = state.standbys_by_source.of(node.id)
     if not tasks and not copies:
-        status = status._replace(state=OperationState.SUCCEEDED, reason=f"{name} has no tasks")
-        standbys = state.standbys_by_source.of(node.id)
-        return after_last_syncs(state, status, standbys, query.since, now)
+        return after_last_syncs(state, done, standbys, query.since, now)
     left = sorted({_name(task, node) for task in tasks}) + [f"volume {one.name}" for one in copies]
     if is_down(node):
         reason = f"node {name} went down before the drain finished; still there: {and_more(left)}"
         if copies:
             reason += f". If it is lost for good, run `swarmctl node recover {name}`"
-        return status._replace(state=OperationState.FAILED, reason=reason)
+        warnings = after_last_syncs(state, done, standbys, query.since, now).warnings
+        return status._replace(state=OperationState.FAILED, reason=reason, warnings=warnings)
     if node.spec.availability is not Availability.DRAIN:
         reason = f"the drain of node {name} was cancelled"
         return status._replace(state=OperationState.SUPERSEDED, reason=reason)

@@ -23,6 +23,7 @@ MODULES: Final = {
     "recovery": "recoveries",
     "ca-rotation": "ca_rotations",
     "rebalance": "rebalances",
+    "service-removal": "service_removals",
     "stack-removal": "stack_removals",
 }
 """By the kind's name in the API: the module of this package that defines its ``KIND``. It is loaded on first use."""

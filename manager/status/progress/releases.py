@@ -80,8 +80,8 @@ def status(state: State, query: Query, now: float) -> Status:
     )
     if state.stacks[release.stack].release_ids[-1] != release.id:
         return found
-    members = (state.services.get(member.service_id) for member in release.members)
-    return after_last_syncs_of(state, found, filter(None, members), query.since, now)
+    members = filter(None, (state.services.get(one.service_id) for one in release.members))
+    return after_last_syncs_of(state, found, members, query.since, now, stack=release.stack)
 
 
 def _is_closed(state: State, release: Release) -> bool:

@@ -9,12 +9,11 @@ from common.model.task import Task, TaskState
 from common.operation import OperationState, Status
 from common.services.disconnect import stop_grace_seconds
 from common.text.wording import and_more
+from manager.services.stacks.history import services_of
 from manager.status.progress.kind import OperationKind, Query
-from manager.status.progress.last_syncs import after_last_syncs
-from manager.store.filtered import unfiltered
+from manager.status.progress.last_syncs import after_last_syncs_of
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.standbys import source_copies
 
 STOP_SECONDS_MAX: Final = 600.0
 """How long tasks may take to stop beyond their grace period; after that the wait fails, and they keep stopping."""
@@ -38,7 +37,9 @@ def removal_status(state: State, query: Query, now: float) -> Status:
     ]
     if not left:
         status = Status("stack-removal", query.id, OperationState.SUCCEEDED)
-        return _after_last_syncs(unfiltered(state), status, query, now)
+        kept = (one for one in services_of(state, query.id) if not only or one.id in only)
+        status = after_last_syncs_of(state, status, kept, query.since, now, stack=query.id)
+        return status._replace(notes=tuple(f"waiting for {one}" for one in status.waits_for))
     count = f"{len(left)} task{'s' * (len(left) > 1)} of stack {query.id}"
     nodes = filter(None, map(state.nodes.get, {task.node_id for task in left}))
     down = sorted(node_name(node) for node in nodes if is_down(node))
@@ -49,20 +50,6 @@ def removal_status(state: State, query: Query, now: float) -> Status:
         return status._replace(waits_for=(f"{count} to stop",), look_again_at=deadline)
     reason = f"{count} {'are' if left[1:] else 'is'} still stopping"
     return status._replace(state=OperationState.FAILED, reason=reason)
-
-
-def _after_last_syncs(state: State, status: Status, query: Query, now: float) -> Status:
-    """The stack's removed services are known only by the claims on its volumes."""
-
-    def is_of_stack(standby: Standby) -> bool:
-        facts = (copy.facts for copy in source_copies(state, standby))
-        return any(one is not None and one.stack == query.id for one in facts)
-
-    def is_removed(name: str) -> bool:
-        return name.startswith(f"{query.id}_") and state.service_named(name) is None
-
-    standbys = filter(is_of_stack, state.standbys.values())
-    return after_last_syncs(state, status, standbys, query.since, now, is_removed)
 
 
 def _is_affected(_state: State, query: Query, changed: Changed) -> bool:

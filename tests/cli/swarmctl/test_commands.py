@@ -12,6 +12,7 @@ import pytest
 
 from common.encoding.saved_cluster import SavedHead, pack_saved
 from tests.cli.swarmctl.conftest import Run
+from tests.support.statuses import status
 from tests.support.unix_api import Answer, UnixApi
 
 SERVICE: dict[str, Any] = {
@@ -376,6 +377,17 @@ def test_service_rm(api: UnixApi, run: Run) -> None:
     code, out, err = run("service", "rm", "nope", "web")
     assert (code, out) == (1, "web\n")
     assert err == "Error response from daemon: service nope not found\n"
+
+
+@pytest.mark.usefixtures("virtual_time")
+def test_service_rm_removes_all_and_then_waits_for_last_syncs(api: UnixApi, run: Run) -> None:
+    api.answer("DELETE /services/d1", {"SwarmdRemoval": "db"})
+    api.answer("DELETE /services/web", Answer())
+    answers = status("running", waits_for=("the sync",)), status("succeeded", warnings=("late",))
+    api.answer("GET /swarmd/operations/service-removal/db", *answers)
+    shown = "waiting for the sync\nWARNING: late\n"
+    assert run("service", "rm", "d1", "web") == (0, "d1\nweb\n", shown)
+    assert [one.method for one in api.requests] == ["DELETE", "DELETE", "GET", "GET"]
 
 
 def frame(channel: int, text: bytes) -> bytes:

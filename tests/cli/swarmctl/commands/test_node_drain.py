@@ -93,6 +93,18 @@ def test_only_a_drain_of_a_down_node_gives_up_its_volumes(
     assert api.sent(UPDATE).query.get("abandon-volumes") == abandon
 
 
+@pytest.mark.parametrize(
+    ("answer", "shown"),
+    [(status("failed", warnings=("no failover",)), "WARNING: no failover\n"), (NO_ENDPOINT, "")],
+)
+def test_a_drain_of_a_down_node_warns_of_its_standbys(
+    api: UnixApi, run: Run, answer, shown
+) -> None:
+    api.answer("GET /nodes/w1", node("active", "down"))
+    api.answer(FOLLOW, answer)
+    assert run("node", "drain", "--volumes", "wait", "w1")[::2] == (0, shown)
+
+
 def test_an_older_manager_is_asked_for_tasks_and_volumes(api: UnixApi, run: Run) -> None:
     api.answer(FOLLOW, NO_ENDPOINT)
     staying = [copy("db", "w1", "stale"), copy("of-a-removed-service", "w1", "current")]

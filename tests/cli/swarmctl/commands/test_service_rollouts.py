@@ -166,6 +166,12 @@ def test_a_removed_service_fails(api: UnixApi, run: Run) -> None:
     assert run(*DEPLOY, "web") == (1, "web\n", "Error: service web was removed\n")
 
 
+def test_a_timeout_names_the_last_sync(api: UnixApi, run: Run) -> None:
+    api.answer(STATUS, status("running", rows=(OVERALL,), waits_for=("the last sync",)))
+    code, _, err = run(*DEPLOY, "--wait-timeout", "1", "web")
+    assert (code, err) == (1, "Error: not converged after 1 seconds: waiting for the last sync\n")
+
+
 def test_a_timeout_says_what_is_missing(api: UnixApi, run: Run) -> None:
     slot = Row("1/1", "pending", error="no suitable node", parent=OVERALL.name)
     api.answer(STATUS, status("running", rows=(OVERALL, slot)))

@@ -204,6 +204,14 @@ def test_an_atomic_deploy_that_times_out_reports_its_rollback(api, shop, outcome
     assert "shop_web: not converged after 0.2 seconds" in err
 
 
+def test_a_good_release_says_what_its_timeout_has_cut_short(api, shop):
+    row = Row("shop_web", "0 of 0 tasks", OperationState.SUCCEEDED)
+    api.answer(STATUS, PENDING, status("running", rows=(row,), waits_for=("the last sync",)))
+    api.answer(READ, release("succeeded"))
+    code, _, err = shop.deploy("--wait-timeout", "1s")
+    assert (code, "WARNING: timed out while waiting for the last sync" in err) == (0, True)
+
+
 @pytest.mark.parametrize("answers", [(PENDING, shown("paused")), (NO_ENDPOINT,)])
 def test_manual_canaries_end_the_deploy_when_they_are_ready(api, shop, answers):
     api.answer(STATUS, *answers)

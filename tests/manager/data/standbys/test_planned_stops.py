@@ -1,24 +1,27 @@
 """The last sync after a planned stop, and the failovers that wait for it, with all control loops in virtual time."""
 
+import json
 from dataclasses import replace
 
 import pytest
 
 from common.features import PROTECTION
 from common.model.node import Availability, NodeState
-from common.model.service import Replicated, Scaling
-from common.model.standby import LAST_SYNC_SECONDS_MAX, Stop, StopStage
+from common.model.service import Outcome, Replicated, Scaling
+from common.model.stack import STACK_LABEL, Release, Stack
+from common.model.standby import LAST_SYNC_SECONDS_MAX, Standby, Stop, StopStage
 from common.model.task import TaskState, may_run
 from common.operation import OperationState
 from common.services.volume_labels import DRAIN_VOLUMES, WAIT
+from manager.api.volumes import removal_response
 from manager.data.standbys import stops
 from manager.data.standbys.assignments import standby_assignments
 from manager.status.problems.volumes import failover_problems
-from manager.status.progress import rollouts
+from manager.status.progress import releases, rollouts, service_removals
 from manager.status.progress.drains import drain_status
 from manager.status.progress.kind import Query
 from manager.status.progress.stack_removals import removal_status
-from manager.store.changes import Delete, Update
+from manager.store.changes import Create, Delete, Update
 from manager.store.filtered import FilteredState
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.support.standby_site import FAILOVER, site
@@ -39,9 +42,26 @@ async def scale(one, replicas, name="db"):
     await one.world.change_spec(name, mode=Replicated(replicas=replicas))
 
 
+async def remove(one, name="db"):
+    await one.world.store.propose([Delete(table="service", id=name)])
+
+
+async def set_scaling(one, name="db", **fields):
+    service = replace(one.state.services[name], scaling=Scaling(**fields))
+    await one.world.store.propose([Update(object=service)])
+
+
 async def stop(one, how):
     if how == "scale":
         await scale(one, 0)
+    elif how == "removal":
+        await remove(one)
+    elif how == "sleep":
+        await set_scaling(one, is_asleep=True)
+    elif how == "unmount":
+        template = one.state.services["db"].spec.task_template
+        bare = replace(template, container_spec=replace(template.container_spec, mounts=()))
+        await one.world.change_spec("db", task_template=bare)
     elif how == "drain":
         await one.change_node("w1", availability=Availability.DRAIN, labels={DRAIN_VOLUMES: WAIT})
     else:
@@ -59,8 +79,9 @@ def status(one, how, since):
     now = one.made.clock.now()
     if how == "drain":
         return drain_status(one.state, Query(one.ids["w1"], since), now)
-    is_shown = lambda item: item is not standby(one)  # noqa: E731 - as for a deploy credential
-    return rollouts.status(FilteredState(one.state, is_shown), Query("db", since), now)
+    is_shown = lambda item: not isinstance(item, Standby)  # noqa: E731 - as for a deploy credential
+    kind = service_removals if how == "removal" else rollouts
+    return kind.status(FilteredState(one.state, is_shown), Query("db", since), now)
 
 
 def standby(one):
@@ -110,7 +131,7 @@ async def test_a_stop_counts_if_the_host_was_dead_already(how):
     async with site(RARELY) as one:
         await one.lose()
         if how == "removal":
-            await one.world.store.propose([Delete(table="service", id="db")])
+            await remove(one)
             await one.advance(60)
             await one.made.create("db", "data", "wal", labels=RARELY)
         else:
@@ -135,10 +156,11 @@ async def test_a_service_that_runs_again_fails_over_as_before():
         assert one.reasons()["volume-failover"].startswith("it gave up at most")
 
 
-async def test_a_removed_service_gets_a_last_sync():
+@pytest.mark.parametrize("how", ["removal", "unmount"])
+async def test_volumes_that_lose_their_service_get_a_last_sync(how):
     async with site(RARELY) as one:
         await one.made.write("b")
-        await one.world.store.propose([Delete(table="service", id="db")])
+        await stop(one, how)
         await one.advance(10)
         assert (one.standbys(), standby(one).has_last_writes) == ({"w2": NEW}, True)
 
@@ -152,32 +174,145 @@ async def test_status_reports_a_last_sync_only_if_it_fails():
         assert "lacks the last writes" in one.reasons()["failover-impossible"]
 
 
-async def test_a_service_that_falls_asleep_gets_a_last_sync():
+@pytest.mark.parametrize(("seconds", "rows"), [(10, {"1@w2": NEW}), (1, {})])
+async def test_a_service_that_has_fallen_asleep_fails_over_only_with_its_last_sync(seconds, rows):
     async with site(RARELY | SLEEPS) as one:
         await one.made.write("b")
-        asleep = replace(one.state.services["db"], scaling=Scaling(is_asleep=True))
-        await one.world.store.propose([Update(object=asleep)])
-        await one.advance(10)
-        assert (one.rows(), one.standbys()) == ({}, {"w2": NEW})
+        await stop(one, "sleep")
+        await one.advance(seconds)
+        assert not any(map(may_run, one.state.tasks.values()))
+        await one.lose()
+        await set_scaling(one)
+        await one.advance(60)
+        assert one.rows() == rows
 
 
-async def test_the_removal_of_a_stack_waits_for_the_standbys_of_its_volumes():
+@pytest.mark.parametrize(("replicas", "rows"), [(1, {"1@w2": OLD}), (0, {})])
+async def test_sleep_on_a_dead_host_prevents_no_failover_but_a_scale_to_0_does(replicas, rows):
+    async with site(RARELY | SLEEPS) as one:
+        await one.lose()
+        await stop(one, "sleep")
+        await one.advance(1)
+        if not replicas:
+            await scale(one, 0)
+        await one.advance(60)
+        await scale(one, 1)
+        await set_scaling(one)
+        await one.advance(60)
+        assert one.rows() == rows
+
+
+async def test_the_autoscaler_prevents_no_failover_of_a_slot_on_a_dead_host():
     async with site(RARELY) as one:
-        stop = Stop(stage=StopStage.REQUESTED, at=one.made.clock.now())
+        labels = RARELY | {"swarmd.autoscale": "1:2"}
+        await one.made.create("shards", "shard{{.Task.Slot}}", mode=2, labels=labels)
+        await one.advance(10)
+        (second,) = one.state.standbys_by_volume.of("shard2")
+        await one.lose(one.made.host(second.source_id))
+        await set_scaling(one, "shards", replicas=1)
+        await one.advance(1)
+        assert [each.stops for each in one.state.standbys.values() if each.stops] == []
+
+
+async def test_the_stops_of_removed_services_are_bounded():
+    async with site(RARELY) as one:
+        many = {f"s{at}": Stop(stage=StopStage.STOPPED, at=at) for at in range(1, 200)}
+        kept = stops.noted(one.state, replace(standby(one), stops=many), 1000).stops
+        assert kept.keys() == {*list(many)[-stops.REMOVED_MAX :]}
+
+
+@pytest.mark.parametrize("how", ["stack rm", "compose up, Ctrl-C", "prune"])
+async def test_the_commands_of_a_stack_wait_for_its_services_whoever_owns_the_volumes(how):
+    async with site({}) as one:
+        await one.made.create("shop_db", "external", labels=RARELY | {STACK_LABEL: "shop"})
+        await one.advance(10)
+        release = Release(id="r", stack="shop", number=1, outcome=Outcome.SUCCEEDED)
+        stack = Stack(id="shop", release_ids=("r",))
+        await one.world.store.propose([Create(object=release), Create(object=stack)])
+        await (scale(one, 0, "shop_db") if "Ctrl-C" in how else remove(one, "shop_db"))
+        await one.advance(1)
+        now = one.made.clock.now()
+        read, key = (releases.status, "r") if how == "prune" else (removal_status, "shop")
+        found = read(one.state, Query(key, now), now)
+        assert found.waits_for == ("the last sync of service shop_db to its standby",)
+        assert removal_status(one.state, Query("sho", now), now).has_ended
+        await one.advance(10)
+        assert read(one.state, Query(key, now), now).state is OperationState.SUCCEEDED
+
+
+async def test_a_credential_learns_nothing_of_the_removed_services_of_other_stacks():
+    async with site(RARELY) as one:
         copy = one.state.volumes.copy("data", one.ids["w1"])
+        now = one.made.clock.now()
         await one.world.abdicate()
+        stop = Stop(stage=StopStage.REQUESTED, at=now)
         await one.world.store.propose(
             [
                 Update(object=replace(copy, facts=replace(copy.facts, stack="shop"))),
                 Update(object=replace(standby(one), stops={"shop_db": stop})),
             ]
         )
-        now = one.made.clock.now()
-        waits = [
-            removal_status(one.state, Query(name, now), now).waits_for for name in ("shop", "x")
-        ]
-        assert waits == [("the last sync of service shop_db to its standby",), ()]
+        for read, key in ((removal_status, "shop"), (service_removals.status, "shop_db")):
+            assert read(one.state, Query(key, now), now).waits_for
+            hidden = FilteredState(one.state, lambda _: False)
+            assert read(hidden, Query(key, now), now).state is OperationState.SUCCEEDED
         await one.world.lead()
+
+
+async def test_the_removal_of_a_service_tells_the_client_to_wait_only_with_a_standby():
+    async with site(RARELY) as one:
+        await one.made.create("web", on="node.hostname==w2")
+        db, web = one.state.services["db"], one.state.services["web"]
+        await remove(one)
+        await remove(one, "web")
+        assert json.loads(removal_response(one.state, db).body)["SwarmdRemoval"] == "db"
+        assert not removal_response(one.state, web).body
+
+
+async def test_a_replacement_that_is_incomplete_does_not_end_the_wait():
+    async with site(RARELY, others=("w2", "w3")) as one:
+        await one.made.create("other", "data", "wal", labels=RARELY)
+        one.agents.unreachable.add(one.ids["w2"])
+        one.agents.send_seconds = 40
+        await one.made.write("b")
+        since = one.made.clock.now()
+        await remove(one)
+        await one.advance(70)
+        assert sorted(each.is_complete for each in one.state.standbys.values()) == [False, True]
+        assert status(one, "removal", since).waits_for
+        await one.advance(40)
+        found = status(one, "removal", since)
+        assert (found.has_ended, found.warnings, len(one.standbys()["w3"])) == (True, (), 6)
+
+
+async def test_a_standby_that_gets_no_further_sync_is_not_waited_for():
+    async with site(RARELY) as one:
+        await one.made.create("reader", "data:ro", labels=RARELY)
+        since = one.made.clock.now()
+        await remove(one)
+        await one.advance(15)
+        (warning,) = status(one, "removal", since).warnings
+        assert "its volumes are no longer used together" in warning
+
+
+async def test_a_removal_waits_for_the_grace_period_of_the_task():
+    async with site(RARELY) as one:
+        await one.world.abdicate()
+        (task,) = one.state.tasks.values()
+        container = replace(task.spec.container_spec, stop_grace_period_seconds=600)
+        slow = replace(task, spec=replace(task.spec, container_spec=container))
+        await one.world.store.propose([Update(object=slow), Delete(table="service", id="db")])
+        now = one.made.clock.now()
+        assert status(one, "removal", now).look_again_at == now + 600 + LAST_SYNC_SECONDS_MAX
+        await one.world.lead()
+
+
+async def test_the_drain_of_a_dead_host_says_that_it_prevents_the_failover():
+    async with site(RARELY) as one:
+        await one.lose()
+        await stop(one, "drain")
+        (warning,) = status(one, "drain", one.made.clock.now()).warnings
+        assert "the service's node is down. Until a sync succeeds, it cannot fail over" in warning
 
 
 async def test_a_sync_that_began_before_the_stop_is_not_the_last():
@@ -217,7 +352,7 @@ async def test_the_stop_of_one_of_two_services_counts_if_it_writes(mount, fails_
         await one.made.create("other", mount, labels=RARELY)
         await one.lose()
         if is_removed:
-            await one.world.store.propose([Delete(table="service", id="other")])
+            await remove(one, "other")
         else:
             await scale(one, 0, "other")
         await one.advance(100)
@@ -247,7 +382,7 @@ async def test_a_task_that_the_loop_has_missed_outdates_the_last_sync():
         assert not stops.noted(one.state, before, one.made.clock.now()).has_last_writes
 
 
-@pytest.mark.parametrize("how", ["scale", "drain"])
+@pytest.mark.parametrize("how", ["scale", "drain", "removal"])
 async def test_the_command_waits_for_the_last_sync(how):
     async with site(RARELY) as one:
         await one.made.write("b")
@@ -261,7 +396,7 @@ async def test_the_command_waits_for_the_last_sync(how):
         assert one.standbys() == {"w2": NEW}
 
 
-@pytest.mark.parametrize("how", ["scale", "drain"])
+@pytest.mark.parametrize("how", ["scale", "drain", "removal"])
 @pytest.mark.parametrize(
     ("seconds", "why"),
     [(LAST_SYNC_SECONDS_MAX, "no sync has succeeded within 2m"), (0, "the standby's node is down")],
