@@ -16,7 +16,6 @@ from manager.volumes.claims import is_missing, is_node_lost, name_of_node
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.locks import lock_of_move
 from manager.volumes.standbys import (
-    copied_group,
     is_used_by_move,
     is_used_by_recovery,
     standbys_of,
@@ -92,7 +91,7 @@ def _write(standby: Standby) -> Decision:
 def _copyable_group(state: State, standby: Standby) -> VolumeGroup | None:
     if any(is_node_lost(state, key) for key in (standby.source_id, standby.target_id)):
         return None
-    group = copied_group(state, standby)
+    group = stops.synced_group(state, standby)
     if group is None or is_used_by_move(state, standby) or is_used_by_recovery(state, standby):
         return None
     is_blocked = any(is_missing(copy) or lock_of_move(state, copy) for copy in group.copies)
