@@ -4,12 +4,15 @@ import json
 import os
 import signal
 import subprocess
+import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from integration.support import kinds_of_writes
 from integration.support.cluster import lab
 from integration.support.host import Host, wait_for
 
@@ -167,6 +170,32 @@ def test_each_mode_saves_what_it_promises(host: Host, tmp_path: Path) -> None:
     variables = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "REPO": str(repository)}
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, env=variables, check=True)
     assert (tmp_path / "dump.sql").read_text() == "no volume\n"
+
+
+@pytest.mark.exhaustive
+def test_after_a_backup_of_a_mapped_file_the_next_reads_recent_files_again(host: Host) -> None:
+    """The process stands for a container, which would need a program that maps a file."""
+    (table := data(host) / "table").write_bytes(bytes(kinds_of_writes.SIZE))
+    (source := data(host).with_name("source")).touch()
+    os.utime(table, (time.time() - 60,) * 2)
+    command = [
+        sys.executable,
+        kinds_of_writes.__file__,
+        "read-into-mapping",
+        data(host),
+        "contained",
+    ]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline() == b"ready\n"
+        host.ctl("backup", "now")
+    source.unlink()
+    touched = []
+    for _ in range(2):
+        before = table.stat().st_ctime_ns
+        host.ctl("backup", "now")
+        touched.append(table.stat().st_ctime_ns != before)
+    table.unlink()
+    assert touched == [True, False]
 
 
 def test_a_failing_dump_fails_the_backup(host: Host) -> None:

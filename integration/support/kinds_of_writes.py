@@ -1,6 +1,7 @@
-"""An application that fills a file with "n" by one system call: ``kinds_of_writes.py KIND DIRECTORY``.
+"""An application that fills a file with "n" by one system call: ``kinds_of_writes.py KIND DIRECTORY [contained]``.
 
 It opens DIRECTORY/table, prints a line, writes when it has read a line, and exits when its input ends.
+If it is contained, it has DIRECTORY as a mount in a namespace of its own.
 """
 
 import ctypes
@@ -17,6 +18,7 @@ _IO_SETUP, _IO_SUBMIT, _IO_GETEVENTS = (
 _IO_URING_SETUP, _IO_URING_ENTER, _IO_URING_REGISTER = 425, 426, 427
 REGISTER_BUFFERS, _REGISTER_FILES = 0, 2
 _FIXED_FILE, _LINK = 1, 4
+_CLONE_NEWNS, _MS_BIND, _MS_PRIVATE_TREE = 0x20000, 0x1000, 0x44000
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -61,11 +63,13 @@ class Ring:
         )
 
 
-def _write_with_aio(file, data):
+def _write_with_aio(file, data, *, closes=False):
     context, event = ctypes.c_ulong(), ctypes.create_string_buffer(32)
     _syscall(_IO_SETUP, 1, ctypes.byref(context))
     request = bytearray(struct.pack("QIIHhIQQq16x", 0, 0, 0, 1, 0, file, address_of(data), SIZE, 0))
     _syscall(_IO_SUBMIT, context, 1, struct.pack("P", address_of(request)))
+    if closes:
+        os.close(file)
     _syscall(_IO_GETEVENTS, context, 1, 1, event, 0)
     return struct.unpack_from("q", event, 16)[0]
 
@@ -75,12 +79,17 @@ def _prepare(kind):
         source = mmap.mmap(os.open("../source", os.O_RDONLY), SIZE, prot=mmap.PROT_READ)
         file = os.open("table", os.O_WRONLY)
         return lambda: os.write(file, source)
+    if kind == "read-into-mapping":
+        source = os.open("../source", os.O_RDONLY | os.O_DIRECT)
+        table = mmap.mmap(os.open("table", os.O_RDWR), SIZE)
+        table.read()
+        return lambda: os.preadv(source, [table], 0)
     file, data = os.open("table", os.O_WRONLY | os.O_DIRECT), mmap.mmap(-1, SIZE)
     data.write(b"n" * SIZE)
     if kind == "direct":
         return lambda: os.write(file, data)
-    if kind == "aio":
-        return lambda: _write_with_aio(file, data)
+    if kind.startswith("aio"):
+        return lambda: _write_with_aio(file, data, closes=kind == "aio-closed")
     ring, files = Ring(), [(file, 0)]
     if kind == "io_uring-registered":
         ring.register(_REGISTER_FILES, struct.pack("i", file))
@@ -91,7 +100,19 @@ def _prepare(kind):
     return lambda: ring.write(data, *files)
 
 
+def _contain(directory):
+    flags = ctypes.c_ulong
+    if (
+        _libc.unshare(_CLONE_NEWNS)
+        or _libc.mount(None, b"/", None, flags(_MS_PRIVATE_TREE), None)
+        or _libc.mount(directory, directory, None, flags(_MS_BIND), None)
+    ):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
 if __name__ == "__main__":
+    if sys.argv[3:]:
+        _contain(os.fsencode(sys.argv[2]))
     os.chdir(sys.argv[2])
     write = _prepare(sys.argv[1])
     os.write(1, b"ready\n")

@@ -14,20 +14,25 @@ import threading
 import time
 from collections import deque
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from cli.lab.programs import run
+from common.errors import ConflictError
 from common.system.descriptors import closing_fd
 from integration.support import kinds_of_writes
 from integration.support.host import wait_for
 from integration.support.kinds_of_writes import SIZE
+from worker.kernel.fs import pending_writes
 from worker.kernel.fs.file_ranges import punch_hole
 from worker.kernel.fs.paths import sync_filesystem
-from worker.volumes import change_times
+from worker.volumes import change_times, linked_requests
 from worker.volumes.transfer import main, messages, receiver, sender
+from worker.volumes.transfer.index import Index
+from worker.volumes.transfer.tree_sync import sync_tree
 
 OLD, NEW = b"o" * SIZE, b"n" * SIZE
 DISKS = {
@@ -37,7 +42,7 @@ DISKS = {
     "btrfs": (128, "mkfs.btrfs"),
 }
 """The size in MiB, and the command."""
-BLOCKED_SECONDS = 0.25
+BLOCKED_SECONDS = float(os.environ.get("BLOCKED_SECONDS", "0.25"))
 """A pass that takes longer is assumed to wait for the write. If it does not, the test only proves less."""
 CLOCK_REALTIME_COARSE = 5
 IN_CHANGES = 0x3CE
@@ -102,8 +107,14 @@ class Transfer:
             cleanup.enter_context(closing_fd(os.open(path, os.O_RDONLY)))
             for path in (volume, target)
         )
-        self.sender = sender.Sender(source, SimpleNamespace(send=self._send, flush=lambda: None))
+        output = SimpleNamespace(send=self._send, flush=lambda: None)
+        self._new_sender = partial(sender.Sender, source, output, Index())
+        self.begin_next()
         self._receiver = receiver.Receiver(copy, iter(self._queue.popleft, None), lambda _: None)
+
+    def begin_next(self):
+        """The next sync has only the index."""
+        self.sender = self._new_sender()
 
     def _send(self, operation, _payload_bytes=0):
         self._queue.append(operation)
@@ -124,11 +135,17 @@ class Backup:
 
     def __init__(self, volume):
         self._volume, self._settled_ns, self._times, self._files = volume, 0, {}, {}
+        self._provisional_ns = self._previous_ns = 0
+
+    def begin_next(self):
+        self._previous_ns, self._provisional_ns = self._provisional_ns, 0
 
     def copy(self):
         if self.would_read():
             self._times = {}
         self._settled_ns = change_times.settle(str(self._volume), self._settled_ns)
+        if change_times.find_risks(str(self._volume)).has_slow_writes:
+            self._provisional_ns = self._provisional_ns or self._settled_ns
         for path in self._volume.iterdir():
             if self._times.get(path) != (changed_ns := path.stat().st_ctime_ns):
                 self._times[path], self._files[path.name] = changed_ns, path.read_bytes()
@@ -136,7 +153,8 @@ class Backup:
 
     def would_read(self):
         if self._times:
-            assert change_times.touch_suspects(str(self._volume), self._settled_ns)
+            previous_ns, self._previous_ns = self._previous_ns, 0
+            assert change_times.touch_suspects(str(self._volume), self._settled_ns, previous_ns)
         return any(path.stat().st_ctime_ns != known for path, known in self._times.items())
 
 
@@ -163,7 +181,7 @@ def await_margin():
 class Application:
     """A process in a cgroup that holds back its I/O to the volume's disk."""
 
-    def __init__(self, kind, volume, cleanup):
+    def __init__(self, kind, volume, cleanup, *options):
         self._table = volume / "table"
         self._device = Path(run("findmnt", "-nvo", "SOURCE", "--target", volume).stdout.strip())
         top = Path("/sys/fs/cgroup/blkio")
@@ -172,7 +190,7 @@ class Application:
         cleanup.callback(self._group.rmdir)
         if not top.exists() and not (self._group / "io.max").exists():
             pytest.skip("the cgroup controller io is not enabled")
-        command = [sys.executable, "-IS", kinds_of_writes.__file__, kind, volume]
+        command = [sys.executable, "-IS", kinds_of_writes.__file__, kind, volume, *options]
         self._process = cleanup.enter_context(
             subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         )
@@ -205,9 +223,9 @@ class Application:
 
 
 @contextmanager
-def application(kind, volume):
+def application(kind, volume, *options):
     with ExitStack() as cleanup:
-        yield Application(kind, volume, cleanup)
+        yield Application(kind, volume, cleanup, *options)
 
 
 def overlap(app, work):
@@ -235,6 +253,55 @@ def test_a_write_that_was_in_flight_during_a_pass_is_in_the_next(volume, observe
         assert observer.copy() == {"table": NEW}
 
 
+WITHOUT_BARRIER = pytest.mark.parametrize("kind", ["aio-closed", "read-into-mapping"])
+
+
+def outlast_a_pass(kind, volume, observer):
+    """The container has stopped afterwards."""
+    store(volume.parent / "source", NEW)
+    with application(kind, volume, "contained") as app:
+        app.start_write()
+        await_margin()
+        overlap(app, observer.copy)
+        app.complete_write()
+
+
+@WITHOUT_BARRIER
+def test_a_write_that_no_barrier_waits_for_is_in_the_next_sync(disk, volume, observer, kind):
+    if (disk.kind, kind) == ("btrfs", "read-into-mapping"):
+        pytest.skip("Btrfs holds up such a read before it sets the change time")
+    outlast_a_pass(kind, volume, observer)
+    observer.begin_next()
+    assert observer.copy() == {"table": NEW}
+
+
+@WITHOUT_BARRIER
+@pytest.mark.parametrize("disk", ["ext4"], indirect=True)
+@pytest.mark.parametrize("observer", ["transfer"], indirect=True)
+def test_a_write_that_no_barrier_waits_for_is_in_the_final_pass_of_a_move(volume, observer, kind):
+    outlast_a_pass(kind, volume, observer)
+    assert observer.copy(is_final=True) == {"table": NEW}
+
+
+@pytest.mark.parametrize("disk", ["ext4"], indirect=True)
+def test_an_unchecked_kernel_is_not_trusted_to_wait(volume, observer, monkeypatch):
+    monkeypatch.setattr(pending_writes, "EXT4_CHECKED_UNTIL", (0, 0))
+    monkeypatch.setattr(pending_writes, "_move_no_extents", lambda *_: True)
+    outlast_a_pass("aio", volume, observer)
+    observer.begin_next()
+    assert observer.copy() == {"table": NEW}
+
+
+@pytest.mark.parametrize("disk", ["ext4"], indirect=True)
+def test_only_the_containers_of_a_volume_make_it_risky(volume):
+    (other := volume.with_name("_data2")).mkdir()
+    with application("io_uring", volume, "contained"):
+        assert change_times.find_risks(str(volume)) == (True, True)
+        assert not change_times.find_risks(str(other)).has_rings
+    with application("io_uring", volume):
+        assert not change_times.find_risks(str(volume)).has_rings
+
+
 def test_a_write_to_a_dirty_page_of_a_mapping_is_in_the_next_pass(volume, observer):
     with (volume / "table").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapping:
         mapping[:] = b"x" * SIZE
@@ -260,8 +327,6 @@ def test_a_final_pass_has_no_linked_request_without_the_one_before(
     disk, volume, transfer, monkeypatch
 ):
     """A freeze does not stop such a chain, so an application that only waits stands for a frozen one."""
-    if disk.kind == "xfs-without-reflink":
-        pytest.skip("it has no barrier for direct writes")
     monkeypatch.setattr(sender, "SETTLE_SECONDS", 3600)
     store(volume / "wal", OLD)
     with application("io_uring-linked", volume) as app:
@@ -274,12 +339,13 @@ def test_a_final_pass_has_no_linked_request_without_the_one_before(
                 app.complete_write()
 
         transfer.on_send = complete_chain
-        copy = overlap(app, lambda: transfer.copy(is_final=True))
-    assert {name: set(data) for name, data in copy.items()} == {
-        "table": set(b"n"),
-        "u": set(),
-        "wal": set(b"n"),
-    }
+        drained_ns = overlap(app, lambda: linked_requests.drain([str(volume)]))
+        copy = transfer.copy(is_final=True)
+    if disk.kind == "xfs-without-reflink" and copy["table"] != NEW:  # it has no barrier
+        with pytest.raises(ConflictError, match="'wal' changed during the freeze"):
+            linked_requests.check_none_started([str(volume)], drained_ns)
+    else:
+        assert copy == {"table": NEW, "u": b"", "wal": NEW}
 
 
 @pytest.mark.parametrize("size", [100, SIZE])
@@ -337,6 +403,9 @@ def test_a_write_error_reaches_an_application_that_opens_the_file_later(disk, vo
         await_margin()
         assert observer.copy() == {"table": NEW[:65536]}
         assert observer.copy() == {"table": NEW[:65536]}
+    (standby := volume.with_name("standby")).mkdir()
+    (standby / "file").write_text("received")
+    sync_tree(standby)
     with table.open("rb") as file, pytest.raises(OSError, match="Errno") as by_file:
         os.fsync(file.fileno())
     with pytest.raises(OSError, match="Errno") as by_file_system:

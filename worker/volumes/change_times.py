@@ -10,16 +10,16 @@ import logging
 import os
 import stat
 import time
-from typing import Final
+from typing import Final, NamedTuple
 
 from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.filesystems import tracks_mapped_writes
-from worker.kernel.fs.pending_writes import PendingWrites
+from worker.kernel.fs.pending_writes import SLOW_WRITE_NS, PendingWrites
 from worker.volumes.transfer.inodes import HELD, reopen
 
 MARGIN_NS: Final = 2 * 10**9
-"""For page faults that were in progress at the barrier, and for file systems that store whole seconds."""
+"""For file systems that store whole seconds."""
 _TICK_SECONDS: Final = 0.02
 _CLOCK_REALTIME_COARSE: Final = 5
 """File times are never behind this clock."""
@@ -31,13 +31,38 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _log = logging.getLogger(__name__)
 
 
+class Risks(NamedTuple):
+    """What the containers of a volume can do unnoticed."""
+
+    has_slow_writes: bool
+    """A write may outlast its barrier."""
+    has_rings: bool
+    """A write may start during a freeze."""
+
+
+def find_risks(directory: str) -> Risks:
+    """Follows ``settle``. Blocks.
+
+    Raises:
+        OSError: the directory or /proc cannot be read.
+    """
+    with closing_fd(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as root:
+        writes = PendingWrites(root)
+        return Risks(writes.may_miss_any(), writes.writers().has_rings)
+
+
+def next_tick() -> int:
+    """Waits for a time that is later than the change times so far, and not later than any to come."""
+    time.sleep(_TICK_SECONDS)
+    return time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
+
+
 def settle(directory: str, previous_ns: int = 0) -> int:
     """Waits for pending writes before a pass; returns the time for ``touch_suspects``, in nanoseconds. Blocks.
 
     ``previous_ns`` is an earlier result. Files that have not changed since then have no pending writes.
     """
-    time.sleep(_TICK_SECONDS)  # files that were just touched must not be suspect again
-    settled_ns = time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
+    settled_ns = next_tick()  # files that were just touched must not be suspect again
     unsettled = range(previous_ns - MARGIN_NS, settled_ns)
     try:
         with closing_fd(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as root:
@@ -69,17 +94,19 @@ def _settle_file(writes: PendingWrites, parent: int, name: bytes, unsettled: ran
         return True
 
 
-def touch_suspects(directory: str, settled_ns: int) -> bool:
+def touch_suspects(directory: str, settled_ns: int, provisional_ns: int = 0) -> bool:
     """Gives a new change time to each file that may differ from what the pass after ``settle`` has read. Blocks.
 
+    ``provisional_ns`` is a result of ``settle`` whose barriers may have missed slow writes.
     Returns False if that is not possible: the next pass must then read everything.
     """
     if time.time_ns() < settled_ns:  # the clock was set back
         return False
+    written_ns = (provisional_ns - SLOW_WRITE_NS if provisional_ns else settled_ns) - MARGIN_NS
     try:
         with closing_fd(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as root:
             return tracks_mapped_writes(root) and all(
-                _touch_if_suspect(parent, name, settled_ns)
+                _touch_if_suspect(parent, name, settled_ns, written_ns)
                 for _, parent, names in walk(root, cross_mounts=True)
                 for name in names
             )
@@ -88,10 +115,10 @@ def touch_suspects(directory: str, settled_ns: int) -> bool:
         return False
 
 
-def _touch_if_suspect(parent: int, name: bytes, settled_ns: int) -> bool:
+def _touch_if_suspect(parent: int, name: bytes, settled_ns: int, written_ns: int) -> bool:
     try:
         status = os.stat(name, dir_fd=parent, follow_symlinks=False)
-        was_written = min(status.st_ctime_ns, status.st_mtime_ns) >= settled_ns - MARGIN_NS
+        was_written = min(status.st_ctime_ns, status.st_mtime_ns) >= written_ns
         is_suspect = was_written or status.st_ctime_ns >= settled_ns
         return not (is_suspect and stat.S_ISREG(status.st_mode)) or _touch(parent, name, status)
     except FileNotFoundError:

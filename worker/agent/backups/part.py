@@ -7,7 +7,7 @@ The final snapshots count only if the freeze has lasted until restic has read th
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -26,8 +26,9 @@ from common.restic.manifest import backup_tag
 from common.system.clock import Clock
 from worker.agent.backups.dump import dump_output
 from worker.containers.engine import LocalEngine
+from worker.volumes import linked_requests
 from worker.volumes.attempt import VolumeAttempt
-from worker.volumes.change_times import settle, touch_suspects
+from worker.volumes.change_times import find_risks, settle, touch_suspects
 from worker.volumes.freezer import FreezeLimits, VolumeFreezer
 from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.records import on_disk
@@ -43,6 +44,8 @@ FILES_TAG: Final = "files"
 DUMP_TAG: Final = "dump"
 _SETTLED_TAG: Final = "settled="
 """Followed by the result of ``settle``. Only a snapshot with this tag can be the parent of another."""
+_PROVISIONAL_TAG: Final = "provisional="
+"""Followed by the first result of ``settle`` in this backup whose barriers may have missed slow writes."""
 _log = logging.getLogger(__name__)
 
 
@@ -68,6 +71,8 @@ class _Source:
     parent: str | None = None
     settled_ns: int = 0
     """Of the parent, or of the pass that is prepared."""
+    provisional_ns: int = 0
+    has_rings: bool = False
     size_bytes: int = 0
     added_bytes: int = 0
     snapshot_id: str = ""
@@ -142,14 +147,14 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
         )
         async with self._slots:
             for snapshot in await source.restic.ensure(beside=state_directory(repository)):
-                for tag in snapshot.tags:
-                    if (digits := tag.removeprefix(_SETTLED_TAG)) != tag and digits.isdecimal():
-                        source.parent, source.settled_ns = snapshot.id, int(digits)
+                if (settled_ns := _tagged_time(snapshot.tags, _SETTLED_TAG)) is not None:
+                    source.parent, source.settled_ns = snapshot.id, settled_ns
+                    source.provisional_ns = _tagged_time(snapshot.tags, _PROVISIONAL_TAG) or 0
             for number in range(FIRST_PASSES_MAX):
                 if self.assigned.phase is not PartPhase.COPYING:
                     break  # this agent has restarted, and the services are stopped already
                 started_at = deps.clock.monotonic()
-                await self._prepare(source)
+                await self._prepare(source, is_first=number == 0)
                 reads_all = number > 0 and source.parent is None
                 source.parent = (await self._pass(source, None)).snapshot_id
                 if reads_all or deps.clock.monotonic() - started_at < SHORT_PASS_SECONDS:
@@ -177,19 +182,33 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
             added_bytes=summary.added_bytes,
         )
 
-    async def _prepare(self, source: _Source) -> None:
-        """Makes sure that the next pass reads every file that differs from its parent."""
-        if source.parent and not await on_disk(touch_suspects, source.path, source.settled_ns):
+    async def _prepare(self, source: _Source, *, is_first: bool = False) -> None:
+        """Makes sure that the next pass reads every file that differs from its parent.
+
+        Only the first pass looks for the slow writes that the previous backup has missed: the freeze has no time.
+        """
+        provisional_ns = 0
+        if is_first:
+            provisional_ns, source.provisional_ns = source.provisional_ns, 0
+        if source.parent and not await on_disk(
+            touch_suspects, source.path, source.settled_ns, provisional_ns
+        ):
             source.parent = None
         previous_ns = source.settled_ns if source.parent else 0
         source.settled_ns = await on_disk(settle, source.path, previous_ns)
+        has_slow_writes, source.has_rings = await on_disk(find_risks, source.path)
+        if has_slow_writes and not source.provisional_ns:
+            source.provisional_ns = source.settled_ns
 
     async def _pass(self, source: _Source, window: _Window | None) -> Summary:
         kind = FILES_TAG if window else FIRST_PASS_TAG
+        tags = [self._tag, kind, f"{_SETTLED_TAG}{source.settled_ns}"]
+        if source.provisional_ns:
+            tags.append(f"{_PROVISIONAL_TAG}{source.provisional_ns}")
         summary = await source.restic.backup(
             Path(source.path).parent,
             [DATA_DIRECTORY],
-            tags=(self._tag, kind, f"{_SETTLED_TAG}{source.settled_ns}"),
+            tags=tags,
             parent=source.parent,
             allow_incomplete=window is None,
             window=window,
@@ -219,12 +238,15 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
             is_stopped=is_stopped,
         )
         names = [one.volume.name for one in sources]
+        with_rings = [one.path for one in sources if one.has_rings]
         async with deps.freezer.freeze(
             names, limits, lambda took: self._report(frozen_seconds=took)
         ):
+            drained_ns = await on_disk(linked_requests.drain, with_rings)
             on_frozen()
             for window in windows:
                 await window.is_read.wait()
+            await on_disk(linked_requests.check_none_started, with_rings, drained_ns)
         for source in sources:
             if (await self._existing(source.volume.name)).created_at != source.volume.created_at:
                 raise ConflictError(f"volume {source.volume.name} was replaced during the backup")
@@ -256,3 +278,8 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
             bytes_done=sum(one.bytes_done for one in self._counts.values()),
             bytes_total=sum(one.bytes_total for one in self._counts.values()),
         )
+
+
+def _tagged_time(tags: Iterable[str], prefix: str) -> int | None:
+    values = (tag.removeprefix(prefix) for tag in tags if tag.startswith(prefix))
+    return next((int(value) for value in values if value.isdecimal()), None)

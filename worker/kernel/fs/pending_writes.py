@@ -7,20 +7,26 @@ every later write sets it again. worker/volumes/transfer/README.md says why thes
 import errno
 import fcntl
 import os
+import re
 import struct
-from contextlib import suppress
 from typing import Final
 
 from common.system.descriptors import closing_fd
-from worker.kernel.fs.direct_files import DirectFiles, find_direct_files
 from worker.kernel.fs.filesystems import BTRFS, EXT4, XFS, magic_of
+from worker.kernel.fs.writers import Writers, find_writers
 
+SLOW_WRITE_NS: Final = 600 * 10**9
+"""For this long after its change time, a file is read again if its barrier may have missed a write."""
+EXT4_CHECKED_UNTIL: Final = (7, 3)
+"""The latest Linux that is known to wait in ``_move_no_extents``. Raise it once test_observing.py passes."""
 _FS_IOC_FIEMAP: Final = 0xC020660B
 _FIEMAP_FLAG_SYNC: Final = 1
 _COUNT_FIRST_EXTENT: Final = struct.pack("QQIIII", 0, 1, _FIEMAP_FLAG_SYNC, 0, 0, 0)
 _EXT4_IOC_MOVE_EXT: Final = 0xC028660F
 _MOVE_EXTENT: Final = struct.Struct("IIQQQQ")
 """Reserved, donor, start, donor's start, length, moved length."""
+_BEYOND_THE_END: Final = 0xFFFF0000
+"""A block number. At the start 0, the length 0 wraps around in the kernel, which then moves real blocks."""
 _FIDEDUPERANGE: Final = 0xC0189436
 _DEDUPE_RANGE: Final = struct.Struct("QQHHIqQQiI")
 """Start, length, number of destinations, 2 reserved; destination, its start, shared bytes, status, reserved."""
@@ -34,18 +40,18 @@ class PendingWrites:
 
     def __init__(self, root: int) -> None:
         self._root = root
-        self._direct: DirectFiles | None = None
+        self._writers: Writers | None = None
         self._magics: dict[int, int] = {}
 
     def begin_pass(self) -> None:
         """Makes ``settle`` valid for the files that were last changed before now."""
-        self._direct = None
+        self._writers = None
 
-    def find_writers(self) -> DirectFiles:
+    def writers(self) -> Writers:
         """Reads /proc, once in a pass."""
-        if self._direct is None:
-            self._direct = find_direct_files()
-        return self._direct
+        if self._writers is None:
+            self._writers = find_writers(self._root)
+        return self._writers
 
     def settle(self, file: int, name: bytes, status: os.stat_result) -> bool:
         """Waits for the writes that began before ``status``; returns False if it cannot.
@@ -53,7 +59,7 @@ class PendingWrites:
         Raises:
             OSError: /proc cannot be read.
         """
-        is_direct = self.find_writers().includes(name, status)
+        is_direct = self.writers().is_direct(name, status)
         try:
             if is_direct and not self._wait_for_direct(file, status):
                 return False
@@ -65,12 +71,26 @@ class PendingWrites:
             return False
         return True
 
-    def drain_rings(self, file: int, name: bytes, status: os.stat_result) -> None:
-        """Waits for io_uring's direct writes during a freeze, in which each may still start a linked request."""
-        direct = self._direct
-        if direct is not None and direct.has_rings and direct.includes(name, status):
-            with suppress(OSError):  # this file system has no barrier
-                self._wait_for_direct(file, status)
+    def may_have_missed(self, name: bytes, status: os.stat_result) -> bool:
+        """Whether a write to a file may still be in flight after ``settle``."""
+        writers = self.writers()
+        if status.st_ino in writers.mapped:  # nothing waits for a page fault, or for a pinned page
+            return True
+        if writers.is_direct(name, status):
+            return self._is_barrier_unchecked()
+        return writers.has_aio or writers.has_rings  # a request outlives its descriptor
+
+    def may_miss_any(self) -> bool:
+        """Whether ``may_have_missed`` can be true for a file."""
+        writers = self.writers()
+        if writers.mapped or writers.has_aio or writers.has_rings:
+            return True
+        return bool(writers.links or writers.registered_names) and self._is_barrier_unchecked()
+
+    def _is_barrier_unchecked(self) -> bool:
+        """A kernel that rejected ext4's barrier without waiting would give the same answer."""
+        version = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
+        return version > EXT4_CHECKED_UNTIL and magic_of(self._root) == EXT4
 
     def _magic(self, file: int, status: os.stat_result) -> int:
         if status.st_dev not in self._magics:
@@ -102,14 +122,15 @@ class PendingWrites:
 
 
 def _move_no_extents(file: int, donor: int) -> bool:
-    """ext4 rejects the length 0 after it has waited. It would reject an empty donor before."""
+    """ext4 rejects an empty range after it has waited. It would reject an empty donor before."""
+    request = _MOVE_EXTENT.pack(0, donor, _BEYOND_THE_END, _BEYOND_THE_END, 0, 0)
     os.ftruncate(donor, 1)
     with closing_fd(os.open(f"/proc/self/fd/{file}", os.O_RDWR | os.O_NONBLOCK)) as writable:
         try:
-            fcntl.ioctl(writable, _EXT4_IOC_MOVE_EXT, _MOVE_EXTENT.pack(0, donor, 0, 0, 0, 0))
+            fcntl.ioctl(writable, _EXT4_IOC_MOVE_EXT, request)
         except OSError as error:
             return error.errno == errno.EINVAL
-    return True
+    return False  # no known kernel accepts it, and a shortcut would not wait
 
 
 def _compare_with_noise(file: int, other: int, length: int) -> bool:

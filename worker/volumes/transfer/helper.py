@@ -18,8 +18,13 @@ from worker.volumes.transfer.space import DISK_FULL_EXIT_CODE, DiskFullError
 _PIECE_BYTES: Final = 256 * 1024
 _SOCKET_BUFFER_BYTES: Final = 2 * 1024 * 1024
 _SO_SNDBUFFORCE: Final = 32
-_MALLOC: Final = {"MALLOC_MMAP_THRESHOLD_": str(4 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
-"""Otherwise glibc returns the buffers of each frame to the kernel, and page faults take half of the CPU time."""
+_MALLOC: Final = {
+    "MALLOC_ARENA_MAX": "1",
+    "MALLOC_MMAP_THRESHOLD_": str(4 << 20),
+    "MALLOC_TRIM_THRESHOLD_": str(8 << 20),
+}
+"""Otherwise glibc returns the buffers of each frame to the kernel, and page faults take half of the CPU time.
+An arena for each thread would use up the address space."""
 
 
 class Stream(Protocol):

@@ -24,6 +24,7 @@ CREATE TABLE IF NOT EXISTS entries (parent, name, id, stamp, is_settled, summary
 CREATE TABLE IF NOT EXISTS segments (file, offset, layout, checksums, PRIMARY KEY (file, offset)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS links (inode PRIMARY KEY, id, path) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS names (parent, name, PRIMARY KEY (parent, name)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS provisional (parent, name, PRIMARY KEY (parent, name)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS tree (digest);
 """
 
@@ -113,6 +114,15 @@ class Index:
         """Removes an entry. The rows below it stay until the commit, but nothing refers to their id any more."""
         self._has_orphans = True
         self._db.execute("DELETE FROM entries WHERE parent = ? AND name = ?", (parent, name))
+
+    def mark_provisional(self, parent: int, name: bytes) -> None:
+        """Records that an entry is settled only until ``unsettle_provisional``."""
+        self._db.execute("REPLACE INTO provisional VALUES (?, ?)", (parent, name))
+
+    def unsettle_provisional(self) -> None:
+        """Makes the next pass read the marked entries."""
+        self._db.execute("UPDATE entries SET is_settled = 0 WHERE (parent, name) IN provisional")
+        self._db.execute("DELETE FROM provisional")
 
     def listing(self, parent: int, directory: int) -> Iterator[tuple[bytes, Entry | None]]:
         """Yields each name that is in an open directory or in the index, in order, with its entry."""

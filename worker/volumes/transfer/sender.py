@@ -19,7 +19,7 @@ from common.system.descriptors import closing_fd
 from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.directory_trees import DEPTH_MAX, GONE
 from worker.kernel.fs.filesystems import tracks_mapped_writes
-from worker.kernel.fs.pending_writes import PendingWrites
+from worker.kernel.fs.pending_writes import SLOW_WRITE_NS, PendingWrites
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import (
@@ -88,7 +88,7 @@ class Sender:
         self._top = _Directory(root, TOP, b"", b"")
         self._output, self._index, self._watch = output, index or Index(), Stopwatch()
         self._settling, self._sends_renames = settling, sends_renames
-        self._writes, self._is_final = PendingWrites(root), False
+        self.writes = PendingWrites(root)
         self._open: list[_Directory] = []
         self._entered = 0
         """How many of the open directories the target has entered."""
@@ -100,13 +100,18 @@ class Sender:
         self._steps, self._reported_at = 0, 0.0
         self._is_first_pass = True
 
-    def run_pass(self, *, is_final: bool) -> bytes:
+    def run_pass(self, *, is_final: bool, is_frozen: bool = False) -> bytes:
         """Sends what has changed since the previous pass; returns the digest of the tree.
+
+        The first and the final pass also read the files whose barrier may have missed a write. A final pass that
+        ``is_frozen`` leaves those to the next sync.
 
         Raises:
             SwarmdError: the tree cannot be copied, or it changed during the final pass.
             OSError: the disk or the connection failed.
         """
+        if self._is_first_pass or (is_final and not is_frozen):
+            self._index.unsettle_provisional()
         if self._is_first_pass:
             self._is_first_pass = False
             totals = wire.Totals(0, 0)
@@ -125,7 +130,6 @@ class Sender:
 
     def walk(self, *, is_final: bool = False) -> tuple[bytes, wire.Scanned]:
         """Sends only the changes of a pass; returns the digest and the size of the tree. Raises as ``run_pass``."""
-        self._is_final = is_final
         self._settled_before_ns = 0 if is_final else self._settle()
         self._tree, self._scanned, self._is_all_settled = xxh3_128(), wire.Scanned(0, 0), True
         self._index.begin_pass()
@@ -150,7 +154,7 @@ class Sender:
         """The time before which a change time proves that all later writes will change it."""
         if self._settling is Settling.EXCLUSIVE:
             return math.inf
-        self._writes.begin_pass()
+        self.writes.begin_pass()
         return (
             int((now() - SETTLE_SECONDS) * 1e9) if tracks_mapped_writes(self._top.descriptor) else 0
         )
@@ -161,16 +165,16 @@ class Sender:
         return is_settled
 
     def _wait_for_writes(
-        self, file: int, name: bytes, status: os.stat_result, *, is_quiet: bool
+        self, parent: _Directory, name: bytes, file: int, status: os.stat_result
     ) -> bool:
-        """Precedes the read of a regular file; returns whether that is settled."""
-        if self._is_final:
-            self._writes.drain_rings(file, name, status)
+        """Precedes the read of a regular file that has not just changed; returns whether that is settled."""
+        if not self.writes.settle(file, name, status):
+            self._is_all_settled = False
             return False
-        self._writes.find_writers()  # for the final pass too, which has no time for that
-        is_settled = is_quiet and self._writes.settle(file, name, status)
-        self._is_all_settled &= is_settled
-        return is_settled
+        is_recent = status.st_ctime_ns >= self._settled_before_ns - SLOW_WRITE_NS
+        if is_recent and self.writes.may_have_missed(name, status):
+            self._index.mark_provisional(parent.id, name)
+        return True
 
     def _measure(self, parent: int, name: bytes, totals: wire.Totals, depth: int) -> None:
         directory = _open_directory(parent, name, depth)
@@ -315,8 +319,8 @@ class Sender:
                 number, summary = self._special(parent, name, held, status, old)
             else:
                 with closing_fd(inodes.reopen(held)) as file:
-                    if self._settling is Settling.BARRIER:
-                        is_settled = self._wait_for_writes(file, name, status, is_quiet=is_settled)
+                    if is_settled and self._settling is Settling.BARRIER:
+                        is_settled = self._wait_for_writes(parent, name, file, status)
                     send = self._small if status.st_size <= BLOCK_BYTES else self._large
                     number, summary = send(parent, name, file, status, old)
         return Entry(name, number, stamp, is_settled, summary)

@@ -35,6 +35,8 @@ class SyncSender:
             name: Sender(self._open(paths[name]), self._output, index, sends_renames=True)
             for name, index in self._indexes.items()
         }
+        self._with_rings: list[str] = []
+        self._paths = paths
         self._digests: dict[str, bytes] = {}
         self._spool: IO[bytes] | None = None
 
@@ -52,7 +54,14 @@ class SyncSender:
         It has if no file changed between its read and its check, because all reads precede all checks.
         """
         self._run_round(is_final=False)
-        return all(sender.is_unchanged() for sender in self._senders.values())
+        if all(sender.is_unchanged() for sender in self._senders.values()):
+            return True
+        self._with_rings = [  # the freeze has no time to find out
+            self._paths[name]
+            for name, sender in self._senders.items()
+            if sender.writes.writers().has_rings
+        ]
+        return False
 
     def spool(self) -> None:
         """Writes the final round to an unlinked file. It does not use the connection."""
@@ -63,7 +72,14 @@ class SyncSender:
             spool.write(data)
 
         self._spool, self._output.write = spool, write
-        self._run_round(is_final=True)
+        if not self._with_rings:
+            self._run_round(is_final=True, is_frozen=True)
+            return
+        from worker.volumes import linked_requests  # noqa: PLC0415 - few containers may use io_uring
+
+        drained_ns = linked_requests.drain(self._with_rings)
+        self._run_round(is_final=True, is_frozen=True)
+        linked_requests.check_none_started(self._with_rings, drained_ns)
 
     def pause(self) -> None:
         """Tells the target of a move that the users may stop."""
@@ -85,7 +101,7 @@ class SyncSender:
         for name, index in self._indexes.items():
             index.commit(self._digests[name])
 
-    def _run_round(self, *, is_final: bool) -> None:
+    def _run_round(self, *, is_final: bool, is_frozen: bool = False) -> None:
         for name, sender in self._senders.items():
             self._output.send(Round(name))
-            self._digests[name] = sender.run_pass(is_final=is_final)
+            self._digests[name] = sender.run_pass(is_final=is_final, is_frozen=is_frozen)

@@ -7,7 +7,12 @@ from types import SimpleNamespace
 import pytest
 
 from common.system.descriptors import closing_fd
-from worker.kernel.fs.direct_files import _registered_names, find_direct_files
+from worker.kernel.fs.writers import _registered_names, find_writers
+
+
+def writers_of(path):
+    with closing_fd(os.open(path, os.O_RDONLY)) as directory:
+        return find_writers(directory)
 
 
 def open_file(name, flags, directory=None):
@@ -25,11 +30,11 @@ def test_readers_buffered_writers_and_other_file_systems_are_left_out(tmp_path):
         open_file(tmp_path / "read", os.O_RDONLY | os.O_DIRECT) as read,
         open_file(tmp_path / "buffered", os.O_RDWR) as buffered,
     ):
-        found, status = find_direct_files(), os.fstat(direct)
+        found, status = writers_of(tmp_path), os.fstat(direct)
         elsewhere = SimpleNamespace(st_ino=status.st_ino, st_dev=status.st_dev + 1)
         files = [status, os.fstat(read), os.fstat(buffered), elsewhere]
-        assert [found.includes(b"name", file) for file in files] == [True, False, False, False]
-    assert found.includes(b"name", status)  # an asynchronous write outlives the descriptor
+        assert [found.is_direct(b"name", file) for file in files] == [True, False, False, False]
+    assert found.is_direct(b"name", status)  # an asynchronous write outlives the descriptor
 
 
 def test_a_file_whose_path_is_too_long_for_proc_is_found(tmp_path):
@@ -39,7 +44,7 @@ def test_a_file_whose_path_is_too_long_for_proc_is_found(tmp_path):
             os.mkdir("d" * 255, dir_fd=parent)
             directory = os.open("d" * 255, os.O_RDONLY, dir_fd=parent)
     with closing_fd(directory), open_file("table", os.O_WRONLY | os.O_DIRECT, directory) as file:
-        assert find_direct_files().includes(b"table", os.fstat(file))
+        assert writers_of(tmp_path).is_direct(b"table", os.fstat(file))
 
 
 def test_kernels_list_registered_files_by_name_or_by_escaped_path():
