@@ -15,6 +15,7 @@ from integration.real_hosts import (
     debian13,
     firewalls,
     lifecycle,
+    observing,
     routes,
     standby,
 )
@@ -27,7 +28,7 @@ CASES: dict[str, Case] = {
         lifecycle.install, lifecycle.reboot, lifecycle.power_cut, firewalls.ufw, firewalls.dockerd,
         firewalls.firewalld, firewalls.ufw_swarm, firewalls.firewalld_swarm, containers.own_cgroups,
         containers.traefik, containers.apparmor, routes.routes, routes.scaling, standby.standby,
-        lifecycle.uninstall, lifecycle.quickstart,
+        observing.observing, lifecycle.uninstall, lifecycle.quickstart,
         cluster.cluster_create, cluster.cluster_upgrade, debian13.debian13_install,
         debian13.debian13_upgrade, arm64.arm64,
     )

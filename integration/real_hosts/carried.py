@@ -1,9 +1,11 @@
 """What machines take from this host, as a disk of their own: this source, its libraries, images, Traefik."""
 
 import hashlib
+import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tarfile
 import tempfile
 from pathlib import Path
@@ -21,6 +23,11 @@ DISK_SIZE = "1G"
 """Always the same: machines that go on from memory know their disks' sizes."""
 MAKE_SECONDS_MAX = 900.0
 REDIS = ("redis-server", "busybox-static")
+TEST_MODULES = (
+    "_cffi_backend.*", "_pytest", "cryptography", "iniconfig", "msgpack", "packaging", "pluggy", "py.py", "pygments",
+    "pytest", "typing_extensions.py", "xxhash",
+)  # fmt: skip
+"""What ``observing.py`` needs besides this source."""
 UNNEEDED = (
     "/usr/share/*",
     "/usr/lib/*/perl*",
@@ -63,6 +70,7 @@ def pack(directory: Path) -> Path:
                 archive.add(REPOSITORY / path, path)
         with tarfile.open(disk_root / "installed.tar", "w") as archive:
             archive.add(_installed(directory), ".")
+        pack_test_tools(disk_root / "test-tools.tar")
         for archive_file in (_hello(directory), _redis(directory), _previous(directory)):
             shutil.copy(archive_file, disk_root)
         shutil.copytree(_wheels(directory), disk_root / "wheels")
@@ -72,6 +80,19 @@ def pack(directory: Path) -> Path:
         run("truncate", "-s", DISK_SIZE, disk)
         run("mkfs.ext4", "-q", "-m", "0", "-d", place, disk)
     return disk
+
+
+def pack_test_tools(path: Path) -> None:
+    """pytest for /root/test-tools, and this host's programs that create file systems, with their libraries."""
+    modules = Path(sysconfig.get_path("platlib"))
+    with tarfile.open(path, "w", dereference=True) as archive:
+        for pattern in TEST_MODULES:
+            [module] = modules.glob(pattern)
+            archive.add(module, f"root/test-tools/{module.name}")
+        for program in filter(None, map(shutil.which, ("mkfs.xfs", "mkfs.btrfs"))):
+            archive.add(program, f"usr/sbin/{Path(program).name}")
+            for library in map(Path, re.findall(r"=> (/\S+)", run("ldd", program).stdout)):
+                archive.add(library.parent.resolve() / library.name)
 
 
 def _wheels(directory: Path) -> Path:
