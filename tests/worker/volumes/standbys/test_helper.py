@@ -182,7 +182,7 @@ def overwrite(path, data):
 
 @pytest.fixture
 def pair(tmp_path, monkeypatch):
-    monkeypatch.setattr(receiving, "sync_filesystem", lambda _: None)
+    monkeypatch.setattr(receiving, "sync_tree", lambda *_: None)
     monkeypatch.setattr(sender, "now", lambda: 0)
     return Pair(tmp_path)
 

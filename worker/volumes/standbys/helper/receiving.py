@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import SystemFailureError
-from worker.kernel.fs.paths import sync_filesystem
 from worker.volumes.standby_directory import Generation
 from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.index_exchange import offer_index
@@ -18,6 +17,7 @@ from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker, check_counts
 from worker.volumes.transfer.inodes import DIGEST_BYTES
 from worker.volumes.transfer.space import SpaceGuard
+from worker.volumes.transfer.tree_sync import sync_tree
 from worker.volumes.transfer.writer import TreeWriter
 
 ROUNDS_MAX: Final = 16
@@ -58,7 +58,7 @@ class SyncReceiver:
         elif self._directory.was_complete():
             # Not in place: if the source is lost meanwhile, what is intact must still be of one instant.
             self._scan(draft)
-            sync_filesystem(str(self._directory.path))
+            sync_tree(self._directory.path, self._heartbeat)
             self._update(draft)
         else:
             self._build(draft)
@@ -88,9 +88,10 @@ class SyncReceiver:
                     writer.apply(change)
         generation = self._completed(draft)
         self._source.send(wire.Confirm())
+        # First: an inode that was evicted has lost its write error, but is then verified on the disk.
+        sync_tree(self._directory.path)
         if mismatch := self._trees.mismatch(generation):
             raise SystemFailureError(f"verification failed: {mismatch}")
-        sync_filesystem(str(self._directory.path))
         self._trees.record(generation)
 
     def _heartbeat(self) -> None:
