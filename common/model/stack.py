@@ -35,7 +35,7 @@ class SavedSettings:
     is_updated: bool = False
     """Its spec has changed since its creation."""
     release_id: str = ""
-    """The release that has removed it, if any."""
+    """The release that has removed it, or the rollback that has taken its routes, if any."""
     is_of_routes: bool = False
     """The service has stayed, and has only lost routes."""
 

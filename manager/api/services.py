@@ -59,6 +59,7 @@ from manager.api.rollouts import (
     acted,
     changes_of,
     check_features,
+    lost_routes,
     revision_field,
     split_action,
 )
@@ -286,10 +287,7 @@ class Services:
             now = self._clock.now()
             changes = changes_of(state, service, after, now)
             writes = releases.recorded(state, release_id, changes, now) if release_id else changes
-            return [
-                *writes,
-                *removals.stored(state, service, removals.of_update(state, service, after)),
-            ]
+            return [*writes, *lost_routes(state, service, after)]
 
         await update_in_sequence(store, decide)
         warnings = [*answer["Warnings"], *await _warnings(store, before.id)]
@@ -306,14 +304,17 @@ class Services:
             state, delete = store.state, Delete(table="service", id=service.id)
             records = removals.of_removal(state, [state.find_service(service.id)], release_id)
             writes = releases.recorded(state, release_id, [delete], now) if release_id else [delete]
-            return [*writes, *removals.stored(state, service, records)]
+            return [
+                *writes,
+                *removals.stored(state, service.spec.labels.get(STACK_LABEL, ""), records),
+            ]
 
         # Removals that update the record of their stack would make each other stale.
         is_recorded = removals.recording_stack(store.state, [service]) is not None
         async with self._removal_lock if is_recorded else nullcontext():
             await update_in_sequence(store, decide)
         return removal_response(
-            store.state, service, removals.unrecorded_warnings(store.state, service)
+            store.state, service, removals.removal_warnings(store.state, service)
         )
 
 

@@ -6,7 +6,7 @@ The response also has their warnings, the settings that they keep, and the updat
 
 import asyncio
 from collections import ChainMap
-from collections.abc import AsyncIterator, Collection, Iterator, Mapping
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import cache, partial
@@ -25,14 +25,16 @@ from common.errors import (
     SwarmdError,
     TooLargeError,
 )
+from common.features import PROTECTION, is_enabled
 from common.labels.table import UPDATE_ACTION
+from common.labels.validation import settings_in
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
 from common.model.network import Network
 from common.model.secret import Secret
 from common.model.service import PinnedImage, Service, ServiceSpec
-from common.model.stack import STACK_LABEL, check_stack_name
+from common.model.stack import STACK_LABEL, SavedSettings, check_stack_name
 from common.model.task import Task, with_registry_auth
 from common.services.jobs import slot_count
 from common.services.revisions import current_revision
@@ -158,8 +160,14 @@ class _DryRun:
     ) -> None:
         self._state, self._actual = _PlannedState(actual), actual
         self._engine, self._stack, self._caller = engine, stack, caller
-        self._records = list(removals.records_of(actual, stack))
+        self._records = removals.records_of(actual, stack)
         """With those that the earlier writes would add."""
+
+    def _record(self, new: Sequence[SavedSettings]) -> None:
+        """The stack may have no record yet: the deploy would create it."""
+        is_needed = self._records or any(settings_in(one.labels) for one in new)
+        if new and is_needed and is_enabled(self._actual.cluster(), PROTECTION):
+            self._records = removals.bounded([*self._records, *new])
 
     def _admit(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """The admission of the write. Registries are not asked: this request has no credentials for them."""
@@ -193,7 +201,9 @@ class _DryRun:
         if (service := self._actual.service_named(name)) is not None:
             self._admit(service, None)
             if service.spec.labels.get(STACK_LABEL) == self._stack:
-                self._records += removals.of_removal(self._actual, [service], _RELEASE_ID)
+                self._record(
+                    [replace(removals.saved(self._actual, service), release_id=_RELEASE_ID)]
+                )
         self._state.removed.add(name)
         return Effect(before=service)
 
@@ -241,7 +251,7 @@ class _DryRun:
         self._admit(before, after)
         check_features(state, spec)
         warnings += checked(state, before, after, merge)
-        self._records += removals.of_update(self._actual, before, after) if before else ()
+        self._record(removals.of_lost_routes(self._actual, before, after) if before else ())
         labels, spec = None if merge.spec.labels == spec.labels else merge.spec.labels, after.spec
         container = spec.task_template.container_spec
         if container is not None and slot_count(spec.mode) != 0:

@@ -1,16 +1,19 @@
 """Predicts the warnings of a deploy's writes, and the updates that they resume."""
 
 from collections import ChainMap
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from typing_extensions import override
 
-from common.model.service import Service
+from common.model.service import Service, ServiceSpec
+from common.model.stack import STACK_LABEL
 from common.routes.labels import plain_routes
 from common.services.revisions import current_revision
 from manager.api.service_updates import written_warnings
 from manager.services.setting_warnings import handover_warnings
+from manager.services.stacks.history import services_of
+from manager.services.stacks.removals import writer_warnings
 from manager.status.progress.services import volume_warnings
 from manager.store.filtered import FilteredState
 from manager.store.state import State
@@ -40,7 +43,8 @@ class Forecast:
     """Runs the code that warns after a write, on the services as the deploy would leave them."""
 
     def __init__(self, state: State, effects: Collection[Effect]) -> None:
-        self._state = _DeployedState(state, effects)
+        self._stored, self._state = state, _DeployedState(state, effects)
+        self._effects = effects
         self._takers = {
             route.name: one.after
             for one in effects
@@ -57,12 +61,27 @@ class Forecast:
         return list(dict.fromkeys(found))
 
     def handover_warnings(self, effect: Effect) -> list[str]:
-        """About the routes that another service takes over. No single write knows of that."""
-        if effect.before is None:
-            return []
-        old = effect.before.spec
+        """About the routes, paths and data that pass to another service. No single write knows of that."""
+        found = self._of_routes(effect.before) if effect.before else []
+        if effect.before and not effect.after:
+            found += writer_warnings(effect.before.spec, self._staying(effect.before.spec))
+        if effect.after and any(one.path for one in plain_routes(effect.after.spec.labels)):
+            from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
+
+            found += successors.path_warnings(self._stored, effect.after.spec)
+        return found
+
+    def _staying(self, removed: ServiceSpec) -> Iterator[ServiceSpec]:
+        """The services of its stack after the deploy."""
+        replaced = {one.before.id for one in self._effects if one.before}
+        stored = services_of(self._stored, removed.labels.get(STACK_LABEL, ""))
+        yield from (one.spec for one in stored if one.id not in replaced)
+        yield from (one.after.spec for one in self._effects if one.after)
+
+    def _of_routes(self, before: Service) -> list[str]:
+        old = before.spec
         found = (self._takers.get(route.name) for route in plain_routes(old.labels))
-        takers = {one.id: one.spec for one in found if one and one.id != effect.before.id}
+        takers = {one.id: one.spec for one in found if one and one.id != before.id}
         return [text for spec in takers.values() for text in handover_warnings(old, spec)]
 
 

@@ -134,7 +134,7 @@ class _Merge:
         added, gone = _without(new, old), _without(old, new)
         closing = self._closing_by_route()
         for route in added:
-            if parent := _serving(old, route.host, route.path):
+            if parent := serving(old, route.host, route.path):
                 self._inherit(closing.get(parent.name, ()), route)
         extra = self._replace_gone(gone, new, added, closing)
         if extra:
@@ -180,7 +180,7 @@ class _Merge:
 
     def _is_exposed(self, route: Route, new: Sequence[Route]) -> bool:
         """Whether a kept setting of all routes closes one that is gone, but not the one that gets its requests."""
-        parent = _serving(new, route.host, route.path)
+        parent = serving(new, route.host, route.path)
         return parent is not None and any(
             self._is_kept(option)
             and self._closes(option, "")
@@ -272,7 +272,7 @@ def _without(routes: Sequence[Route], others: Sequence[Route]) -> list[Route]:
     return [one for one in routes if one.name not in names]
 
 
-def _serving(routes: Iterable[Route], host: str, path: str) -> Route | None:
+def serving(routes: Iterable[Route], host: str, path: str) -> Route | None:
     """The route that gets the requests for a path."""
     found = (one for one in routes if one.host == host and f"{path}/".startswith(f"{one.path}/"))
     return max(found, key=lambda one: len(one.path), default=None)
@@ -288,7 +288,7 @@ def _renamed(route: Route, added: Sequence[Route], gone: Sequence[Route]) -> lis
 def _parents(route: Route, new: Sequence[Route], added: Sequence[Route]) -> Iterator[Route]:
     """The routes with a shorter path that would get the requests of one that is gone, also under a new host name."""
     for host in dict.fromkeys(one.host for one in (route, *added)):
-        if (parent := _serving(new, host, route.path)) and parent.path != route.path:
+        if (parent := serving(new, host, route.path)) and parent.path != route.path:
             yield parent
 
 

@@ -89,7 +89,7 @@ def stop_stack(client: Client, name: str, screen: Screen, only: Collection[str] 
             client.post(f"{path}/update", spec, version=version, registryAuthFrom="spec")
         else:
             screen.say(f"Removing service {_name(service)}")
-            client.delete(path)
+            show_warnings(client.delete(path))
     if services:
         _wait_for_tasks(client, name, [one["ID"] for one in services] if only else ())
 

@@ -6,14 +6,13 @@ from typing import Final
 
 from common.encoding.codec import encode
 from common.model.service import Outcome, Replicated, Service, ServiceSpec
-from common.model.stack import STACK_LABEL, Member, Release
+from common.model.stack import STACK_LABEL, Member, Release, SavedSettings
 from common.model.task import with_registry_auth
 from common.routes.labels import plain_routes
 from common.services.revisions import current_revision, is_paused, revision_numbered, spec_of
 from common.services.scaling import autoscale_of, shown_spec
 from common.services.written_data import may_share, written_data
 from manager.orchestrator import runs, transitions
-from manager.orchestrator.label_rollback import restored
 from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
@@ -54,7 +53,7 @@ def _with_settings(
 ) -> tuple[Merged, tuple[str, ...] | None]:
     """The saved spec of a member with the present settings, and its ``file_settings``."""
     if service := state.service_holding_name(member.name):
-        return restored(spec, service.spec), file_settings_of(state, service)
+        return successors.returned(state, spec, service), file_settings_of(state, service)
     return successors.recreated(state, target, spec) or (Merged(spec), member.file_settings)
 
 
@@ -115,7 +114,7 @@ def advance(state: State, history: History, now: float, new_id: NewId) -> Decisi
         leaving = surplus[:SERVICES_PER_ENTRY_MAX]
         deletes = (Delete(table="service", id=one.id) for one in leaving)
         records = removals.stored(
-            state, leaving[0], removals.of_removal(state, leaving, release.id)
+            state, release.stack, removals.of_removal(state, leaving, release.id)
         )
         return Decision(changes=(*deletes, *records, Update(object=release)))
     return Decision(changes=(Update(object=_submitted(state, release, wanted)),))
@@ -156,6 +155,7 @@ def _restore_some(
     new_id: NewId,
 ) -> tuple[Change, ...]:
     changes: list[Change] = []
+    records: list[SavedSettings] = []
     members, size = list(release.members), 0
     for member in todo[:SERVICES_PER_ENTRY_MAX]:
         spec, before = saved_spec(state, member), state.service_holding_name(member.name)
@@ -171,10 +171,12 @@ def _restore_some(
             after = _attributed(None, replace(after, file_settings=in_files), member, release)
             changes += [Delete(table="service", id=before.id)] if before else []
             changes.append(Create(object=after))
+        records += removals.of_update(state, before, after, release.id) if before else ()
         members.append(member_of(after, current_revision(after), now))
         size += len(encode(after))
         if size >= ENTRY_BYTES:
             break
+    changes += removals.stored(state, release.stack, records)
     return (*changes, Update(object=replace(release, members=tuple(members))))
 
 

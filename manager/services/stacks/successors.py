@@ -3,19 +3,26 @@
 That happens when a deploy renames or recreates a service or moves a route, and when a rollback recreates a service.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import takewhile
 from typing import Final
 
 from common.features import PROTECTION, is_enabled
-from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
+from common.labels.table import (
+    DISCONNECT_STOP_AFTER,
+    ROUTE,
+    VOLUME_FAILOVER_MAX_LOSS,
+    VOLUME_STANDBY,
+)
 from common.labels.validation import settings_in
 from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Release, SavedSettings
 from common.routes.labels import is_closing, option_of, plain_routes
 from common.services.written_data import may_share, written_data
 from common.text.wording import abridged
-from manager.orchestrator.label_settings import CLOSING, WARNINGS_MAX, Merged, merged
+from manager.orchestrator.label_rollback import restored
+from manager.orchestrator.label_settings import CLOSING, WARNINGS_MAX, Merged, merged, serving
 from manager.services.setting_warnings import handover_warnings
 from manager.services.stacks.history import file_settings_of, history_of, is_good, services_of
 from manager.services.stacks.removals import records_of, saved
@@ -45,8 +52,11 @@ def deployed(
         service: None if the deploy creates it.
         release_id: The deploy.
     """
+    gained = _routes(spec.labels) - _routes(service.spec.labels if service else {})
+    owners = _last_owners(records, gained)
     if service is None:
         of_data, of_routes = _predecessors(state, records, spec, release_id)
+        of_routes, owners = _up_to_date(of_routes, owners)
         labels, in_files = _combined(of_data, of_routes)
         givers = {key: (of_data if key in _OF_DATA else of_routes).name for key in labels}
         by_commands = labels.keys() - in_files
@@ -56,11 +66,10 @@ def deployed(
     else:
         labels, in_files, givers = dict(service.spec.labels), file_settings_of(state, service), {}
     asked = set(map(option_of, settings_in(spec.labels)))
-    for route in sorted(_routes(spec.labels) - _routes(labels)):
-        owner = _last_owner(records, route)
-        for option, text in _closed_by_commands(owner, route):
-            if asked.isdisjoint({(option, ""), (option, route)}) and labels.get(option) != text:
-                labels[f"{option}.{route}"], givers[f"{option}.{route}"] = text, owner.name
+    kept = {key: text for key, text in labels.items() if key not in in_files}
+    for label, text, giver in _of_routes(owners, kept):
+        if asked.isdisjoint({option_of(label), (option_of(label)[0], "")}):
+            labels[label], givers[label] = text, giver
     merge = merged(spec, replace(spec, labels=labels), in_files)
     return merge._replace(warnings=(*_notes(spec.name, merge, givers), *merge.warnings))
 
@@ -68,9 +77,35 @@ def deployed(
 def unknown_source_warnings(state: State, spec: ServiceSpec) -> list[str]:
     """For a service that another client creates in a stack: it gets no settings but its own."""
     records = records_of(state, spec.labels.get(STACK_LABEL, ""))
-    owners = (_last_owner(records, route) for route in sorted(_routes(spec.labels)))
+    owners = _last_owners(records, _routes(spec.labels)).values()
     specs = {one.name: replace(spec, name=one.name, labels=one.labels) for one in owners}
     return [text for old in specs.values() for text in handover_warnings(old, spec)]
+
+
+def path_warnings(state: State, spec: ServiceSpec) -> Iterator[str]:
+    """For the new routes of a spec that take a path from a route that commands have closed in another service."""
+    routes = [one for one in plain_routes(spec.labels) if one.path]
+    services = {
+        route: one
+        for host in sorted({one.host for one in routes})
+        for one in _with_host(state, spec, host)
+        for route in plain_routes(one.spec.labels)
+    }
+    served = {one.name for one in services}
+    for route in (one for one in routes if one.name not in served):
+        parent = serving(services, route.host, route.path)
+        if parent and services[parent].spec.name != spec.name:
+            owner = saved(state, services[parent])
+            labels = dict(_closed_by_commands(owner, parent.name))
+            labels[ROUTE.name] = f"{route.name}:{route.port}"
+            yield from handover_warnings(replace(spec, name=owner.name, labels=labels), spec)
+
+
+def _with_host(state: State, spec: ServiceSpec, host: str) -> Iterator[Service]:
+    stack = spec.labels.get(STACK_LABEL)
+    return (
+        one for one in state.services_with_host(host) if one.spec.labels.get(STACK_LABEL) == stack
+    )
 
 
 def _predecessors(
@@ -80,8 +115,11 @@ def _predecessors(
     removed = [one for one in reversed(records) if not one.is_of_routes]
     data, routes = written_data(spec.task_template.container_spec), _routes(spec.labels)
     writers = [one for one in removed if may_share(data, set(one.data))]
+    # A deploy completes those that have failed or were interrupted since the last good release.
+    history = reversed(history_of(state, spec.labels.get(STACK_LABEL, "")))
+    deploys = {release_id, *(one.id for one in takewhile(lambda one: not is_good(one), history))}
     # Services that share a volume may be renamed together. The one with settings decides, which protects more.
-    renamed = [one for one in writers if one.release_id == release_id]
+    renamed = [one for one in writers if one.release_id in deploys]
     renamed.sort(key=lambda one: one.labels.keys().isdisjoint(_OF_DATA))
     if writers and _has_writer(state, spec, release_id):
         writers = []  # the new service joins one that has taken over already
@@ -103,8 +141,42 @@ def _has_writer(state: State, spec: ServiceSpec, release_id: str) -> bool:
     )
 
 
-def _last_owner(records: Sequence[SavedSettings], route: str) -> SavedSettings:
-    return next((one for one in reversed(records) if route in _routes(one.labels)), _NOTHING)
+def _last_owners(
+    records: Sequence[SavedSettings], routes: Collection[str]
+) -> dict[str, SavedSettings]:
+    """The latest record of each of these routes that has one."""
+    return {
+        route.name: one
+        for one in (records if routes else ())
+        for route in plain_routes(one.labels)
+        if route.name in routes
+    }
+
+
+def _up_to_date(
+    source: SavedSettings, owners: Mapping[str, SavedSettings]
+) -> tuple[SavedSettings, dict[str, SavedSettings]]:
+    """A record without its settings for the routes that other services have had since, and the owners of those."""
+    later = {route: one for route, one in owners.items() if one is not source}
+    outdated = later.keys() & _routes(source.labels)
+    if outdated and len(later) == len(owners):
+        outdated.add("")  # the settings for all routes
+    labels = {
+        key: text
+        for key, text in source.labels.items()
+        if option_of(key)[0] not in CLOSING or option_of(key)[1] not in outdated
+    }
+    return replace(source, labels=labels), later
+
+
+def _of_routes(
+    owners: Mapping[str, SavedSettings], kept: Mapping[str, str]
+) -> Iterator[tuple[str, str, str]]:
+    """Label, value and source of each setting that keeps a route as closed as its last owner had it."""
+    for route, owner in owners.items():
+        for option, text in _closed_by_commands(owner, route):
+            if kept.get(option) != text:
+                yield f"{option}.{route}", text, owner.name
 
 
 def _closed_by_commands(owner: SavedSettings, route: str) -> Iterator[tuple[str, str]]:
@@ -135,6 +207,35 @@ def _routes(labels: Mapping[str, str]) -> set[str]:
 # ----------------------------------------------------------------------------------------- rollbacks
 
 
+def returned(state: State, spec: ServiceSpec, service: Service) -> Merged:
+    """As ``restored``, with the latest settings of the routes that the service gets back."""
+    gained = _routes(spec.labels) - _routes(service.spec.labels)
+    labels = _with_owners(service.spec.labels, _rollback_owners(state, spec, gained))
+    return restored(spec, replace(service.spec, labels=labels))
+
+
+def _rollback_owners(
+    state: State, spec: ServiceSpec, routes: Collection[str]
+) -> dict[str, SavedSettings]:
+    """As ``_last_owners``, with the present owners. A rollback also keeps what their files have set."""
+    if not routes:
+        return {}
+    stack = spec.labels.get(STACK_LABEL, "")
+    rollbacks = {one.id for one in history_of(state, stack) if one.is_rollback}
+    records = [
+        replace(one, file_settings=()) if one.release_id in rollbacks else one
+        for one in records_of(state, stack)
+    ]
+    hosts = sorted({one.host for one in plain_routes(spec.labels) if one.name in routes})
+    present = (one.spec for host in hosts for one in _with_host(state, spec, host))
+    records += [SavedSettings(name=one.name, labels=one.labels) for one in present]
+    return _last_owners(records, routes)
+
+
+def _with_owners(labels: Mapping[str, str], owners: Mapping[str, SavedSettings]) -> dict[str, str]:
+    return {**labels, **{label: text for label, text, _ in _of_routes(owners, labels)}}
+
+
 def recreated(
     state: State, target: Release, spec: ServiceSpec
 ) -> tuple[Merged, tuple[str, ...]] | None:
@@ -145,12 +246,18 @@ def recreated(
     if not is_enabled(state.cluster(), PROTECTION):
         return None
     others = {one.name for one in target.members} - {spec.name}
-    present = (one for one in services_of(state, target.stack) if one.spec.name not in others)
-    records = [one for one in records_of(state, target.stack) if one.name not in others]
-    records += [saved(state, one) for one in sorted(present, key=lambda one: one.created_at)]
     data = written_data(spec.task_template.container_spec)
     routes = _routes(spec.labels)
     peers = _peers(state, target.stack, spec.name)
+
+    def is_related(other: ServiceSpec) -> bool:
+        its_data = written_data(other.task_template.container_spec)
+        return may_share(data, its_data) or not routes.isdisjoint(_routes(other.labels))
+
+    services = services_of(state, target.stack)
+    present = (one for one in services if one.spec.name not in others and is_related(one.spec))
+    records = [one for one in records_of(state, target.stack) if one.name not in others]
+    records += [saved(state, one) for one in sorted(present, key=lambda one: one.created_at)]
 
     def has_data(one: SavedSettings) -> bool:
         return one.name not in peers and may_share(data, set(one.data))
@@ -163,7 +270,12 @@ def recreated(
     if of_data is None and of_routes is None:
         return None
     own = SavedSettings(name=spec.name, labels=spec.labels)
-    labels, in_files = _combined(of_data or own, of_routes or own)
+    source = of_routes or own
+    labels, in_files = _combined(of_data or own, source)
+    owners = _rollback_owners(state, spec, routes)
+    labels = _with_owners(
+        labels, {key: one for key, one in owners.items() if one.name != source.name}
+    )
     return merged(spec, replace(spec, labels=labels), None), in_files
 
 

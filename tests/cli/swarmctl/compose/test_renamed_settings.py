@@ -4,6 +4,8 @@ import pytest
 
 from common.labels.validation import settings_in
 from common.model.stack import STACK_LABEL
+from manager.api.stacks import RELEASE_HEADER
+from manager.services.stacks import removals
 from tests.cli.swarmctl.compose.test_recreated_settings import (
     ALL,
     MAINTENANCE,
@@ -12,10 +14,12 @@ from tests.cli.swarmctl.compose.test_recreated_settings import (
     command,
     deploy,
     remove,
+    roll_back_to_first,
 )
 from tests.cli.swarmctl.compose.test_settings import (
     ALLOW,
     FAILOVER,
+    LOSS,
     OFFICE,
     PAGE,
     ROUTE,
@@ -36,6 +40,17 @@ def for_route(labels):
     return {f"{name}.shop.test": text for name, text in labels.items()}
 
 
+async def interrupted_after_prune(stack):
+    _, release = await stack.swarm.call("POST", "/swarmd/stacks/shop/deploy")
+    await stack.swarm.call("DELETE", "/services/shop_web", headers={RELEASE_HEADER: release["ID"]})
+    await stack.swarm.call("POST", f"/swarmd/releases/{release['ID']}/fail")
+
+
+async def forget_releases(stack):
+    await stack.swarm.call("DELETE", "/swarmd/stacks/shop")
+
+
+REOPENED = OFFICE | {PAGE: None}
 SET = [deploy("web"), command("web", ALL)]
 CASES = {  # what happens, the last deploy, and the settings of its service
     "renamed": ([*SET, command("web", MAINTENANCE)], {"name": "www"}, ALL | MAINTENANCE),
@@ -96,6 +111,17 @@ CASES = {  # what happens, the last deploy, and the settings of its service
         {"name": "web", "others": {"www": WRITER}},
         FAILOVER,
     ),
+    "a route that a successor has closed moves on": (
+        [deploy("web"), command("web", MAINTENANCE), deploy("www"), command("www", REOPENED)],
+        {"name": "w3", "volumes": [], "others": {"www": WRITER}},
+        for_route(OFFICE),
+    ),
+    "renamed beside another writer by an interrupted deploy": (
+        [deploy("web", others={"cron": WRITER}), command("web", ALL), interrupted_after_prune],
+        {"name": "www", "others": {"cron": WRITER}},
+        ALL,
+    ),
+    "renamed in a stack without releases": ([*SET, forget_releases], {"name": "www"}, ALL),
     "the file decides about a route that moves": (
         SET,
         {"name": "www", "labels": HOME, "others": web_with({})},
@@ -149,3 +175,59 @@ async def test_stack_rm_warns_of_a_route_that_only_a_command_had_closed(shop, in
     await shop.swarm.call("DELETE", "/swarmd/stacks/shop")
     _, response = await remove("web")(shop)
     assert (f"shop_web is removed with its setting {ALLOW}" in str(response)) == (not in_file)
+
+
+async def test_stack_rm_warns_of_a_failover_that_only_a_command_had_set(shop):  # noqa: F811
+    await shop.deploy()
+    await shop.update(FAILOVER)
+    await forget_releases(shop)
+    assert LOSS in str((await remove("web")(shop))[1])
+
+
+@pytest.mark.parametrize("prunes", [False, True], ids=["service rm", "prune"])
+async def test_a_rename_in_two_steps_warns_of_the_failover_that_ends(shop, prunes):  # noqa: F811
+    await shop.deploy(others={"www": WRITER})
+    await shop.update(FAILOVER)
+    expected = "service shop_www also writes to volume shop_data, but lacks these settings of service shop_web"
+    if prunes:
+        assert expected in (await shop.plan(name="www"))[1]
+        assert expected in (await shop.deploy(name="www")).err
+    else:
+        assert expected in str((await remove("web")(shop))[1])
+
+
+async def test_a_deploy_warns_of_a_path_that_leaves_a_closed_route(shop):  # noqa: F811
+    await shop.deploy()
+    await shop.update(OFFICE)
+    api = {"api": {"image": "a:1", "deploy": {"labels": {"swarmd.route": "shop.test/api:80"}}}}
+    expected = f"shop_api takes over shop.test/api from service shop_web, without its {ALLOW}"
+    assert expected in (await shop.deploy(others=api)).err
+    assert "takes over" not in (await shop.plan(others=api))[1]
+
+
+async def test_a_plan_forgets_as_many_removals_as_the_deploy(shop, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(removals, "RECORDS_MAX", 1)
+    await shop.deploy(name="last", **UNRELATED, others=web_with({}))
+    await shop.update(FAILOVER)
+    _, planned = await shop.plan(name="www")
+    assert "gets the settings" not in planned
+    assert LOSS in planned
+    assert sorted(planned.splitlines()) == sorted((await shop.deploy(name="www")).err.splitlines())
+
+
+@pytest.mark.parametrize("labels", [ROUTE, OTHER_ROUTE], ids=["moved", "dropped"])
+async def test_a_route_that_a_stack_rollback_returns_stays_closed(shop, labels):  # noqa: F811
+    await shop.deploy()
+    await shop.update(OFFICE | MAINTENANCE)
+    await shop.deploy(name="www", labels=labels, volumes=[], others=web_with({}))
+    assert "takes over" not in await roll_back_to_first(shop)
+    assert settings_in(shop.service.spec.labels) == for_route(OFFICE | MAINTENANCE)
+
+
+async def test_a_route_that_a_stack_rollback_took_returns_closed(shop):  # noqa: F811
+    await shop.deploy(labels=OTHER_ROUTE)
+    await shop.deploy(labels=BOTH_ROUTES)
+    await shop.update(for_route(OFFICE), "&changesSettings=1")
+    await roll_back_to_first(shop)
+    await shop.deploy(labels=BOTH_ROUTES)
+    assert settings_in(shop.service.spec.labels) == for_route(OFFICE)
