@@ -100,4 +100,5 @@ class Release(Stored):
     has_recovered: bool = False
     """It failed, but its services had converged when the next release started. That makes it good."""
     warnings: tuple[str, ...] = ()
-    """Of a rollback: the replica counts that it changes, and the schedules that it leaves suspended."""
+    """Of a rollback: the replica counts that it changes, and the schedules that it leaves suspended.
+    Of a deploy: ``KEPT_SETTINGS``."""

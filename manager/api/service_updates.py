@@ -12,7 +12,7 @@ from common.text.wording import and_more
 from manager.api.route_checks import route_warnings
 from manager.api.service_checks import check_service, scale_warnings
 from manager.orchestrator import transitions
-from manager.orchestrator.label_settings import Merged, change_warnings, merged
+from manager.orchestrator.label_settings import Merged, change_warnings, merged, overruled_warnings
 from manager.orchestrator.tasks import satisfies_placement
 from manager.services.setting_warnings import ineffective_warnings
 from manager.services.stacks.history import file_settings_of
@@ -68,12 +68,13 @@ def updated(  # noqa: PLR0913 - those of the transition
     records: Sequence[SavedSettings] = (),
 ) -> tuple[Service, Merged]:
     """The service after a client has sent a spec, and how its settings were merged. See ``checked`` for the rest."""
-    merge, names = Merged(spec), service.file_settings
+    names = service.file_settings
     if source is Source.FILES:
         merge = from_files(state, records, spec, service)
         names = file_settings_in(spec) or (() if file_settings_of(state, service) else names)
-    elif source is Source.UNKNOWN:
-        merge = Merged(spec, warnings=change_warnings(service.spec, spec, "update"))
+    else:
+        changes = change_warnings(service.spec, spec, "update") if source is Source.UNKNOWN else ()
+        merge = Merged(spec, warnings=(*changes, *overruled_warnings(service.spec, spec)))
     tasks = state.tasks_of_service(service.id)
     after = transitions.updated(service, merge.spec, tasks, now, image=image, redeploys=redeploys)
     return replace(after, file_settings=names), merge

@@ -252,7 +252,9 @@ class _DryRun:
         check_features(state, spec)
         warnings += checked(state, before, after, merge)
         self._record(removals.of_lost_routes(self._actual, before, after) if before else ())
-        labels, spec = None if merge.spec.labels == spec.labels else merge.spec.labels, after.spec
+        lacking = settings_in(before.spec.labels).keys() - spec.labels.keys() if before else ()
+        labels = merge.spec.labels if lacking or merge.spec.labels != spec.labels else None
+        spec = after.spec
         container = spec.task_template.container_spec
         if container is not None and slot_count(spec.mode) != 0:
             expand_spec(container, Facts(service_name=spec.name, service_labels=spec.labels))

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from typing_extensions import override
 
+from common.labels.validation import settings_in
 from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL
 from common.routes.labels import plain_routes
@@ -28,7 +29,7 @@ class Effect(NamedTuple):
     warnings: Sequence[str] = ()
     """Those that the write itself gives."""
     labels: Mapping[str, str] | None = None
-    """Of a service, if they are not those that were sent."""
+    """Of a service, if they are not those that were sent, or those lack one of its settings."""
 
     @property
     def resumes(self) -> bool:
@@ -65,11 +66,20 @@ class Forecast:
         found = self._of_routes(effect.before) if effect.before else []
         if effect.before and not effect.after:
             found += writer_warnings(effect.before.spec, self._staying(effect.before.spec))
+        if effect.before and (lost := self._lost_paths(old := effect.before.spec)):
+            from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
+
+            found += successors.opened_path_warnings(old, lost, self._staying(old))
         if effect.after and any(one.path for one in plain_routes(effect.after.spec.labels)):
             from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
 
             found += successors.path_warnings(self._stored, effect.after.spec)
         return found
+
+    def _lost_paths(self, old: ServiceSpec) -> set[str]:
+        """Its routes with a path that no service has after the deploy, if it has any setting."""
+        routes = plain_routes(old.labels) if settings_in(old.labels) else ()
+        return {one.name for one in routes if one.path and one.name not in self._takers}
 
     def _staying(self, removed: ServiceSpec) -> Iterator[ServiceSpec]:
         """The services of its stack after the deploy."""

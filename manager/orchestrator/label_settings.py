@@ -66,6 +66,17 @@ def change_warnings(before: ServiceSpec, after: ServiceSpec, cause: str) -> tupl
     return _about(after, _changes(before, after, cause).values())
 
 
+def overruled_warnings(before: ServiceSpec, after: ServiceSpec) -> tuple[str, ...]:
+    """Names each setting of a single route that is not affected by a change of the one for all routes."""
+    changed = {one for one in CLOSING if before.labels.get(one) != after.labels.get(one)}
+    texts = (
+        f"route {route} keeps its own setting {_shown(name, after.labels)}"
+        for name, (option, route) in ((one, option_of(one)) for one in after.labels if changed)
+        if route and option in changed and before.labels.get(name) == after.labels[name]
+    )
+    return _about(after, texts)
+
+
 def undo_warnings(before: ServiceSpec, after: ServiceSpec) -> tuple[str, ...]:
     """As ``change_warnings``, with the settings that return."""
     added = settings_in(after.labels).keys() - before.labels.keys()

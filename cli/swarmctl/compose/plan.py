@@ -16,6 +16,7 @@ from common.model.task import TaskSpec
 from common.services.task_defaults import canonical
 from common.services.unsupported import unsupported_warnings
 from common.services.written_data import written_data
+from common.text.wording import named
 
 NOUNS: Final = ("network", "secret", "config", "service")
 """In the order in which they are created; they are removed the other way round."""
@@ -59,7 +60,12 @@ class Step:
     force_update: int = 0
     """The ``ForceUpdate`` that starts a stopped service again; 0: it stays as it is."""
     labels: Mapping[str, str] | None = None
-    """Those that the manager will store, if it keeps settings that the files lack."""
+    """Those that the manager will store, if the files lack a setting and the manager decides about it."""
+
+    def lacking_settings(self) -> list[str]:
+        """The present settings that the files lack."""
+        before = settings_in(self.found["Spec"].get("Labels") or {})
+        return sorted(before.keys() - self.spec["Labels"].keys())
 
     def kept_settings(self) -> list[str]:
         """The settings that stay as they are, although the files lack them."""
@@ -107,10 +113,21 @@ class Plan:
 
     def may_keep_settings(self) -> bool:
         """Whether the files lack a setting of a service. Only the manager knows if the deploy removes it."""
-        return any(
-            settings_in(step.found["Spec"].get("Labels") or {}).keys() - step.spec["Labels"].keys()
+        return any(step.lacking_settings() for step in self.of(Action.UPDATE, noun="service"))
+
+    def for_older_manager(self) -> "Plan":
+        """The plan with a warning for each service whose settings a manager of release 0.3.0 would remove."""
+        warnings = (
+            Fault(
+                Place(),
+                f"service {step.name}",
+                f"the deploy removes the {named('setting', names)}, because this manager is older than 0.4.0",
+                "to keep what commands have set, deploy through an upgraded manager, or add it to the files",
+            )
             for step in self.of(Action.UPDATE, noun="service")
+            if (names := step.lacking_settings())
         )
+        return replace(self, warnings=(*self.warnings, *warnings))
 
     def with_resumed(self, names: Collection[str]) -> "Plan":
         """The plan with a step for each of these unchanged services."""

@@ -202,7 +202,10 @@ class Planner:
         found = planned()
         if found.may_keep_settings():
             answer = forecast(self._client, self._project, stack, found, present, is_whole=False)
-            found = planned(labels=answer.labels) if answer and answer.labels else found
+            if answer and answer.labels:
+                found = planned(labels=answer.labels)
+            elif not (answer and answer.errors):
+                found = found.for_older_manager()
         return stack, found
 
     def _wanted(self, present: Present) -> Stack:

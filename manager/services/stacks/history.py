@@ -21,6 +21,11 @@ from common.services.revisions import (
 from manager.orchestrator.spec_changes import Difference, difference, image_of
 from manager.store.state import State
 
+KEPT_SETTINGS: Final = (
+    "until every manager is upgraded, the swarm may forget which settings are in the files: "
+    "the next deploy may keep one that they drop"
+)
+"""Marks a deploy whose specs have more settings than its files. A leader of release 0.3.0 keeps only this of it."""
 RELEASES_MAX: Final = 10
 """Per stack. The releases that a rollback would return to are kept in addition."""
 SPECS_BYTES_MAX: Final = 1024 * 1024
@@ -110,8 +115,8 @@ def saved(
 def file_settings_of(state: State, service: Service) -> tuple[str, ...]:
     """The settings that the files of a service's last deploy had. If that is unknown, none: a deploy then keeps all.
 
-    Release 0.3.0 did not record them. The specs of its latest release tell, if that was a deploy: earlier releases
-    include what commands have changed since.
+    Release 0.3.0 did not record them. The specs of its latest release tell, if that was a deploy that kept no
+    settings: earlier releases include what commands have changed since.
     """
     if service.file_settings is not None:
         return service.file_settings
@@ -122,7 +127,8 @@ def file_settings_of(state: State, service: Service) -> tuple[str, ...]:
             return member.file_settings
         if member is not None and member.spec is not None:
             is_last_deploy = release is history[-1] and not release.is_rollback
-            return tuple(sorted(settings_in(member.spec.labels))) if is_last_deploy else ()
+            is_of_files = is_last_deploy and KEPT_SETTINGS not in release.warnings
+            return tuple(sorted(settings_in(member.spec.labels))) if is_of_files else ()
     return ()
 
 

@@ -6,11 +6,14 @@ from typing import Final
 
 from common.error_codes import ErrorCode
 from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.features import PROTECTION, is_enabled
+from common.labels.validation import settings_in
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release, Stack
 from common.services.revisions import current_revision, revision_numbered
 from manager.orchestrator.convergence import Convergence
 from manager.services.stacks.history import (
+    KEPT_SETTINGS,
     History,
     history_of,
     is_good,
@@ -245,10 +248,18 @@ def recorded(state: State, release_id: str, changes: Sequence[Change], now: floa
             members.pop(name, None)
         else:
             members[name] = member_of(service, current_revision(service), now)
+            if _has_kept_unrecorded(state, service):
+                release = replace(release, warnings=(KEPT_SETTINGS,))
     return [
         *filter(None, (_effect(state, change) for change in changes)),
         Update(object=replace(release, members=tuple(members.values()))),
     ]
+
+
+def _has_kept_unrecorded(state: State, service: Service) -> bool:
+    """Whether it has settings that its files lack, and a manager of release 0.3.0 may drop its ``file_settings``."""
+    kept = settings_in(service.spec.labels).keys() - (service.file_settings or ())
+    return bool(kept) and not is_enabled(state.cluster(), PROTECTION)
 
 
 def _in_release(change: Change) -> Change:

@@ -3,7 +3,8 @@
 That happens when a deploy renames or recreates a service or moves a route, and when a rollback recreates a service.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import takewhile
 from typing import Final
@@ -18,7 +19,7 @@ from common.labels.table import (
 from common.labels.validation import settings_in
 from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Release, SavedSettings
-from common.routes.labels import is_closing, option_of, plain_routes
+from common.routes.labels import Route, is_closing, option_of, plain_routes
 from common.services.written_data import may_share, written_data
 from common.text.wording import abridged
 from manager.orchestrator.label_rollback import restored
@@ -67,7 +68,9 @@ def deployed(
         labels, in_files, givers = dict(service.spec.labels), file_settings_of(state, service), {}
     asked = set(map(option_of, settings_in(spec.labels)))
     kept = {key: text for key, text in labels.items() if key not in in_files}
-    for label, text, giver in _of_routes(owners, kept):
+    for label, text, giver in _for_all(
+        list(_of_routes(owners, kept)), _routes(spec.labels), labels
+    ):
         if asked.isdisjoint({option_of(label), (option_of(label)[0], "")}):
             labels[label], givers[label] = text, giver
     merge = merged(spec, replace(spec, labels=labels), in_files)
@@ -99,6 +102,25 @@ def path_warnings(state: State, spec: ServiceSpec) -> Iterator[str]:
             labels = dict(_closed_by_commands(owner, parent.name))
             labels[ROUTE.name] = f"{route.name}:{route.port}"
             yield from handover_warnings(replace(spec, name=owner.name, labels=labels), spec)
+
+
+def opened_path_warnings(
+    old: ServiceSpec, lost: Collection[str], staying: Iterable[ServiceSpec]
+) -> Iterator[str]:
+    """For the ``lost`` routes of a service, whose requests go to a shorter route of another one that is more open."""
+    specs = {route: one for one in staying for route in plain_routes(one.labels)}
+    for route in (one for one in plain_routes(old.labels) if one.name in lost):
+        parent = serving(specs, route.host, route.path)
+        if parent and specs[parent].name != old.name:
+            yield from handover_warnings(
+                _serving_as(old, route, route), _serving_as(specs[parent], parent, route)
+            )
+
+
+def _serving_as(spec: ServiceSpec, own: Route, path: Route) -> ServiceSpec:
+    """The spec with one route for ``path``, which is as closed as its route ``own``."""
+    labels = dict(_closed_by_commands(SavedSettings(name="", labels=spec.labels), own.name))
+    return replace(spec, labels={**labels, ROUTE.name: f"{path.name}:{path.port}"})
 
 
 def _with_host(state: State, spec: ServiceSpec, host: str) -> Iterator[Service]:
@@ -177,6 +199,17 @@ def _of_routes(
         for option, text in _closed_by_commands(owner, route):
             if kept.get(option) != text:
                 yield f"{option}.{route}", text, owner.name
+
+
+def _for_all(
+    found: Sequence[tuple[str, str, str]], routes: Collection[str], labels: Collection[str]
+) -> Iterator[tuple[str, str, str]]:
+    """Those of ``_of_routes`` that every route gets become one label: that is the one which commands usually name."""
+    counts = Counter((option_of(label)[0], text) for label, text, _ in found)
+    for label, text, giver in found:
+        option = option_of(label)[0]
+        is_for_all = counts[option, text] == len(routes) and option not in labels
+        yield option if is_for_all else label, text, giver
 
 
 def _closed_by_commands(owner: SavedSettings, route: str) -> Iterator[tuple[str, str]]:

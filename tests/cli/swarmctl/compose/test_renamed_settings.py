@@ -96,6 +96,11 @@ CASES = {  # what happens, the last deploy, and the settings of its service
         {"name": "www", "labels": BOTH_ROUTES, "others": web_with({})},
         for_route(OFFICE | MAINTENANCE),
     ),
+    "a route moves to a service that has no other": (
+        SET,
+        {"name": "www", "others": web_with({})},
+        OFFICE,
+    ),
     "a route moves to an existing service": (
         [deploy("www", OTHER_ROUTE, others=web_with(ROUTE)), command("web", OFFICE)],
         {"name": "www", "labels": BOTH_ROUTES, "others": web_with({})},
@@ -107,14 +112,14 @@ CASES = {  # what happens, the last deploy, and the settings of its service
         for_route(OFFICE),
     ),
     "a route that was opened moves back": (
-        [*SET, deploy("www", others=web_with({})), command("www", for_route({ALLOW: None}))],
+        [*SET, deploy("www", others=web_with({})), command("www", {ALLOW: None})],
         {"name": "web", "others": {"www": WRITER}},
         FAILOVER,
     ),
     "a route that a successor has closed moves on": (
         [deploy("web"), command("web", MAINTENANCE), deploy("www"), command("www", REOPENED)],
         {"name": "w3", "volumes": [], "others": {"www": WRITER}},
-        for_route(OFFICE),
+        OFFICE,
     ),
     "renamed beside another writer by an interrupted deploy": (
         [deploy("web", others={"cron": WRITER}), command("web", ALL), interrupted_after_prune],
@@ -231,3 +236,25 @@ async def test_a_route_that_a_stack_rollback_took_returns_closed(shop):  # noqa:
     await roll_back_to_first(shop)
     await shop.deploy(labels=BOTH_ROUTES)
     assert settings_in(shop.service.spec.labels) == for_route(OFFICE)
+
+
+async def test_a_deploy_warns_when_a_closed_path_falls_to_an_open_route(shop):  # noqa: F811
+    admin = {
+        "admin": {"image": "a:1", "deploy": {"labels": {"swarmd.route": "shop.test/admin:80"}}}
+    }
+    await shop.deploy(others=admin)
+    await command("admin", OFFICE)(shop)
+    expected = f"shop_web takes over shop.test/admin from service shop_admin, without its {ALLOW}"
+    assert expected not in (await shop.plan("a:2", others=admin))[1]
+    assert expected not in (await shop.plan(labels=OFFICE))[1]
+    assert expected in (await shop.plan())[1]
+    assert expected in (await shop.deploy()).err
+
+
+@pytest.mark.parametrize("query", ["", "&changesSettings=1"])
+async def test_a_change_for_all_routes_names_a_route_that_has_its_own_setting(shop, query):  # noqa: F811
+    await shop.deploy()
+    await shop.update(for_route(OFFICE))
+    expected = f"route shop.test keeps its own setting {ALLOW}.shop.test=192.0.2.0/24"
+    assert expected in await shop.update(HOME, query)
+    assert expected not in await shop.update(MAINTENANCE, query)

@@ -8,11 +8,13 @@ import pytest
 from aiohttp import web
 
 from cli.swarmctl.client import Client
+from cli.swarmctl.compose import run
+from cli.swarmctl.compose.check import Forecast
 from cli.swarmctl.compose.plan import Plan
 from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
 from cli.swarmctl.compose.text import plan_text
 from common.engine_api.application import engine_application
-from common.features import SUPPORTED
+from common.features import PROTECTION, SUPPORTED
 from common.model.service import Outcome
 from common.services.revisions import current_revision
 from manager.api import services
@@ -194,6 +196,30 @@ async def test_the_files_of_release_0_3_0_are_known_from_its_last_release(shop):
     assert f"Labels.{PAGE}: - true" in (await shop.plan())[0]
     await shop.deploy()
     assert shop.settings == OFFICE
+
+
+async def test_a_leader_of_release_0_3_0_does_not_turn_kept_settings_into_those_of_the_files(shop):
+    features = tuple(one for one in SUPPORTED if one != PROTECTION)
+    await shop.store(replace(shop.state.cluster(), features=features))
+    await shop.deploy()
+    await shop.update(OFFICE | FAILOVER)
+    for image in ("a:2", "a:3", "a:3"):
+        await shop.deploy(image)
+        assert shop.settings == OFFICE | FAILOVER
+        for release in history.history_of(shop.state, "shop"):
+            members = tuple(replace(one, file_settings=None) for one in release.members)
+            await shop.store(replace(release, members=members))
+        await shop.store(replace(shop.service, file_settings=None))
+
+
+async def test_a_deploy_through_a_manager_of_release_0_3_0_warns_of_what_it_removes(
+    shop, monkeypatch
+):
+    await shop.deploy(labels=OFFICE)
+    expected = f"removes the setting {ALLOW}, because this manager is older than 0.4.0"
+    assert expected not in (await shop.plan())[1]
+    monkeypatch.setattr(run, "forecast", lambda *_, **__: Forecast())
+    assert expected in (await shop.plan())[1]
 
 
 async def test_a_password_without_its_secret_closes_the_route_and_blocks_no_update(shop):
