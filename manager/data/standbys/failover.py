@@ -72,7 +72,7 @@ def _unclaimed_successors(state: State, node_id: str) -> Iterator[LiveUser]:
 
 
 def _claims(state: State, node_id: str, users: Iterable[LiveUser]) -> Iterator[Change]:
-    """A claim of a slot without a task would count as a planned stop."""
+    """Only for slots with a task: the claim of one that is scaled away would count as a planned stop."""
     for user in users:
         tasks = state.tasks_of_service(user.service.id)
         if any(one.slot == user.slot and one.desired_state <= TaskState.RUNNING for one in tasks):

@@ -146,9 +146,11 @@ def _is_scaled_down(state: State, user: LiveUser, kept: set[tuple[str, int]]) ->
     service = user.service
     if not isinstance(service.spec.mode, Replicated) or service.job_status is not None:
         return False
-    if not wanted_replicas(service):
+    if not (wanted := wanted_replicas(service)):
         return True
-    return (service.id, user.slot) not in kept and not any(
-        task.slot == user.slot and task.desired_state < TaskState.REMOVE
-        for task in state.tasks_of_service(service.id)
-    )
+    if (service.id, user.slot) in kept:
+        return False
+    tasks = state.tasks_of_service(service.id)
+    slots = {task.slot for task in tasks if task.desired_state < TaskState.REMOVE}
+    # With fewer, the slot may only be between two tasks.
+    return user.slot not in slots and len(slots) >= wanted

@@ -280,6 +280,15 @@ async def test_a_replacement_that_is_incomplete_does_not_end_the_wait():
         assert (found.has_ended, found.warnings, len(one.standbys()["w3"])) == (True, (), 6)
 
 
+async def test_a_slot_that_has_a_claim_but_no_task_yet_is_not_stopped():
+    """As when a deploy returns to an earlier name of the service."""
+    async with site(RARELY) as one:
+        await one.world.abdicate()
+        await one.world.store.propose([Delete(table="task", id=key) for key in one.state.tasks])
+        assert stops.noted(one.state, standby(one), one.made.clock.now()).stops == {}
+        await one.world.lead()
+
+
 async def test_a_removal_that_splits_a_group_still_gets_its_last_sync():
     async with site(RARELY) as one:
         await one.made.create("reader", "data:ro", labels=RARELY)
