@@ -70,7 +70,7 @@ def overruled_warnings(before: ServiceSpec, after: ServiceSpec) -> tuple[str, ..
     """Names each setting of a single route that is not affected by a change of the one for all routes."""
     changed = {one for one in CLOSING if before.labels.get(one) != after.labels.get(one)}
     texts = (
-        f"route {route} keeps its own setting {_shown(name, after.labels)}"
+        f"route {route} keeps its own setting {shown(name, after.labels)}"
         for name, (option, route) in ((one, option_of(one)) for one in after.labels if changed)
         if route and option in changed and before.labels.get(name) == after.labels[name]
     )
@@ -81,7 +81,7 @@ def undo_warnings(before: ServiceSpec, after: ServiceSpec) -> tuple[str, ...]:
     """As ``change_warnings``, with the settings that return."""
     added = settings_in(after.labels).keys() - before.labels.keys()
     texts = [
-        f"the rollback restores the setting {_shown(one, after.labels)}" for one in sorted(added)
+        f"the rollback restores the setting {shown(one, after.labels)}" for one in sorted(added)
     ]
     return _about(after, [*_changes(before, after, "rollback").values(), *texts])
 
@@ -114,7 +114,7 @@ class _Merge:
         return is_setting(name) and name not in self._asked
 
     def _end(self, name: str, reason: str) -> None:
-        self._notes[name] = f"the setting {_shown(name, self._labels)} ends: {reason}"
+        self._notes[name] = f"the setting {shown(name, self._labels)} ends: {reason}"
         del self._labels[name]
 
     def result(self) -> Merged:
@@ -132,7 +132,7 @@ class _Merge:
         """The settings in which the result differs from the wanted spec, and that have no note."""
         spec, wanted = self._spec, settings_in(self._wanted.labels)
         return [
-            _shown(name, spec.labels) if name in spec.labels else f"no {name}"
+            shown(name, spec.labels) if name in spec.labels else f"no {name}"
             for name in sorted({*wanted, *settings_in(spec.labels)} - self._notes.keys())
             if wanted.get(name) != spec.labels.get(name)
         ]
@@ -262,11 +262,13 @@ class _Merge:
         is_missing = unmet.need.condition in (Condition.LABEL, Condition.LABEL_NOT_OFF)
         is_omitted = other in self._present.labels and other not in {*self._labels, *self._notes}
         if label := _displaced(unmet):
-            self._notes[label] = f"the label {_shown(label, self._labels)} is left out: {reason}"
+            self._notes[label] = f"the label {shown(label, self._labels)} is left out: {reason}"
             del self._labels[label]
         elif is_missing and is_omitted:
             self._labels[other] = self._present.labels[other]
             self._notes[other] = f"the setting {other} stays, because {name} needs it"
+        elif unmet.need.condition is Condition.ROUTE:
+            self._end(name, "the service no longer has a route")
         else:
             self._end(name, reason)
 
@@ -313,15 +315,16 @@ def _route_fault(labels: Mapping[str, str]) -> str:
 
 def _changes(before: ServiceSpec, after: ServiceSpec, cause: str) -> dict[str, str]:
     return {
-        name: f"the {cause} changes the setting {_shown(name, before.labels)} to {_value(after.labels[name])}"
+        name: f"the {cause} changes the setting {shown(name, before.labels)} to {_value(after.labels[name])}"
         if name in after.labels
-        else f"the {cause} removes the setting {_shown(name, before.labels)}"
+        else f"the {cause} removes the setting {shown(name, before.labels)}"
         for name, text in settings_in(before.labels).items()
         if after.labels.get(name) != text
     }
 
 
-def _shown(name: str, labels: Mapping[str, str]) -> str:
+def shown(name: str, labels: Mapping[str, str]) -> str:
+    """A label as warnings name it."""
     return f"{name}={_value(labels[name])}"
 
 

@@ -68,6 +68,7 @@ def started(
     number = history[-1].number + 1 if history else 1
     if draft.is_rollback:
         draft = _as_rollback(state, draft, history, to)
+        history = _for_any_leader(state, history, draft.previous)
     elif pending is not None and is_unwinding:
         # Half of an atomic release must not stay behind if its successor fails, too.
         draft = replace(
@@ -97,6 +98,17 @@ def _as_rollback(state: State, draft: Release, history: History, to: int) -> Rel
     target = rollback_target(state, draft.stack, history, to)
     draft = replace(draft, previous=target.number, message=f"rollback to {target.number}")
     return replace(draft, warnings=_rollback_warnings(state, target))
+
+
+def _for_any_leader(state: State, history: list[Release], target: int) -> list[Release]:
+    if is_enabled(state.cluster(), PROTECTION):
+        return history
+    from manager.services.stacks import restore  # noqa: PLC0415 - loaded on first use
+
+    return [
+        restore.with_present_settings(state, one) if one.number == target else one
+        for one in history
+    ]
 
 
 def _rollback_warnings(state: State, target: Release | None) -> tuple[str, ...]:

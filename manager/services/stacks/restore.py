@@ -48,6 +48,15 @@ def warnings_of(state: State, target: Release | None) -> tuple[str, ...]:
     return (*found[:WARNINGS_MAX], *([f"and {more} more such warnings"] if more > 0 else ()))
 
 
+def with_present_settings(state: State, target: Release) -> Release:
+    """The target for a leader of release 0.3.0, which restores the saved specs as they are."""
+    members = (
+        replace(one, spec=_with_settings(state, target, one, one.spec)[0].spec) if one.spec else one
+        for one in target.members
+    )
+    return replace(target, members=tuple(members))
+
+
 def _with_settings(
     state: State, target: Release, member: Member, spec: ServiceSpec
 ) -> tuple[Merged, tuple[str, ...] | None]:

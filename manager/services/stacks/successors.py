@@ -23,7 +23,14 @@ from common.routes.labels import Route, is_closing, option_of, plain_routes
 from common.services.written_data import may_share, written_data
 from common.text.wording import abridged
 from manager.orchestrator.label_rollback import restored
-from manager.orchestrator.label_settings import CLOSING, WARNINGS_MAX, Merged, merged, serving
+from manager.orchestrator.label_settings import (
+    CLOSING,
+    WARNINGS_MAX,
+    Merged,
+    merged,
+    serving,
+    shown,
+)
 from manager.services.setting_warnings import handover_warnings
 from manager.services.stacks.history import file_settings_of, history_of, is_good, services_of
 from manager.services.stacks.removals import records_of, saved
@@ -224,7 +231,7 @@ def _closed_by_commands(owner: SavedSettings, route: str) -> Iterator[tuple[str,
 def _notes(name: str, merge: Merged, givers: Mapping[str, str]) -> Iterator[str]:
     taken: dict[str, list[str]] = {}
     for label in sorted(merge.kept & givers.keys()):
-        taken.setdefault(givers[label], []).append(label)
+        taken.setdefault(givers[label], []).append(shown(label, merge.spec.labels))
     for giver, labels in taken.items():
         source = "that it had before" if giver == name else f"of service {giver}"
         yield (

@@ -20,8 +20,8 @@ EXPLAINED_MAX: Final = 100
 """The most services that a status names."""
 _OF_STOPPED: Final = "Until a sync succeeds, it cannot fail over, and a recovery would lose them"
 _OF_REMOVED: Final = (
-    "Until a sync succeeds, a recovery would lose them. If its host died before it had stopped, "
-    "so would the failover of a service that takes its place"
+    "Until a sync succeeds, a recovery would lose them. If the host was already dead, "
+    "a new service on its volumes can still fail over, which loses them too"
 )
 
 

@@ -40,7 +40,7 @@ CASES = {  # the wanted and the present labels, those of the last files, the res
                                                "removes the setting"),
     "a rollback keeps a restriction": (SHOP, SHOP | ALLOW, ROLLBACK, SHOP | ALLOW, "keeps the present settings"),
     "a rollback restores no page": (SHOP | PAGE, SHOP, ROLLBACK, SHOP, "settings: no swarmd.route.maintenance"),
-    "settings end with the last route": ({}, SHOP | ALLOW, ROLLBACK, {}, "ends: swarmd.route.allow: the service has"),
+    "settings end with the last route": ({}, SHOP | ALLOW, ROLLBACK, {}, "ends: the service no longer has a route"),
     "a setting ends with its route": (SHOP, {"route": "a.test:80,b.test:80", "route.allow.b.test": OFFICE}, {}, SHOP,
                                       "no longer has the route b.test"),
     "a closed path keeps its route": (SHOP, ADMIN | ALLOW_ADMIN, {}, ADMIN | ALLOW_ADMIN, "--route-rm a.test/admin"),

@@ -153,7 +153,7 @@ async def test_a_service_gets_what_commands_have_set_on_its_predecessor(shop, ca
 async def test_a_rename_names_the_settings_that_it_keeps(shop):  # noqa: F811
     await shop.deploy()
     await shop.update(OFFICE | MAINTENANCE)
-    expected = f"service shop_www gets the settings of service shop_web: {ALLOW}, {PAGE};"
+    expected = f"service shop_www gets the settings of service shop_web: {ALLOW}=192.0.2.0/24, {PAGE}=true;"
     assert expected in (await shop.deploy(name="www")).err
     assert (await shop.deploy(name="www")).out.endswith("No changes to stack shop.\n")
 

@@ -15,6 +15,7 @@ from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
 from cli.swarmctl.compose.text import plan_text
 from common.engine_api.application import engine_application
 from common.features import PROTECTION, SUPPORTED
+from common.labels.validation import settings_in
 from common.model.service import Outcome
 from common.services.revisions import current_revision
 from manager.api import services
@@ -210,6 +211,20 @@ async def test_a_leader_of_release_0_3_0_does_not_turn_kept_settings_into_those_
             members = tuple(replace(one, file_settings=None) for one in release.members)
             await shop.store(replace(release, members=members))
         await shop.store(replace(shop.service, file_settings=None))
+
+
+async def test_a_leader_of_release_0_3_0_finds_the_present_settings_in_the_target_of_a_rollback(
+    shop,
+):
+    features = tuple(one for one in SUPPORTED if one != PROTECTION)
+    await shop.store(replace(shop.state.cluster(), features=features))
+    await shop.deploy(labels={PAGE: "true"})
+    await shop.deploy("a:2")
+    await shop.update(OFFICE)
+    await shop.swarm.call("POST", "/swarmd/stacks/shop/rollback?to=1")
+    (member,) = history.history_of(shop.state, "shop")[0].members
+    assert settings_in(member.spec.labels) == OFFICE
+    assert member.spec.task_template.container_spec.image == "a:1"
 
 
 async def test_a_deploy_through_a_manager_of_release_0_3_0_warns_of_what_it_removes(
