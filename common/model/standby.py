@@ -84,7 +84,7 @@ class StopStage(StrEnum):
     REQUESTED = "requested"
     """A sync has been requested since."""
     SYNCED = "synced"
-    """Such a sync has succeeded: it is the last sync."""
+    """Such a sync has succeeded: it is the last sync. Or none is needed, because a renamed service runs again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -47,6 +47,11 @@ ROUTE_VALUES = {
 FAILOVER_SECONDS = 55
 """Long enough for a host to be marked down, and for its lease to expire."""
 SETTLE_SECONDS_MAX, POLL_SECONDS = 240, 3
+RELEASES = frozenset((
+    "new_release", "broken_release", "old_file", "renamed_file", "stripped_file", "edited_file", "stack_rollback",
+    "service_rollback", "prune", "change_route", "power_cut", "partition", "lost_migration",
+))  # fmt: skip
+"""The operations and faults that neither stop the database nor move its data, so they must not prevent a failover."""
 _PRINTED_TIME = re.compile(r"\((\d{4}-\d\d-\d\dT[\d:]+Z)\)")
 
 
@@ -113,6 +118,7 @@ class Operator:
         self._release: File | None = None
         """The file of the last deploy, unless a rollback has followed."""
         self._lost = ""
+        self._expects_failover = False
         self._has_removed = False
         """A rollback may then return to a stack without the database."""
 
@@ -133,6 +139,7 @@ class Operator:
             self._set(self._database(), PROTECTION)
             self.settle()
         self._site.wait(rng.uniform(0, STANDBY_SECONDS))
+        self._expects_failover = self._oracle.can_recover
         self._operate(rng.choice((0, 0, 1, 2)), pauses=(0, 1, 6))
         faults = (self.power_cut, self.power_cut, self.partition, self.lost_migration)
         faults += (self.drained_reboot, self.stopped_reboot, self.reboot, self.lost_quorum)
@@ -143,7 +150,13 @@ class Operator:
         chosen = self._rng.choice(choices)
         self.done[chosen.__name__] += 1
         self._oracle.note(chosen.__name__.replace("_", " "))
+        self._expects_failover &= chosen.__name__ in RELEASES and self._settings.is_on(FAILOVER)
         chosen()
+        self._expects_failover &= self._settings.is_on(FAILOVER)
+        if self._expects_failover and chosen.__name__.endswith(
+            "rollback"
+        ):  # it restores the replicas
+            self._expects_failover = self._replicas() != 0
 
     def _operate(self, count: int, pauses: Sequence[float]) -> None:
         operations = (self.new_release, self.broken_release, self.old_file, self.renamed_file)
@@ -216,6 +229,9 @@ class Operator:
         else:
             site.wait(FAILOVER_SECONDS)
         oracle.check_survivors(site.disks())
+        if self._expects_failover and not self._until(lambda: oracle.writer != node):
+            self._run("status")
+            oracle.violated(Rule.FAILOVER, f"the database is still on {node}")
         if oracle.can_recover and rng.random() < 0.35:
             self._draw((self.loss_for_good,))
         else:
@@ -301,7 +317,9 @@ class Operator:
     def stack_rollback(self) -> None:
         good = [one["Release"] for one in self._history() if one["Outcome"] == "succeeded"]
         to = ("--to", str(self._rng.choice(good))) if good and self._rng.random() < 0.5 else ()
-        if self._run("stack", "rollback", "--detach", *to, STACK)[0] == 0:
+        code, output = self._run("stack", "rollback", "--detach", *to, STACK)
+        self._expects_failover &= "back to 0" not in output
+        if code == 0:
             self._release = None
             self._oracle.scaled(is_wanted=True)
 
@@ -341,7 +359,8 @@ class Operator:
         self._oracle.before_request()
         self._oracle.note(f"  $ swarmctl {' '.join(words)}")
         code, output = self._site.swarmctl(*words)
-        for line in [*output.splitlines()[-6:], *[f"exit code {code}"] * bool(code)]:
+        lines = output.splitlines() if words == ("status",) else output.splitlines()[-6:]
+        for line in [*lines, *[f"exit code {code}"] * bool(code)]:
             self._oracle.note(f"    {line[:240]}")
         self._oracle.before_request()
         return code, output
@@ -443,6 +462,10 @@ class Operator:
     def _database(self, default: str = f"{STACK}_{NAMES[0]}") -> str:
         return self._present(NAMES) or default
 
+    def _replicas(self) -> int | None:
+        mode = self._spec(self._database()).get("Mode")
+        return mode["Replicated"]["Replicas"] if mode else None
+
     def _web(self) -> str:
         return self._present(WEB_NAMES) or f"{STACK}_{WEB_NAMES[0]}"
 
@@ -508,10 +531,10 @@ class Operator:
         def runs() -> bool:
             if has_written():
                 return True
-            mode = self._spec(self._database()).get("Mode")
-            if mode and not mode["Replicated"]["Replicas"]:
+            replicas = self._replicas()
+            if replicas == 0:
                 self._scale(1)
-            elif not mode and self._has_removed and not self._is_releasing():
+            elif replicas is None and self._has_removed and not self._is_releasing():
                 self._deploy_again()
             return False
 

@@ -30,6 +30,7 @@ class Rule(Enum):
     ROUTE = "an access rule, maintenance or the error limit changed"
     MIGRATION = "a successful deploy lacks a step of its migration"
     RELEASE = "a release does not end"
+    FAILOVER = "a deploy or a rollback has prevented the failover"
     AVAILABLE = "the database stays down"
 
 

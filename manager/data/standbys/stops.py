@@ -24,6 +24,8 @@ from manager.volumes.standbys import copied_group, source_copies
 
 REMOVED_MAX: Final = 100
 """The most stops that are kept for services of which nothing else is left."""
+NOTING_SECONDS: Final = 0.5
+"""A stop may be noted this much after the start of the task that has waited for it."""
 _STOPPING = Stop(stage=StopStage.STOPPING)
 
 
@@ -41,6 +43,9 @@ def noted(state: State, standby: Standby, now: float) -> Standby:
             # A task that is merely assigned is no evidence that the service runs again: its node may be dead.
             ending = [one for one in own if one.desired_state > TaskState.RUNNING]
             stops[name] = _advanced(state, known, ending, now)
+    for name, stop in stops.items():
+        if _is_removed(state, name) and _has_successor(state, standby, stop, tasks):
+            stops[name] = replace(stop, stage=StopStage.SYNCED)
     gone = [name for name in stops if name not in stopped and _is_removed(state, name)]
     # The sync that follows the latest of them follows the earlier ones too.
     for name in sorted(gone, key=lambda name: stops[name].at)[:-REMOVED_MAX]:
@@ -129,6 +134,16 @@ def _stopped_services(state: State, standby: Standby, tasks: Sequence[Task]) -> 
     if not is_down_or_removed(node):
         unasked &= {task.service_name for task in tasks if may_run(task)}
     return removed | ((scaled | former) - unasked)
+
+
+def _has_successor(state: State, standby: Standby, stop: Stop, tasks: Sequence[Task]) -> bool:
+    """Whether a new service has started on the source after the stop. As after an update, the stop is then over."""
+    if stop.stage not in (StopStage.STOPPED, StopStage.REQUESTED) or not standby.is_complete:
+        return False
+    running = (one for one in tasks if keeps_running(one) and one.job_iteration is None)
+    later = (one for one in running if one.status.applied_at >= stop.at - NOTING_SECONDS)
+    services = filter(None, (state.services.get(one.service_id) for one in later))
+    return any(one.created_at > standby.data_at for one in services)
 
 
 def _follows_load(service: Service) -> bool:

@@ -242,6 +242,15 @@ async def test_a_service_that_replaces_one_on_a_dead_host_fails_over(name, is_de
         assert one.rows("new")["1@w2"] == OLD
 
 
+async def test_a_successor_that_has_run_fails_over_without_the_last_sync_of_its_predecessor():
+    async with site(FAILOVER) as one:
+        one.agents.source_error = "I/O error"
+        await succeed(one, "pg", FAILOVER)
+        await one.lose()
+        await one.advance(60)
+        assert one.rows("new") == {"1@w2": OLD}
+
+
 @pytest.mark.parametrize("stop", ["removal", "shutdown"])
 async def test_a_successor_waits_for_the_last_writes_of_a_planned_stop(stop):
     async with site(FAILOVER) as one:
