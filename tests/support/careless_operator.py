@@ -318,7 +318,7 @@ class Operator:
         good = [one["Release"] for one in self._history() if one["Outcome"] == "succeeded"]
         to = ("--to", str(self._rng.choice(good))) if good and self._rng.random() < 0.5 else ()
         code, output = self._run("stack", "rollback", "--detach", *to, STACK)
-        self._expects_failover &= "back to 0" not in output
+        self._expects_failover &= "back to 0" not in output and not self._has_removed
         if code == 0:
             self._release = None
             self._oracle.scaled(is_wanted=True)

@@ -144,11 +144,14 @@ def _predecessors(
     removed = [one for one in reversed(records) if not one.is_of_routes]
     data, routes = written_data(spec.task_template.container_spec), _routes(spec.labels)
     writers = [one for one in removed if may_share(data, set(one.data))]
-    # A deploy completes those that have failed or were interrupted since the last good release.
+    # A deploy completes those before it that were interrupted before they had written all services.
     history = reversed(history_of(state, spec.labels.get(STACK_LABEL, "")))
-    deploys = {release_id, *(one.id for one in takewhile(lambda one: not is_good(one), history))}
+    deploys = {
+        release_id,
+        *(one.id for one in takewhile(lambda one: not one.is_submitted, history)),
+    }
     # Services that share a volume may be renamed together. The one with settings decides, which protects more.
-    renamed = [one for one in writers if one.release_id in deploys]
+    renamed = list(takewhile(lambda one: one.release_id in deploys, writers))
     renamed.sort(key=lambda one: one.labels.keys().isdisjoint(_OF_DATA))
     if writers and _has_writer(state, spec, release_id):
         writers = []  # the new service joins one that has taken over already

@@ -1,11 +1,15 @@
 """The settings of a service that takes the place of another one in a deploy, against a real API."""
 
+from dataclasses import replace
+
 import pytest
 
 from common.labels.validation import settings_in
+from common.model.service import Outcome
 from common.model.stack import STACK_LABEL
 from manager.api.stacks import RELEASE_HEADER
-from manager.services.stacks import removals
+from manager.orchestrator import transitions
+from manager.services.stacks import history, removals
 from tests.cli.swarmctl.compose.test_recreated_settings import (
     ALL,
     MAINTENANCE,
@@ -26,6 +30,7 @@ from tests.cli.swarmctl.compose.test_settings import (
     STANDBY,
     shop,  # noqa: F401 - a fixture
 )
+from tests.support.api_swarm import NOW
 
 OTHER_ROUTE, BOTH_ROUTES = UNRELATED["labels"], {"swarmd.route": "shop.test:80,other.test:80"}
 HOME = {ALLOW: "198.51.100.0/24"}
@@ -46,11 +51,20 @@ async def interrupted_after_prune(stack):
     await stack.swarm.call("POST", f"/swarmd/releases/{release['ID']}/fail")
 
 
+async def fail_last_release(stack):
+    *_, release = history.history_of(stack.state, "shop")
+    await stack.store(replace(release, outcome=Outcome.FAILED, is_submitted=True))
+    await stack.store(
+        transitions.failed(stack.swarm.service("shop_broken"), (), NOW, "", rolls_back=False)
+    )
+
+
 async def forget_releases(stack):
     await stack.swarm.call("DELETE", "/swarmd/stacks/shop")
 
 
 REOPENED = OFFICE | {PAGE: None}
+BROKEN = {"broken": {"image": "a:1"}}
 SET = [deploy("web"), command("web", ALL)]
 CASES = {  # what happens, the last deploy, and the settings of its service
     "renamed": ([*SET, command("web", MAINTENANCE)], {"name": "www"}, ALL | MAINTENANCE),
@@ -70,6 +84,17 @@ CASES = {  # what happens, the last deploy, and the settings of its service
         [*SET, deploy("www"), command("www", NONE)],
         {"name": "web"},
         {},
+    ),
+    "recreated after a rename that has failed": (
+        [
+            deploy("web", OFFICE),
+            deploy("www", others=BROKEN),
+            fail_last_release,
+            command("www", ALL),
+            remove("www"),
+        ],
+        {"name": "www", "others": BROKEN},
+        ALL,
     ),
     "unrelated": (SET, {"name": "www", **UNRELATED}, {}),
     "renamed beside another writer": (
