@@ -89,7 +89,7 @@ def _show_warnings(node_id: str) -> None:
         show_warnings(current_client().get(f"/swarmd/operations/drain/{node_id}"))
     except ApiError as error:
         if not is_unknown_endpoint(error):  # such a manager has no standbys
-            raise
+            echo(f"WARNING: cannot tell whether the drain prevents a failover: {error}", err=True)
 
 
 def _follow(name: str, node_id: str, *, moves_volumes: bool) -> Status:

@@ -234,7 +234,10 @@ def _remove(name: str) -> str:
 def _await_last_sync(name: str) -> None:
     from cli.swarmctl.follow import Operation, follow  # noqa: PLC0415 - only with standbys
     from cli.swarmctl.output.status_screen import StatusScreen  # noqa: PLC0415 - likewise
+    from common.operation import OperationState  # noqa: PLC0415 - likewise
 
     background = f"Service {name} is removed, and its last sync continues in the background."
     operation = Operation("service-removal", name, background=background)
-    follow(current_client(), operation, StatusScreen(err=True))
+    status = follow(current_client(), operation, StatusScreen(err=True))
+    if status.state is not OperationState.SUCCEEDED:
+        raise failure(f"service {name} is removed, but its last sync has failed: {status.reason}")

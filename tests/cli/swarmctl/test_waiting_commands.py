@@ -30,6 +30,7 @@ WAITING = {
     "service rebalance": "web",
     "service restart": "web",
     "service resume": "web",
+    "service rm": "db",
     "service rollback": "web",
     "service run": "web true",
     "service scale": "web=2",
@@ -114,6 +115,7 @@ ANSWERS: dict[str, Any] = {
     "GET /swarmd/restores/r1": {"Volumes": [{"Services": ["web"]}]},
     "POST /swarmd/volumes/db/move": MOVE,
     f"GET /swarmd/volume-moves/{MOVE['ID']}": MOVE,
+    "DELETE /services/db": {"SwarmdRemoval": "db"},
     "DELETE /services/s1": {},
     # a one-off command; its task is named by the first row of its status
     **{f"POST /swarmd/services/{name}/run": {"ID": "s1", "Name": "run-1"} for name in ("web", "shop_api")},

@@ -4,9 +4,10 @@ import io
 
 import pytest
 
-from tests.support.statuses import NO_ENDPOINT
+from tests.support.statuses import NO_ENDPOINT, NO_LEADER, status
 
 PREDICTION = "GET /swarmd/nodes/n2/empty-starts"
+DRAIN = "GET /swarmd/operations/drain/n2"
 COMMANDS = {
     "node rm w2": "DELETE /nodes/w2",
     "node rm -f w2": "DELETE /nodes/w2",
@@ -28,6 +29,7 @@ def type_in(api, monkeypatch):
 
     api.answer("GET /nodes/w2", node())
     api.answer(PREDICTION, {"Volumes": [{"Name": "data", "Services": ["db", "dump"]}]})
+    api.answer(DRAIN, status("failed", "it is down"))
     for change in COMMANDS.values():
         api.answer(change, {"Warnings": ["carried out"]})
     return on_terminal
@@ -62,6 +64,13 @@ def test_a_command_that_gives_nothing_up_does_not_ask(api, run, type_in, command
     type_in("")
     api.answer("GET /nodes/w2", node(state))
     assert run(*command.split())[::2] == (0, "WARNING: carried out\n")
+
+
+def test_the_drain_of_a_lost_node_succeeds_although_its_warnings_cannot_be_read(api, run, type_in):
+    type_in("")
+    api.answer(DRAIN, NO_LEADER)
+    code, _, err = run("node", "drain", "--volumes", "wait", "w2")
+    assert (code, "cannot tell whether the drain prevents a failover" in err) == (0, True)
 
 
 @pytest.mark.parametrize("command", ["volume rm data", "volume prune -af"])
