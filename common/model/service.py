@@ -10,6 +10,7 @@ from common.model.fields import NOT_IN_JSON, Timestamp
 from common.model.meta import Stored
 from common.model.placement import Platform
 from common.model.policies import UpdateConfig
+from common.model.protection import ServiceProtection
 from common.model.task import NetworkAttachmentConfig, TaskSpec
 from common.model.volume import VolumeGuard
 
@@ -283,3 +284,5 @@ class Service(Stored):
     """Written by ``manager.autoscaling.transitions``."""
     file_settings: tuple[str, ...] | None = field(default=None, metadata=NOT_IN_JSON)
     """The settings that the files of its last deploy had, by label. Read it through ``file_settings_of``."""
+    protection: ServiceProtection | None = field(default=None, metadata=NOT_IN_JSON)
+    """Derived from the protection of a stack. Read it through ``common.services.standby_labels``."""

@@ -8,6 +8,7 @@ from typing import Final
 from common.errors import InvalidInputError
 from common.model.fields import Timestamp
 from common.model.meta import Stored
+from common.model.protection import Protection
 from common.model.service import Outcome, PinnedImage, ServiceSpec
 from common.model.volume import VolumeGuard
 
@@ -48,6 +49,8 @@ class Stack(Stored):
     """Oldest first. Only the last one can be pending."""
     removed: tuple[SavedSettings, ...] = ()
     """Oldest first. Empty until the stack has had a setting."""
+    protection: Protection | None = None
+    """Needs the feature ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""The labels that ask for a standby, and for a failover to it. Pure."""
+"""The standby, failover and lease of a service: by its labels, or else by the protection of a stack. Pure."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -10,11 +10,33 @@ from common.labels.table import (
     Label,
 )
 from common.model.cluster import Cluster
-from common.model.service import ServiceSpec
-from common.services.disconnect import fence_seconds
+from common.model.service import Service, ServiceSpec
+from common.services.disconnect import fence_seconds, stop_after_seconds
 
 DOWN_PERIODS: Final = 4
 """A silent node is marked down within this many heartbeat periods."""
+
+
+def interval_of(service: Service) -> float | None:
+    """The interval between the syncs of its volumes; None without a standby."""
+    protection = service.protection
+    return standby_seconds(service.spec.labels) or (
+        protection.standby_seconds if protection else None
+    )
+
+
+def accepted_loss_of(service: Service) -> float | None:
+    """How many seconds of its writes a failover may give up; None without a failover."""
+    protection = service.protection
+    return max_loss_seconds(service.spec.labels) or (
+        protection.max_loss_seconds if protection else None
+    )
+
+
+def lease_of(service: Service) -> float | None:
+    """How long its tasks may run without a manager; None is unlimited."""
+    derived = service.protection.lease_seconds if service.protection else 0.0
+    return stop_after_seconds(service.spec.labels) or derived or None
 
 
 def standby_seconds(labels: Mapping[str, str]) -> float | None:

@@ -159,11 +159,15 @@ def _nodes_at_work(changed: Changed) -> set[str]:
 
 
 def copies_of_changed_service(state: State, changed: Changed) -> Iterator[VolumeCopy]:
-    """The copies that a service referred to or refers to now, if its spec has changed."""
+    """The copies that a service referred to or refers to now, if its spec or its protection has changed."""
     if not state.copies:
         return
     services = [one for one in (changed.old, changed.new) if isinstance(one, Service)]
-    if len(services) > 1 and services[0].spec is services[1].spec:
+    if (
+        len(services) > 1
+        and services[0].spec is services[1].spec
+        and services[0].protection == services[1].protection
+    ):
         return
     for service in services:
         yield from state.volumes.of_service(service.spec.name)

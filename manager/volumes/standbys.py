@@ -7,9 +7,8 @@ from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
 from common.model.service import Service
 from common.model.standby import Standby
 from common.model.volume import VolumeCopy
-from common.services.disconnect import stop_after_seconds
 from common.services.service_volumes import NamedVolume
-from common.services.standby_labels import max_loss_seconds, standby_seconds
+from common.services.standby_labels import accepted_loss_of, interval_of, lease_of
 from manager.store.state import State
 from manager.volumes.claims import (
     LiveUser,
@@ -40,8 +39,8 @@ def wants_standby(state: State, copy: VolumeCopy) -> bool:
 
 def labelled_interval(users: Iterable[LiveUser]) -> float | None:
     """The shortest interval that the services of these slots ask for."""
-    labels = (user.service.spec.labels for user in users if not user.is_scaled_away)
-    return min(filter(None, map(standby_seconds, labels)), default=None)
+    services = (user.service for user in users if not user.is_scaled_away)
+    return min(filter(None, map(interval_of, services)), default=None)
 
 
 def standbys_of(state: State, copy: VolumeCopy) -> list[Standby]:
@@ -77,11 +76,10 @@ def unprepared_writer(service: Service, volume: NamedVolume) -> str:
     It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only
     while it runs.
     """
-    labels = service.spec.labels
     if follows_volumes(service) and volume.is_pinned:
-        needed, value = VOLUME_FAILOVER_MAX_LOSS, max_loss_seconds(labels)
+        needed, value = VOLUME_FAILOVER_MAX_LOSS, accepted_loss_of(service)
     else:
-        needed, value = DISCONNECT_STOP_AFTER, stop_after_seconds(labels)
+        needed, value = DISCONNECT_STOP_AFTER, lease_of(service)
     if value is not None or not volume.writes or service.job_status is not None:
         return ""
     return f"service {service.spec.name} also writes to volume {volume.name}, and has no --{needed.flag}"

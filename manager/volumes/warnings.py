@@ -16,7 +16,7 @@ from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
 from common.services.scaling import most_replicas
 from common.services.service_volumes import NamedVolume, volumes_of_service
-from common.services.standby_labels import max_loss_seconds
+from common.services.standby_labels import accepted_loss_of
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
 from common.text.wording import and_more
 from manager.store.state import State
@@ -242,7 +242,7 @@ def _about_failover(state: State, service: Service, volume: NamedVolume) -> Iter
         if other.id == service.id or shared is None or is_apart:
             continue
         for asking, writer, mount in ((service, other, shared), (other, service, volume)):
-            if max_loss_seconds(asking.spec.labels) and (why := unprepared_writer(writer, mount)):
+            if accepted_loss_of(asking) and (why := unprepared_writer(writer, mount)):
                 yield f"service {asking.spec.name} might not fail over: {why}"
 
 

@@ -16,9 +16,9 @@ from common.model.service import Service
 from common.model.standby import Standby
 from common.model.task import Task, TaskState, may_run
 from common.model.volume import Failover
-from common.services.disconnect import fence_seconds, is_leased, lease_wait, stop_after_seconds
+from common.services.disconnect import fence_seconds, is_leased, lease_wait
 from common.services.scaling import wanted_replicas
-from common.services.standby_labels import failover_seconds, max_loss_seconds
+from common.services.standby_labels import accepted_loss_of, failover_seconds, lease_of
 from common.text.spans import exact_span
 from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
@@ -61,7 +61,7 @@ def _unclaimed_successors(state: State, node_id: str) -> Iterator[LiveUser]:
     for copy in state.volumes.on_node(node_id):
         for user in waiting_users(state, copy):
             spec = user.service.spec
-            if user.claim in copy.users or not max_loss_seconds(spec.labels):
+            if user.claim in copy.users or not accepted_loss_of(user.service):
                 continue
             others = (one for one in state.volumes.named(copy.name) if one.id != copy.id)
             must_choose = user.wants_one_copy and any(
@@ -86,7 +86,7 @@ def wants_failover(group: VolumeGroup) -> bool:
 
 def _accepted_loss(group: VolumeGroup) -> float:
     """The smallest loss that a service has accepted; 0.0 if none has."""
-    losses = (max_loss_seconds(one.spec.labels) for one in group.services)
+    losses = map(accepted_loss_of, group.services)
     return min(filter(None, losses), default=0.0)
 
 
@@ -206,7 +206,7 @@ def _idle_writer(state: State, group: VolumeGroup, now: float) -> str:
     down_at = max(copy.lost_at or now for copy in group.copies)
     for service in _writing_services(group):
         spec, tasks = service.spec, state.tasks_of_service(service.id)
-        lease = stop_after_seconds(spec.labels)
+        lease = lease_of(service)
         if lease is None or any(may_run(one) and one.node_id == group.node_id for one in tasks):
             continue
         seconds = fence_seconds(lease, spec.task_template.container_spec)

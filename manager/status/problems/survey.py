@@ -7,7 +7,7 @@ from typing import Final
 from common.labels.table import ROUTE
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
-from common.services.standby_labels import standby_seconds
+from common.services.standby_labels import interval_of
 from manager.status.problems.access import api_port_problems, credential_problems
 from manager.status.problems.addresses import AddressCheck
 from manager.status.problems.damage import damage_problems
@@ -143,9 +143,7 @@ class Survey:
 
     def _may_have_standby(self, service: Service) -> bool:
         copies = self._state.volumes.of_service(service.spec.name)
-        return bool(standby_seconds(service.spec.labels)) or any(
-            one.standby_seconds for one in copies
-        )
+        return bool(interval_of(service)) or any(one.standby_seconds for one in copies)
 
     def _check_service(self, service: Service) -> Iterator[None]:
         check = ServiceCheck(service, self._state, self._now)

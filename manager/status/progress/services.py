@@ -16,7 +16,7 @@ from common.services.revisions import (
     is_under_way,
     revision_numbered,
 )
-from common.services.standby_labels import standby_seconds
+from common.services.standby_labels import interval_of
 from manager.orchestrator.convergence import Convergence, Goal, Replicas
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.node_loss import why_not_replaced
@@ -104,7 +104,7 @@ def _why_replaced(service: Service, number: int) -> str:
 def volume_warnings(state: State, service: Service) -> list[str]:
     """For the end of a deploy, when the service's image and node are known."""
     found = data_warnings(state, service)
-    if standby_seconds(service.spec.labels):
+    if interval_of(service):
         from manager.data.standbys import warnings  # noqa: PLC0415 - only with standbys
 
         found += warnings.unplaced_warnings(state, service)

@@ -132,6 +132,7 @@ def without_kept_back(value: Any) -> Any:
                 rollout=Rollout(),
                 undo_spec=None,
                 file_settings=None,
+                protection=None,
                 sent_at=0.0,
                 volume_guard=None,
             )
