@@ -35,6 +35,7 @@ from manager.data.backups import interfaces as backups
 from manager.data.backups.driver import Work, drive_backups
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
 from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
@@ -344,6 +345,7 @@ async def run_loops(
         BackupPartLoop(),
         RestoreLoop(),
         RecoveryLoop(),
+        ProtectionLoop(),
         StandbyPlacementLoop(),
         StandbySyncLoop(),
         FailoverLoop(),

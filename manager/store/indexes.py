@@ -381,3 +381,13 @@ def claiming_services(copy: VolumeCopy) -> Iterable[str]:
 def assigned_node(work: BackupPart | VolumeRestore) -> str:
     """The node whose agent works on it now, or ""."""
     return work.node_id if work.is_assigned else ""
+
+
+def protecting_stack(service: Service) -> tuple[str, ...]:
+    """The stack whose protection the service has."""
+    return (service.protection.stack,) if service.protection else ()
+
+
+def stack_of_claimed(copy: VolumeCopy) -> str:
+    """The stack that has created a claimed copy. Any worker could report an unclaimed one, to be sent a standby."""
+    return copy.facts.stack if copy.users and copy.facts else ""

@@ -108,6 +108,7 @@ class SwarmTables(Tables):
         self.services_by_route = by_keys(Service, indexes.route_names_of)
         self.services_by_measure = by_keys(Service, measures_of)
         self.services_by_sleeping_node = by_keys(Service, sleeping_nodes)
+        self.services_by_protection = by_keys(Service, indexes.protecting_stack)
 
         self.tasks = declare(Task, "task", None, REBUILD, REVERT)
         self.tasks_by_service = by_key(Task, lambda task: task.service_id)
@@ -135,6 +136,7 @@ class SwarmTables(Tables):
         self.copies_by_node = by_key(VolumeCopy, lambda copy: copy.node_id)
         self.copies_by_host = by_key(VolumeCopy, indexes.host_key)
         self.copies_by_service = by_keys(VolumeCopy, indexes.claiming_services)
+        self.copies_by_stack = by_key(VolumeCopy, indexes.stack_of_claimed)
         self.claims = index(VolumeCopy, indexes.Claims())
 
         self.moves = declare(VolumeMove, "volume_move", VOLUMES, DROP, MERGE)
@@ -142,6 +144,7 @@ class SwarmTables(Tables):
         self.moves_by_volume = by_keys(VolumeMove, lambda move: move.volumes)
 
         self.stacks = declare(Stack, "stack", ROLLOUTS, COPY, REVERT)
+        self.protected_stacks = by_keys(Stack, lambda one: (one.id,) if one.protection else ())
 
         self.releases = declare(Release, "release", ROLLOUTS, COPY, REVERT)
         self.releases_by_volume = by_keys(Release, release_volume_keys)
