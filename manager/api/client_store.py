@@ -123,6 +123,10 @@ class ClientStore:
             if admitted.images:  # the state may have changed meanwhile
                 admitted = admit(self._store.state, self.caller, changes)
             changes = admitted.changes
+        if self._store.state.protected_stacks.keys():
+            from manager.volumes.protected_services import with_protection  # noqa: PLC0415 - only with protection
+
+            changes = with_protection(self._store.state, changes)
         signed = [self._signed(change, is_first=change is changes[0]) for change in changes]
         index = await self._store.propose(signed, only_this_epoch=only_this_epoch)
         if (trail := trail_of(self._request)) is not None:

@@ -189,11 +189,16 @@ def _stored(state: State, history: History) -> list[Change]:
 
 
 def removed(state: State, name: str) -> list[Change]:
-    """Removes the record of a stack, which also stops the writes of a pending release."""
+    """Removes the record of a stack, which also stops the writes of a pending release.
+
+    Its protection stays, like its volumes.
+    """
     stack = state.stacks.get(name)
     if stack is None:
         return []
     releases = (Delete(table="release", id=one) for one in stack.release_ids)
+    if stack.protection is not None:
+        return [Update(object=replace(stack, release_ids=(), removed=())), *releases]
     return [Delete(table="stack", id=name, basis=stack.version), *releases]
 
 

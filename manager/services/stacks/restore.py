@@ -30,6 +30,7 @@ from manager.services.stacks.history import (
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
+from manager.volumes.protected_services import with_protection
 
 SERVICES_PER_ENTRY_MAX: Final = 50
 ENTRY_BYTES: Final = 1024 * 1024
@@ -186,6 +187,8 @@ def _restore_some(
         if size >= ENTRY_BYTES:
             break
     changes += removals.stored(state, release.stack, records)
+    if state.protected_stacks.keys():
+        changes = with_protection(state, changes)
     return (*changes, Update(object=replace(release, members=tuple(members))))
 
 

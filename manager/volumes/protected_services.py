@@ -1,0 +1,171 @@
+"""Derives ``Service.protection`` from ``Stack.protection``. Pure, and loaded once a stack is protected."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from common.model.protection import DEFAULT_MAX_LOSS_SECONDS, Protection, ServiceProtection
+from common.model.service import Service
+from common.model.stack import STACK_LABEL
+from common.services.service_volumes import NamedVolume, slot_of_volume, volumes_of_service
+from manager.store.changes import Change, Create, Delete, Update
+from manager.store.indexes import stack_of_claimed
+from manager.store.state import State
+from manager.volumes.claims import follows_volumes, has_options
+
+STANDBY_SECONDS: Final = 10.0
+"""Up to the default loss; with a larger one it grows in proportion."""
+STANDBY_SECONDS_MAX: Final = 3600.0
+LEASE_SECONDS: Final = 20.0
+
+
+def interval_for(protection: Protection) -> float:
+    """The interval between syncs."""
+    grown = STANDBY_SECONDS * protection.max_loss_seconds // DEFAULT_MAX_LOSS_SECONDS
+    return min(max(grown, STANDBY_SECONDS), STANDBY_SECONDS_MAX)
+
+
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """What the protection of one stack covers."""
+
+    volumes: Mapping[str, NamedVolume]
+    """By name. Of a volume with a slot in its name: the first slot's, and those that are claimed."""
+    services: Mapping[str, Service]
+    """By id, with their derived ``protection``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Services:
+    """The stored services, as they will be once some writes are committed."""
+
+    state: State
+    written: Mapping[str, Service | None] = field(default_factory=dict)
+    """By id; None: removed."""
+
+    def coverage(self, stack: str, protection: Protection) -> Coverage:
+        """The volumes of a stack, their users, and in turn the volumes of those: a failover takes them all along."""
+        volumes: dict[str, NamedVolume] = {}
+        users: dict[str, Service] = {}
+        writers: set[str] = set()
+        queue = [*self._volumes_of_stack(stack)]
+        while queue:
+            volume = queue.pop()
+            if volumes.setdefault(volume.name, volume) is not volume:
+                continue
+            for service, mount in self._mounts(volume.name):
+                if mount.writes:
+                    writers.add(service.id)
+                if service.id not in users and (mount.writes or _follows(service, mount)):
+                    users[service.id] = service
+                    queue += self._followed(service)
+        shared = ServiceProtection(
+            stack=stack,
+            standby_seconds=interval_for(protection),
+            max_loss_seconds=protection.max_loss_seconds,
+            group="1",
+        )
+        leased = replace(shared, lease_seconds=LEASE_SECONDS)
+        services = {
+            key: replace(one, protection=leased if key in writers else shared)
+            for key, one in sorted(users.items())
+        }
+        return Coverage(dict(sorted(volumes.items())), services)
+
+    def protections(self, services: Sequence[Service]) -> dict[str, ServiceProtection | None]:
+        """By id. If several stacks cover a service, its own counts; else the one that it has; else the first."""
+        covered: dict[str, Mapping[str, Service]] = {}
+
+        def derived(service: Service) -> ServiceProtection | None:
+            for name in self.stacks_near(service):
+                if (protection := protection_of(self.state, name)) is not None:
+                    if name not in covered:
+                        covered[name] = self.coverage(name, protection).services
+                    if service.id in covered[name]:
+                        return covered[name][service.id].protection
+            return None
+
+        return {one.id: derived(one) for one in services}
+
+    def stacks_near(self, service: Service) -> list[str]:
+        """The stacks that may cover a service, by precedence."""
+        others: set[str] = set()
+        for volume in self._mounted(service):
+            others.update(map(stack_of_claimed, self.state.volumes.named(volume.name)))
+            others.update(name for one, _ in self._mounts(volume.name) for name in _stacks_of(one))
+        return list(dict.fromkeys(filter(None, (*_stacks_of(service), *sorted(others)))))
+
+    def _volumes_of_stack(self, stack: str) -> Iterator[NamedVolume]:
+        """Those that its services follow, and those that it has created and others follow."""
+        stored = self.state.services_labelled(f"{STACK_LABEL}={stack}")
+        for service in self._with_written(stored):
+            if service.spec.labels.get(STACK_LABEL) == stack:
+                yield from self._followed(service)
+        for copy in self.state.copies_by_stack.of(stack):
+            for service, mount in self._mounts(copy.name):
+                if _follows(service, mount) and self._is_local(mount):
+                    yield mount
+
+    def _with_written(self, stored: Iterable[Service]) -> list[Service]:
+        kept = (one for one in stored if one.id not in self.written)
+        return [*kept, *filter(None, self.written.values())]
+
+    def _mounts(self, name: str) -> Iterator[tuple[Service, NamedVolume]]:
+        for service in self._with_written(self.state.volumes.services_mounting(name)):
+            for volume in volumes_of_service(service, slot_of_volume(service, name) or 1):
+                if volume.name == name:
+                    yield service, volume
+
+    def _mounted(self, service: Service) -> list[NamedVolume]:
+        found = volumes_of_service(service, 1)
+        if any(one.is_per_slot for one in found):
+            copies = self.state.volumes.of_service(service.spec.name)
+            for slot in {slot_of_volume(service, one.name) or 1 for one in copies} - {1}:
+                found += [one for one in volumes_of_service(service, slot) if one.is_per_slot]
+        return found
+
+    def _followed(self, service: Service) -> list[NamedVolume]:
+        mounted = self._mounted(service)
+        return [one for one in mounted if _follows(service, one) and self._is_local(one)]
+
+    def _is_local(self, volume: NamedVolume) -> bool:
+        """Not NFS or the like, by the mount or, for a volume that was created beforehand, by its copies."""
+        copies = self.state.volumes.named(volume.name)
+        used = [one for one in copies if one.users] or copies
+        return not volume.options_digest and not (used and all(map(has_options, used)))
+
+
+def protection_of(state: State, stack: str) -> Protection | None:
+    """What the user has asked for."""
+    record = state.stacks.get(stack)
+    return record.protection if record else None
+
+
+def with_protection(state: State, changes: Sequence[Change]) -> list[Change]:
+    """The changes, in which each service has its protection, so that its next task is placed and leased by it."""
+    written: dict[str, Service | None] = {}
+    for change in changes:
+        match change:
+            case Create(object=Service() as service) | Update(object=Service() as service):
+                written[service.id] = service
+            case Delete(table="service", id=key):
+                written[key] = None
+            case _:
+                pass
+    derived = Services(state, written).protections([*filter(None, written.values())])
+
+    def protected(change: Change) -> Change:
+        if isinstance(change, Create | Update) and isinstance(service := change.object, Service):
+            return replace(change, object=replace(service, protection=derived[service.id]))
+        return change
+
+    return [*map(protected, changes)]
+
+
+def _follows(service: Service, volume: NamedVolume) -> bool:
+    return follows_volumes(service) and volume.is_pinned
+
+
+def _stacks_of(service: Service) -> tuple[str, str]:
+    protection = service.protection
+    return service.spec.labels.get(STACK_LABEL, ""), protection.stack if protection else ""
