@@ -312,6 +312,12 @@ def image_word_of(service: Service) -> str:
     return image_word(container.image) if container else ""
 
 
+def group_key(service: Service) -> str:
+    """The same for all services whose volumes a protected stack keeps on one node; "" for any other."""
+    protection = service.protection
+    return f"{protection.stack}/{protection.group}" if protection and protection.group else ""
+
+
 def labels_of(service: Service) -> Iterable[str]:
     """The labels of a service, as filters write them: ``key=value``; ``MANY_LABELS`` if there are too many."""
     if len(service.spec.labels) > INDEXED_LABELS_MAX:

@@ -102,6 +102,7 @@ class SwarmTables(Tables):
         self.services_by_config = by_keys(Service, indexes.configs_of)
         self.services_by_network = by_keys(Service, indexes.networks_of)
         self.services_by_dependency = by_keys(Service, indexes.dependencies_of)
+        self.services_by_group = by_key(Service, indexes.group_key)
         self.services_by_volume = by_keys(Service, volume_keys)
         self.services_by_kept_volume = by_keys(Service, kept_volume_keys)
         self.services_by_host = by_keys(Service, indexes.hosts_of)
