@@ -1,14 +1,22 @@
 """Volume groups: the copies on one node that are used together, and therefore stay and move together."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from common.model.node import Node
 from common.model.service import Service
 from common.model.volume import VolumeCopy, VolumeUser
-from common.services.service_volumes import volumes_of_service
+from common.services.service_volumes import NamedVolume, volumes_of_service
 from manager.store.state import State
-from manager.volumes.claims import LiveUser, has_options, live_users, suits
+from manager.volumes.claims import (
+    LiveUser,
+    claimed_slots,
+    follows_volumes,
+    has_options,
+    live_users,
+    suits,
+    wants_one_copy,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,6 +62,35 @@ def groups_on(state: State, node_id: str) -> Iterator[VolumeGroup]:
             seen.update(group.names)
             if group.users:
                 yield group
+
+
+def colocated_volumes(service: Service) -> list[NamedVolume]:
+    """The volumes that a protected stack keeps on one node: those of which the whole service uses one copy."""
+    volumes = volumes_of_service(service, 1) if follows_volumes(service) else ()
+    return [volume for volume in volumes if _is_colocated(service, volume)]
+
+
+def colocated_copies(state: State, service: Service) -> Iterator[VolumeCopy]:
+    """The copies of those volumes that the service uses."""
+    for volume in colocated_volumes(service):
+        if (slot := min(claimed_slots(state, service, volume.name), default=None)) is not None:
+            copy = state.volumes.claimed(
+                volume.name, VolumeUser(service=service.spec.name, slot=slot)
+            )
+            if copy is not None and not has_options(copy):
+                yield copy
+
+
+def joined(groups: Sequence[VolumeGroup]) -> VolumeGroup:
+    """Several groups as one, on the node of the first."""
+    copies = sorted((copy for group in groups for copy in group.copies), key=lambda one: one.name)
+    users = tuple(user for group in groups for user in group.users)
+    return VolumeGroup(node_id=groups[0].node_id, copies=tuple(copies), users=users)
+
+
+def _is_colocated(service: Service, volume: NamedVolume) -> bool:
+    is_spread = volume.is_per_slot or volume.options_digest or not volume.is_pinned
+    return not is_spread and wants_one_copy(service, volume)
 
 
 def suits_all(services: Iterable[Service], node: Node) -> bool:

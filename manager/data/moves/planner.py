@@ -121,7 +121,7 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
         is_unsuitable = bool(why)
         if why := why or why_cannot_take_volumes(state, group, node) or source_reason:
             refusals.append(Refusal.of(group, node, why, is_unsuitable=is_unsuitable))
-        elif failure := _recent_failure(state, group, node, now):
+        elif failure := recent_failure(state, group, node, now):
             failures.append(failure)
         else:
             return Plan(target_id=node.id, staying=staying)
@@ -193,7 +193,7 @@ def why_cannot_move(
     )
     if why:
         return f"node {node_name(target)} cannot take it: {why}"
-    return "" if now is None else _recent_failure(state, group, target, now)
+    return "" if now is None else recent_failure(state, group, target, now)
 
 
 def _carry_out(
@@ -256,7 +256,7 @@ def _by_load(state: State, group: VolumeGroup) -> list[Node]:
     return sorted((node for node in state.nodes.values() if node.id != group.node_id), key=load)
 
 
-def _recent_failure(state: State, group: VolumeGroup, target: Node, now: float) -> str:
+def recent_failure(state: State, group: VolumeGroup, target: Node, now: float) -> str:
     """A failed move that rules out the target for now. One that stopped the users rules out every target.
 
     Only automatic attempts count, and only since the user last changed the node or one of the services.

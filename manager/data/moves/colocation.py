@@ -1,0 +1,226 @@
+"""Plans and starts the moves that bring the volumes of a protected stack's group to one node."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from common.model.node import Node, Role, node_name
+from common.model.service import Service
+from common.model.volume import MoveCause, VolumeCopy
+from common.text.wording import and_more, named
+from manager.data.moves import transitions
+from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
+from manager.data.moves.planner import (
+    BLOCKED_SECONDS,
+    Refusal,
+    cause_of_move,
+    recent_failure,
+    refusals_text,
+)
+from manager.store.changes import Change
+from manager.store.decision import Decision, NewId
+from manager.store.indexes import group_key
+from manager.store.state import State
+from manager.volumes.claims import active_move, can_be_lost, has_data, name_of_node
+from manager.volumes.groups import (
+    VolumeGroup,
+    colocated_copies,
+    colocated_volumes,
+    group_of,
+    joined,
+)
+from manager.volumes.histories import history_id
+from manager.volumes.inventory import InBackup, Inventory
+from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
+from manager.volumes.standbys import complete_standby
+
+SETTLE_SECONDS: Final = 10.0
+"""How long the leader waits after a change of a service or a copy: a deploy or a recovery may have more of them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Colocation:
+    """How the volumes of one group get to one node."""
+
+    parts: tuple[VolumeGroup, ...]
+    """What each node has of them now."""
+    target_id: str = ""
+    blocked: str = ""
+    """Why they stay apart; there is no target then."""
+
+    @property
+    def moves(self) -> list[VolumeGroup]:
+        """The parts that go to the target, each with one move."""
+        return [part for part in self.parts if self.target_id not in ("", part.node_id)]
+
+
+def plan_colocations(state: State, services: Iterable[Service], now: float) -> list[Colocation]:
+    """For services with their ``protection``, which need not be stored yet: the groups that move, or are split.
+
+    A group that is whole moves only from a node whose loss would end the quorum. The leader does not start that
+    move by itself, since it would undo a ``volume move``: commit ``start`` with the protection.
+    """
+    plans = (_plan(state, members, now) for members in _by_group(services))
+    return [one for one in plans if one.moves or one.blocked]
+
+
+def start(state: State, plan: Colocation, new_id: NewId) -> Iterator[Change]:
+    """Starts the moves of a plan that have not started yet."""
+    for part in plan.moves:
+        if not any(copy.move_id for copy in part.copies):
+            yield from transitions.start(state, new_id(), part, plan.target_id, MoveCause.SHARING)
+
+
+def colocate(state: State, key: str, now: float, new_id: NewId) -> Decision:
+    """Starts the moves for the group with that ``group_key``, if it is split."""
+    services = list(state.services_by_group.of(key))
+    copies = [copy for one in services for copy in colocated_copies(state, one)]
+    if len({copy.node_id for copy in copies}) <= 1:
+        return Decision()
+    changed_at = (*(one.updated_at for one in services), *(one.chosen_at for one in copies))
+    if any(0 <= now - at < SETTLE_SECONDS for at in changed_at):
+        return Decision(look_again_at=now + BLOCKED_SECONDS)
+    changes = tuple(start(state, _plan(state, services, now), new_id))
+    return Decision(changes=changes, look_again_at=now + BLOCKED_SECONDS)
+
+
+def disagreements(state: State, services: Iterable[Service], now: float) -> list[str]:
+    """Which volumes of a stack's protected services a failover would take from different instants, and why."""
+    groups = _by_group(services)
+    found = [text for one in groups if (text := _why_split(state, _plan(state, one, now)))]
+    if len(groups) > 1:
+        names = (
+            {one.name for each in group for one in colocated_volumes(each)} for group in groups
+        )
+        first, *others = (named("volume", sorted(one)) for one in names)
+        found.append(
+            f"{first} can disagree with {and_more(others)} after a failover: no two nodes satisfy the "
+            "constraints of all their services"
+        )
+    return found
+
+
+def _why_split(state: State, plan: Colocation) -> str:
+    if len(plan.parts) <= 1:
+        return ""
+    first, *others = (
+        f"{named('volume', part.names)} on {name_of_node(state, part.node_id)}"
+        for part in plan.parts
+    )
+    text = f"{first} can disagree with {and_more(others)} after a failover"
+    if plan.blocked:
+        return f"{text}, and cannot move to one node: {plan.blocked}"
+    return f"{text}, until they have moved to {name_of_node(state, plan.target_id)}"
+
+
+def _by_group(services: Iterable[Service]) -> list[list[Service]]:
+    groups: dict[str, list[Service]] = {}
+    for service in services:
+        groups.setdefault(group_key(service), []).append(service)
+    return [members for key, members in sorted(groups.items()) if key]
+
+
+def _parts(state: State, services: Sequence[Service]) -> tuple[VolumeGroup, ...]:
+    by_node: dict[str, list[VolumeGroup]] = {}
+    seen: set[str] = set()
+    for copy in (copy for one in services for copy in colocated_copies(state, one)):
+        if copy.id not in seen:
+            group = group_of(state, copy)
+            seen.update(one.id for one in group.copies)
+            by_node.setdefault(copy.node_id, []).append(group)
+    return tuple(sorted(map(joined, by_node.values()), key=lambda part: part.names))
+
+
+def _plan(state: State, services: Sequence[Service], now: float) -> Colocation:
+    parts = _parts(state, services)
+    plan = Colocation(parts=parts)
+    if len(parts) > 1:
+        why = next(filter(None, (_why_must_wait(state, part) for part in parts)), "")
+        return (
+            replace(plan, blocked=why)
+            if why
+            else _with_target(state, plan, state.nodes.values(), now)
+        )
+    if (
+        not parts
+        or _why_must_wait(state, parts[0])
+        or can_be_lost(state, state.nodes[parts[0].node_id])
+    ):
+        return plan
+    safe = (node for node in state.nodes.values() if node.spec.role is Role.WORKER)
+    return replace(_with_target(state, plan, safe, now), blocked="")
+
+
+def _why_must_wait(state: State, part: VolumeGroup) -> str:
+    """A failover, a recovery, a drain and a constraint come first."""
+    node = state.nodes.get(part.node_id)
+    if node is None:
+        return f"the node of {named('volume', part.names)} was removed"
+    if why_not_ready(node):
+        return f"node {node_name(node)} is {node.status.state.value}"
+    if cause_of_move(part, node) is not None and not _targets(state, (part,)):
+        return f"{named('volume', part.names)} must leave node {node_name(node)} first"
+    for copy in part.copies:
+        if copy.facts is None:
+            return f"node {node_name(node)} has not reported volume {copy.name} yet"
+        if any(not one.is_finished for one in state.restore.named(copy.name)):
+            return f"volume {copy.name} is being restored"
+    groups = (each for one in state.recoveries.values() if one.is_active for each in one.groups)
+    busy = {volume.name for group in groups for volume in group.volumes}.intersection(part.names)
+    return f"volume {min(busy)} is being recovered" if busy else ""
+
+
+def _targets(state: State, parts: Iterable[VolumeGroup]) -> set[str]:
+    """Of the moves in progress."""
+    moves = (active_move(state, copy) for part in parts for copy in part.copies)
+    return {move.target_id for move in moves if move is not None}
+
+
+def _with_target(state: State, plan: Colocation, nodes: Iterable[Node], now: float) -> Colocation:
+    parts, targets = plan.parts, _targets(state, plan.parts)
+    if len(targets) > 1:
+        return replace(plan, blocked="they are moving to different nodes")
+    sizes = {part.node_id: _size(state, part) for part in parts}
+
+    def rank(node: Node) -> tuple[bool, int, int, int, str]:
+        known_bytes, filled = sizes.get(node.id, (0, -1))
+        tasks = len(state.tasks_of_node(node.id))
+        return not can_be_lost(state, node), -known_bytes, -filled, tasks, node.id
+
+    whole, refusals = joined(parts), []
+    for node in sorted((one for one in nodes if not targets or one.id in targets), key=rank):
+        unsuitable = why_not_ready(node) or why_cannot_take_tasks(state, whole, node)
+        away = (part for part in parts if part.node_id != node.id)
+        reasons = (_why_cannot_arrive(state, part, node, parts, now) for part in away)
+        if not (why := unsuitable or next(filter(None, reasons), "")):
+            return replace(plan, target_id=node.id)
+        refusals.append(Refusal.of(whole, node, why, is_unsuitable=bool(unsuitable)))
+    return replace(plan, blocked=refusals_text(refusals))
+
+
+def _why_cannot_arrive(
+    state: State, part: VolumeGroup, target: Node, parts: Sequence[VolumeGroup], now: float
+) -> str:
+    others = {name for one in parts if one is not part for name in one.names}
+    if twice := sorted(others.intersection(part.names)):
+        return f"the services use several copies of volume {twice[0]}"
+    if any(copy.move_id for copy in part.copies):
+        return ""
+    return (
+        why_cannot_leave(state, part)
+        or why_cannot_take_volumes(state, part, target)
+        or recent_failure(state, part, target, now)
+    )
+
+
+def _size(state: State, part: VolumeGroup) -> tuple[int, int]:
+    """Its bytes, as far as a standby or a backup has told them, and how many of its volumes have files."""
+    standbys = filter(None, (complete_standby(state, copy) for copy in part.copies))
+    synced = sum({one.id: one.target.size_bytes for one in standbys}.values())
+    inventory = Inventory(state)
+    saved = filter(None, (_newest_backup(inventory, copy) for copy in part.copies))
+    return max(synced, sum(one.volume.size_bytes for one in saved)), sum(map(has_data, part.copies))
+
+
+def _newest_backup(inventory: Inventory, copy: VolumeCopy) -> InBackup | None:
+    return inventory.of(copy.name).newest_backup(history_id(copy))
