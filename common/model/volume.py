@@ -138,6 +138,8 @@ class VolumeCopy(Stored):
     """The intervals that its services asked for when it was last recorded, by their ids; 0.0: "off"."""
     failover_service_id: str = ""
     """The service that last asked for its failover. Only for a warning: a failover needs the labels."""
+    standby_stack: str = ""
+    """The stack whose protection last asked for its standby. The end of that protection ends the standby."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

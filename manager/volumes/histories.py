@@ -178,6 +178,7 @@ def with_standby_of(copy: S, earlier: VolumeCopy | VolumeRestore) -> S:
         has_had_standby=earlier.has_had_standby or copy.has_had_standby,
         standby_labels=earlier.standby_labels,
         failover_service_id=earlier.failover_service_id,
+        standby_stack=earlier.standby_stack,
     )
 
 
