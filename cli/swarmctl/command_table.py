@@ -73,6 +73,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.stack": "history ls ps services",
         "commands.stack_deploy": "config deploy logs plan rm rollback",
         "commands.stack_promote": "promote",
+        "commands.stack_protect": "protect",
     },
     "swarm": {
         "commands.swarm": "init inspect join join-token leave set-address update",

@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     import manager.api.operations
     import manager.api.overview.handler
     import manager.api.problems
+    import manager.api.protections
     import manager.api.recoveries
     import manager.api.restores
     import manager.api.rollouts
@@ -111,7 +112,8 @@ def endpoint_table(
     access = lazily(lambda: manager.api.access.Access(node, clock, rng))
     trust = lazily(lambda: manager.api.trust.Trust(node, clock, rng))
     stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
-    stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine))
+    stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine, clock))
+    protections = lazily(lambda: manager.api.protections.Protections(node, clock, rng))
     volumes = lazily(lambda: manager.api.volumes.Volumes(node, clock, rng))
     networks = lazily(lambda: manager.api.networks.Networks(node, engine, clock, rng))
     network_verify = lazily(lambda: manager.api.network_verify.NetworkVerify(node, engine, clock))
@@ -288,6 +290,9 @@ def endpoint_table(
         Endpoint("POST /swarmd/stacks/{name}/check", stack_check.check, OWN_STACK, quiet("stack check"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/deploy", stacks.deploy, OWN_STACK, change("stack deploy"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/promote", stacks.promote, OWN_STACK, change("stack promote"), CURRENT),
+        Endpoint("POST /swarmd/stacks/{name}/protect", protections.protect,
+                 OWN_STACK, change("stack protect", details=("max-loss", "dry-run")), CURRENT),
+        Endpoint("GET /swarmd/protections", protections.list, ANY_ROLE, quiet("stack list"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/rollback", stacks.rollback, OWN_STACK, change("stack rollback"), CURRENT),
         Endpoint("GET /swarmd/releases/{id}", stacks.inspect_release, ANY_ROLE, quiet("release inspect"), CURRENT),
         Endpoint("POST /swarmd/releases/{id}/{action:renew|submit|fail}", stacks.act,

@@ -25,6 +25,7 @@ MODULES: Final = {
     "rebalance": "rebalances",
     "service-removal": "service_removals",
     "stack-removal": "stack_removals",
+    "protection": "protections",
 }
 """By the kind's name in the API: the module of this package that defines its ``KIND``. It is loaded on first use."""
 _DIGITS_MAX: Final = 18
