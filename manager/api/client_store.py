@@ -2,7 +2,7 @@
 
 ```
  handler ── reads ──▶ state: for the role deploy, only its stacks
-         ── propose ─▶ admission (manager.security.policy) ─▶ confirm images ─▶ record the author ─▶ store
+         ── propose ─▶ admission (manager.security.policy) ─▶ confirm images ─▶ protection ─▶ author ─▶ store
 ```
 """
 
@@ -124,14 +124,21 @@ class ClientStore:
                 admitted = admit(self._store.state, self.caller, changes)
             changes = admitted.changes
         if self._store.state.protected_stacks.keys():
-            from manager.volumes.protected_services import with_protection  # noqa: PLC0415 - only with protection
-
-            changes = with_protection(self._store.state, changes)
+            changes = self._protected(changes)
         signed = [self._signed(change, is_first=change is changes[0]) for change in changes]
         index = await self._store.propose(signed, only_this_epoch=only_this_epoch)
         if (trail := trail_of(self._request)) is not None:
             trail.committed(signed, index)
         return index
+
+    def _protected(self, changes: Sequence[Change]) -> Sequence[Change]:
+        """Gives the written services their protection, and refuses those that exclude it."""
+        from manager.services.protection_conflicts import check_writes  # noqa: PLC0415 - only with protection
+        from manager.volumes import protected_services  # noqa: PLC0415 - likewise
+
+        written = protected_services.written_services(changes)
+        self.unfiltered(lambda state: check_writes(state, written), "a protected volume")
+        return protected_services.with_protection(self._store.state, changes)
 
     def _signed(self, change: Change, *, is_first: bool) -> Change:
         """Records the author of what the client asked for; not of restarts, baselines or automatic rollbacks."""

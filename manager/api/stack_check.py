@@ -40,6 +40,7 @@ from common.services.jobs import slot_count
 from common.services.revisions import current_revision
 from common.services.scaling import without_shown_count
 from common.services.template import Facts, expand_spec
+from common.system.clock import Clock
 from manager.api.client_store import hidden_conflict, visible_state
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
@@ -317,8 +318,8 @@ def _check_name_is_free(
 class StackCheck:
     """The handler."""
 
-    def __init__(self, node: SwarmNode, engine: LocalEngine) -> None:
-        self._node, self._engine = node, engine
+    def __init__(self, node: SwarmNode, engine: LocalEngine, clock: Clock) -> None:
+        self._node, self._engine, self._clock = node, engine, clock
 
     async def check(self, request: web.Request) -> web.Response:
         """Takes a line for each write: its kind, a space, and the JSON body of its request."""
@@ -350,10 +351,34 @@ class StackCheck:
                 errors.append(
                     {"Line": position, "Message": message, "Hint": hint, "Code": error.code}
                 )
+        protection = {} if errors else self._check_protection(request, state, effects)
         shown = await _rendered(
             visible_state(state, caller), effects, with_warnings=flag(request, "warnings")
         )
-        return json_response({"Errors": errors} | ({"Effects": shown} if shown else {}))
+        return json_response(
+            {"Errors": errors} | ({"Effects": shown} if shown else {}) | protection
+        )
+
+    def _check_protection(
+        self, request: web.Request, state: State, effects: dict[int, Effect]
+    ) -> dict[str, object]:
+        """Judges the services together, and gives them the protection that they will have."""
+        max_loss = request.query.get("max-loss")
+        if max_loss is None and not state.protected_stacks.keys():
+            return {}
+        from manager.api.protections import for_deploy  # noqa: PLC0415 - only with protection
+
+        written: dict[str, Service | None] = {
+            one.before.id: None for one in effects.values() if one.before
+        }
+        written |= {one.after.id: one.after for one in effects.values() if one.after}
+        stack, caller, now = request.match_info["name"], caller_of(request), self._clock.now()
+        answer, derived = for_deploy(state, caller, stack, max_loss, written, now)
+        for line, effect in effects.items():
+            if effect.after is not None:
+                after = replace(effect.after, protection=derived.get(effect.after.id))
+                effects[line] = effect._replace(after=after)
+        return {} if max_loss is None else {"Protection": answer}
 
 
 async def _rendered(

@@ -12,17 +12,27 @@ from manager.store.changes import Change, Create, Delete, Update
 from manager.store.indexes import stack_of_claimed
 from manager.store.state import State
 from manager.volumes.claims import follows_volumes, has_options
+from manager.volumes.stack_groups import stack_groups
 
 STANDBY_SECONDS: Final = 10.0
 """Up to the default loss; with a larger one it grows in proportion."""
 STANDBY_SECONDS_MAX: Final = 3600.0
 LEASE_SECONDS: Final = 20.0
+LEASE_PERIODS: Final = 4
+"""The lease grows with the heartbeat period, so that late heartbeats do not end it."""
 
 
 def interval_for(protection: Protection) -> float:
     """The interval between syncs."""
     grown = STANDBY_SECONDS * protection.max_loss_seconds // DEFAULT_MAX_LOSS_SECONDS
     return min(max(grown, STANDBY_SECONDS), STANDBY_SECONDS_MAX)
+
+
+def lease_for(state: State) -> float:
+    """The lease of writers."""
+    cluster = state.cluster()
+    period = cluster.spec.dispatcher.heartbeat_period_seconds if cluster else 0.0
+    return max(LEASE_SECONDS, LEASE_PERIODS * period)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,14 +73,18 @@ class Services:
             stack=stack,
             standby_seconds=interval_for(protection),
             max_loss_seconds=protection.max_loss_seconds,
-            group="1",
         )
-        leased = replace(shared, lease_seconds=LEASE_SECONDS)
-        services = {
-            key: replace(one, protection=leased if key in writers else shared)
-            for key, one in sorted(users.items())
-        }
+        groups, lease = stack_groups(self.state, stack, users.values()), lease_for(self.state)
+        services = {}
+        for key, one in sorted(users.items()):
+            own = replace(shared, group=groups[key], lease_seconds=lease * (key in writers))
+            services[key] = replace(one, protection=own)
         return Coverage(dict(sorted(volumes.items())), services)
+
+    def covered_by(self, stack: str) -> Mapping[str, Service]:
+        """``Coverage.services`` by the stored protection of a stack."""
+        protection = protection_of(self.state, stack)
+        return self.coverage(stack, protection).services if protection else {}
 
     def protections(self, services: Sequence[Service]) -> dict[str, ServiceProtection | None]:
         """By id. If several stacks cover a service, its own counts; else the one that it has; else the first."""
@@ -78,11 +92,10 @@ class Services:
 
         def derived(service: Service) -> ServiceProtection | None:
             for name in self.stacks_near(service):
-                if (protection := protection_of(self.state, name)) is not None:
-                    if name not in covered:
-                        covered[name] = self.coverage(name, protection).services
-                    if service.id in covered[name]:
-                        return covered[name][service.id].protection
+                if name not in covered:
+                    covered[name] = self.covered_by(name)
+                if service.id in covered[name]:
+                    return covered[name][service.id].protection
             return None
 
         return {one.id: derived(one) for one in services}
@@ -141,8 +154,8 @@ def protection_of(state: State, stack: str) -> Protection | None:
     return record.protection if record else None
 
 
-def with_protection(state: State, changes: Sequence[Change]) -> list[Change]:
-    """The changes, in which each service has its protection, so that its next task is placed and leased by it."""
+def written_services(changes: Sequence[Change]) -> dict[str, Service | None]:
+    """``Services.written`` for these changes."""
     written: dict[str, Service | None] = {}
     for change in changes:
         match change:
@@ -152,6 +165,12 @@ def with_protection(state: State, changes: Sequence[Change]) -> list[Change]:
                 written[key] = None
             case _:
                 pass
+    return written
+
+
+def with_protection(state: State, changes: Sequence[Change]) -> list[Change]:
+    """The changes, in which each service has its protection, so that its next task is placed and leased by it."""
+    written = written_services(changes)
     derived = Services(state, written).protections([*filter(None, written.values())])
 
     def protected(change: Change) -> Change:

@@ -1,4 +1,4 @@
-"""The standby settings of a volume: recorded on its copy from the labels of its services, which they outlive."""
+"""The standby settings of a volume: recorded on its copy from those of its services, which they outlive."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -8,7 +8,7 @@ from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS,
 from common.model.service import Service
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import volumes_of_service
-from common.services.standby_labels import max_loss_seconds, standby_seconds
+from common.services.standby_labels import accepted_loss_of, interval_of, standby_seconds
 from common.text.spans import exact_span
 from common.text.wording import named
 from manager.store.state import State
@@ -29,7 +29,7 @@ def records_settings(state: State) -> bool:
 
 
 def recorded(state: State, copy: VolumeCopy) -> VolumeCopy:
-    """The record after the present labels.
+    """The record after the present labels and protection.
 
     A label that disappears with its service changes nothing. To tell that from a label that the user has removed, the
     record has the ids of the services.
@@ -44,18 +44,28 @@ def recorded(state: State, copy: VolumeCopy) -> VolumeCopy:
     services = [user.service for user in users] or _successors(state, copy)
     known = filter(None, map(state.services.get, copy.standby_labels))
     labels = {
-        one.id: standby_seconds(one.spec.labels) or 0.0
+        one.id: interval_of(one) or 0.0
         for one in (*known, *services)
-        if VOLUME_STANDBY.name in one.spec.labels
+        if one.protection or VOLUME_STANDBY.name in one.spec.labels
     }
-    seconds = asked or (0.0 if _is_turned_off(state, copy, labels) else copy.standby_seconds)
+    stack = _protecting_stack(services) if asked else copy.standby_stack
+    is_off = _is_turned_off(state, copy, labels) or (stack and not state.protected_stacks.of(stack))
+    seconds = asked or (0.0 if is_off else copy.standby_seconds)
     return replace(
         copy,
         has_had_standby=True,
         standby_seconds=seconds,
         standby_labels=labels,
         failover_service_id=_failover_service_id(state, copy, services) if seconds else "",
+        standby_stack=stack if seconds else "",
     )
+
+
+def _protecting_stack(services: list[Service]) -> str:
+    """The stack that asks for the standby, unless a label does too."""
+    if any(standby_seconds(one.spec.labels) for one in services):
+        return ""
+    return min((one.protection.stack for one in services if one.protection), default="")
 
 
 def _successors(state: State, copy: VolumeCopy) -> list[Service]:
@@ -78,9 +88,13 @@ def _is_turned_off(state: State, copy: VolumeCopy, labels: dict[str, float]) -> 
 
 
 def _failover_service_id(state: State, copy: VolumeCopy, services: list[Service]) -> str:
-    labelled = [one for one in services if VOLUME_FAILOVER_MAX_LOSS.name in one.spec.labels]
+    labelled = [
+        one
+        for one in services
+        if one.protection or VOLUME_FAILOVER_MAX_LOSS.name in one.spec.labels
+    ]
     if labelled or copy.failover_service_id in state.services:
-        return next((one.id for one in labelled if max_loss_seconds(one.spec.labels)), "")
+        return next((one.id for one in labelled if accepted_loss_of(one)), "")
     return copy.failover_service_id
 
 
@@ -108,7 +122,8 @@ def inherited_standby_warnings(state: State, service: Service) -> Iterator[str]:
 
 def _inherited(state: State, service: Service) -> Iterator[VolumeCopy]:
     """By the spec, since a new service has no claim yet."""
-    for volume in volumes_of_service(service, 1) if follows_volumes(service) else ():
+    inherits = follows_volumes(service) and service.protection is None
+    for volume in volumes_of_service(service, 1) if inherits else ():
         is_new = not any(claimed_slots(state, service, volume.name))
         for copy in state.volumes.named(volume.name) if volume.writes and volume.is_pinned else ():
             is_own = is_new or any(user.service == service.spec.name for user in copy.users)

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from common.features import STANDBY, is_enabled
 from common.labels.table import (
     DISCONNECT_STOP_AFTER,
+    VOLUME_FAILOVER_MAX_LOSS,
     VOLUME_STANDBY,
 )
 from common.model.node import Node, node_name
@@ -19,6 +20,7 @@ from common.services.service_volumes import NamedVolume, volumes_of_service
 from common.services.standby_labels import accepted_loss_of
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
 from common.text.wording import and_more
+from manager.cluster.quorum import why_no_quorum
 from manager.store.state import State
 from manager.volumes.anonymous import deploy_warnings
 from manager.volumes.claims import (
@@ -54,8 +56,33 @@ def service_warnings(state: State, service: Service) -> list[str]:
     if volumes and not tracks_volumes(state):
         volumes = []
     found = [text for volume in volumes for text in _about_volume(state, service, volume)]
+    found += overruled_off_warnings(service)
     anonymous = [*data_warnings(state, service), *_about_anonymous(state, service)]
     return [*anonymous, *found][:WARNINGS_MAX]
+
+
+def quorum_warnings(state: State, service: Service) -> list[str]:
+    """For a service that asks for a failover which no leader could start."""
+    if not (accepted_loss_of(service) and follows_volumes(service)):
+        return []
+    holders = {copy.node_id for copy in state.volumes.of_service(service.spec.name)}
+    why = why_no_quorum(state, holders)
+    text = f"service {service.spec.name} cannot fail over"
+    return [f"{text}: {why.reason}; {why.advice}"] if why else []
+
+
+def overruled_off_warnings(service: Service) -> list[str]:
+    """No service is exempt from the protection of a stack: it would block the failover of the others."""
+    protection, labels = service.protection, service.spec.labels
+    rows = (VOLUME_STANDBY, VOLUME_FAILOVER_MAX_LOSS)
+    off = [f"{row.name}=off" for row in rows if row.name in labels and not row.value_in(labels)]
+    if protection is None or not off:
+        return []
+    text = (
+        f"service {service.spec.name} is protected with stack {protection.stack}, in spite of {and_more(off)}: "
+        f"`swarmctl stack protect --off {protection.stack}` ends that"
+    )
+    return [text]
 
 
 def _about_anonymous(state: State, service: Service) -> list[str]:
@@ -125,7 +152,7 @@ def data_warnings(state: State, service: Service) -> list[str]:
     copies = (copy for name in names for copy in state.volumes.named(name))
     unrecovered = unrecovered_warnings(state, copies)
     unrecovered += inherited_standby_warnings(state, service)
-    return [*unrecovered, *deploy_warnings(state, service)]
+    return [*unrecovered, *deploy_warnings(state, service), *quorum_warnings(state, service)]
 
 
 def _loss(state: State, copy: VolumeCopy) -> str:

@@ -13,9 +13,10 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.sleeping import SLEEP_LABEL, is_sleeping, note_sleeping
 from cli.swarmctl.output.table import show_list
 from cli.swarmctl.output.tasks import show_tasks
+from cli.swarmctl.protection import protected_stacks
 from common.system.stopwatch import now
 
-_COLUMNS = {"Name": "NAME", "Services": "SERVICES"}
+_COLUMNS = {"Name": "NAME", "Services": "SERVICES", "Protection": "PROTECTION"}
 _ITEMS_SHOWN = 4
 _HISTORY_COLUMNS = {
     "Label": "RELEASE",
@@ -37,8 +38,10 @@ def ls(format_: str | None) -> None:
     for service in services:
         name = service["Spec"]["Labels"][NAMESPACE]
         counts[name] = counts.get(name, 0) + 1
+    losses = protected_stacks(current_client()) if counts else {}
     rows = [
         {"Name": name, "Services": str(counts[name]), "Orchestrator": "Swarm", "Namespace": ""}
+        | {"Protection": f"max loss {losses[name]}" if name in losses else ""}
         for name in sorted(counts, key=formatting.natural)
     ]
     show_list(rows, _COLUMNS, format_=format_, key="Name")

@@ -20,11 +20,15 @@ from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.flags.shared_flags import WAITING
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
+from cli.swarmctl.protection import plan_lines, protected_stacks
 from cli.swarmctl.source_commit import send_commit
 
 CHANGES = 2
 """Exit code of ``stack plan --exit-code`` where something would change."""
-
+_STAYS_PROTECTED = (
+    "Stack {0} stays protected: its volumes keep their standbys, and its next deploy fails over again. "
+    "`swarmctl stack protect --off {0}` ends that."
+)
 
 PROJECT_FLAGS = (
     repeatable("--profile NAME", "Enable the services of this profile", to="profiles"),
@@ -95,6 +99,7 @@ def deploy(  # noqa: PLR0913 - docker's flags
         builds="always" if build else "missing",
         is_atomic=atomic,
         message=message,
+        protects=True,
         wait_seconds=None if detach else wait_seconds,
     )
     waiting = Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds)
@@ -130,7 +135,7 @@ def plan(
 ) -> None:
     """Show what a deploy would change, without changing anything."""
     project = load_project(files, stack, **options)
-    wanted = Options(prunes=prune, resolve=resolve_image, builds="never")
+    wanted = Options(prunes=prune, resolve=resolve_image, builds="never", protects=True)
     planner = Planner(current_client(), project, wanted)
     _stack, found = planner.checked_plan(is_preview=True)
     if not planner.is_validated:
@@ -138,6 +143,8 @@ def plan(
             ["this manager is too old to validate a plan, so a deploy may still be refused"]
         )
     echo(plan_json(found) if format_ == "json" else plan_text(found))
+    for line in plan_lines(planner.protection) if format_ == "text" else ():
+        echo(line)
     if exit_code and found.steps:
         raise CommandError(exit_code=CHANGES)
 
@@ -175,6 +182,8 @@ def rm(stacks: tuple[str, ...], *, detach: bool) -> None:
         try:
             if not remove_stack(current_client(), name, Screen(), waits=not detach):
                 echo(f"Nothing found in stack: {name}", err=True)
+            if name in protected_stacks(current_client()):
+                echo(_STAYS_PROTECTED.format(name), err=True)
         except FailureError as error:
             failed.append(error.message)
     if failed:

@@ -14,6 +14,7 @@ from cli.swarmctl.compose.graph import CycleError
 from cli.swarmctl.compose.handover import previous_port_owners, previous_route_owners
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step, unchanged_spec, unsupported
 from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.protection import wanted_loss
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.service_files import with_ids
 from common.error_codes import ErrorCode, received_code
@@ -39,6 +40,8 @@ class Forecast(NamedTuple):
     resumed: Collection[str] = ()
     """The services whose paused or failed update starts again."""
     warnings: Sequence[str] = ()
+    protection: Json | None = None
+    """What ``x-swarmd`` in the files changes, as ``stack protect --dry-run`` gets it."""
 
 
 def check_plan(
@@ -66,10 +69,12 @@ def forecast(
     A forecast that ``is_whole`` includes the unchanged services, and the warnings that the responses of a deploy have.
     """
     steps = list(_in_deploy_order(project, stack, plan, with_kept=is_whole))
-    if not steps:
+    max_loss = wanted_loss(project.extensions)
+    if not steps and max_loss is None:
         return Forecast()
     body = io.BytesIO("".join(_line(step, present) for step in steps).encode())
     path, asked = f"/swarmd/stacks/{stack.name}/check", {"warnings": "1"} if is_whole else {}
+    asked |= {} if max_loss is None else {"max-loss": max_loss}
     try:
         answer = json.loads(b"".join(client.upload(path, body, content="text/plain", **asked)))
     except ApiError as error:
@@ -90,6 +95,7 @@ def forecast(
             for text in one.get("Warnings", ())
             if not _is_printed(step, text)
         ],
+        protection=answer.get("Protection"),
     )
 
 

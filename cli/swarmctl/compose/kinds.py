@@ -23,6 +23,11 @@ _NUMBER: Final = re.compile(r"[-+]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d{1,3})?"
 _NUMBER_MAX: Final = 2**64
 _OUT_OF_RANGE: Final = "the number is out of range"
 _EXTENSION: Final = "x-"
+OWN_EXTENSION: Final = "x-swarmd"
+_LIKE_OWN_EXTENSION: Final = re.compile(
+    r"x-(?:[swarmd]{5,7}|(?:swarmd[-_.])?protect)", re.IGNORECASE
+)
+"""Other extensions belong to other tools, and are not checked."""
 
 
 @dataclass(slots=True)
@@ -235,7 +240,9 @@ class Object(Kind):
         for key, item in value.items():
             spot = at.into(key, value.places[key])
             kind = self._fields.get(key)
-            if key.startswith(_EXTENSION):
+            if kind is None and _LIKE_OWN_EXTENSION.fullmatch(key):
+                spot.warn("is ignored", f"did you mean {OWN_EXTENSION} at the top level?")
+            if kind is None and key.startswith(_EXTENSION):
                 if not at.way:
                     found[key] = Kind().read(item, spot)
             elif kind is None:

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.compose import protection
 from cli.swarmctl.compose.check import check_plan, forecast
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
@@ -77,6 +78,8 @@ class Options:
     """For the history."""
     wait_seconds: float | None = None
     """The ``--wait-timeout`` of a deploy that fails rather than use a cached image; None: it falls back."""
+    protects: bool = False
+    """Whether ``x-swarmd`` in the files sets or ends the protection of the stack."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,6 +111,9 @@ class Planner:
         self._in_files = {f"{project.name}_{name}" for name in project.services}
         self.is_validated = False
         """Whether the manager has validated the first plan; one of release 0.1.0 cannot."""
+        self.protection: Json = {}
+        """The manager's plan for a change of the protection, once the first plan is checked."""
+        project = project if options.protects else protection.ignored(project)
         self._project, self._placed = self._prepared(project)
         self._stack = stack_of(self._project, self._placed)
 
@@ -243,9 +249,14 @@ class Planner:
         check = partial(check_plan, self._client, self._project, stack, found, self._present)
         answer = self.failover.call(partial(check, is_whole=is_preview))
         self.is_validated = answer is not None
+        self.protection = protection.change_of(self._project, answer.protection if answer else None)
         if answer is not None:
-            show_warnings(answer.warnings)
+            show_warnings([*answer.warnings, *self.protection.get("Warnings", ())])
             found = found.with_resumed(answer.resumed) if is_preview else found
+        if is_preview and self.protection:
+            found = replace(
+                found, steps=(protection.step_of(stack.name, self.protection), *found.steps)
+            )
         if external := stack.external["volumes"]:
             from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
 
@@ -269,6 +280,8 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
     """
     screen = Screen(is_quiet=waiting.is_quiet)
     stack, found = planner.checked_plan()  # invalid files supersede no running deploy
+    if planner.protection:  # first, so that new volumes start on one node
+        protection.apply(client, planner.failover, stack.name, planner.protection, screen)
     release = _start(client, planner, stack.name, screen) if planner.has_releases else None
     run = Deployment(
         client, planner.cluster, stack, found, screen, wait_seconds=waiting.seconds, release=release
@@ -294,7 +307,7 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
             release.close()
     for name in run.canaries:
         echo(_PROMOTE.format(name, stack.name), err=waiting.is_quiet)
-    if not run.plan.steps and not run.changed:
+    if not (run.plan.steps or run.changed or planner.protection):
         screen.say(f"No changes to stack {stack.name}.")
 
 

@@ -8,6 +8,7 @@ from typing_extensions import override
 from cli.swarmctl.compose import short_forms
 from cli.swarmctl.compose.document import Items, Scalar, Table, Value
 from cli.swarmctl.compose.kinds import (
+    OWN_EXTENSION,
     Boolean,
     Converted,
     Integer,
@@ -554,6 +555,25 @@ INCLUDES = ListOf(
         required=("path",),
     )
 )
+
+
+class Protect(Object):
+    """True, false, or a mapping. An empty value, as from an unset variable, must not pass for either."""
+
+    def __init__(self) -> None:
+        super().__init__({"max-loss": DURATION}, short=BOOLEAN.read, takes_null=True)
+
+    @override
+    def read(self, value: Value, at: Spot) -> Json:
+        if value is None:
+            at.fault("is empty", "write true or false")
+        return super().read(value, at)
+
+    @override
+    def merge(self, old: Json, new: Json) -> Json:
+        return old if new is True and isinstance(old, dict) else super().merge(old, new)
+
+
 PROJECT = Object(
     {
         "version": LooseText(),
@@ -565,6 +585,7 @@ PROJECT = Object(
         "secrets": MapOf(SECRET, names=NAME),
         "configs": MapOf(CONFIG, names=NAME),
         "models": MapOf(ANYTHING, names=NAME),
+        OWN_EXTENSION: Object({"protect": Protect()}),
     }
 )
 """A whole file."""

@@ -25,6 +25,7 @@ def _lines(service: dict[str, Any], now: float, networks: Mapping[str, str]) -> 
     yield from _mode(spec["Mode"])
     yield from _scaling(service.get("SwarmdScaling") or {})
     yield from _job(service, now)
+    yield from _protection(service.get("SwarmdProtection") or {})
     yield from _revision(service.get("SwarmdRollout") or {})
     if not job_kind(service):  # a job has one only for the docker CLI
         yield from _update_status(service.get("UpdateStatus") or {}, now)
@@ -91,6 +92,12 @@ def _scaling(scaling: dict[str, Any]) -> Iterator[str]:
         yield " Sleeping:\ttrue"
     for one in scaling.get("Decisions", ()):
         yield f" Scaled:\t{one['At'][:19]}Z from {one['From']} to {one['To']}: {one['Reason']}"
+
+
+def _protection(protection: dict[str, str]) -> Iterator[str]:
+    if protection:
+        yield "Protection:"
+    yield from (f" {key}:\t\t{value}" for key, value in protection.items() if value)
 
 
 def _mode(modes: dict[str, Any]) -> Iterator[str]:

@@ -19,6 +19,8 @@ from common.network.driver_options import VNI_OPTION
 from common.network.host_ports import ports_at_of
 from common.services.revisions import awaits_promotion, current_revision
 from common.services.scaling import shown_spec
+from common.services.standby_labels import accepted_loss_of, interval_of, lease_of
+from common.text.spans import exact_span
 from manager.allocator.service_networks import uses_ingress
 from manager.api.filters import desired_state_of
 from manager.api.parse.service_spec import CONTAINER_RUNTIME
@@ -215,6 +217,8 @@ def render_service(service: Service, status: ServiceStatus | None = None) -> Jso
     result["SwarmdRollout"] = _rollout(service)
     if scaling := render_scaling(service, rfc3339):
         result["SwarmdScaling"] = scaling
+    if service.protection is not None:
+        result["SwarmdProtection"] = {"Stack": service.protection.stack, **_protection(service)}
     if status is not None:
         result["ServiceStatus"] = {
             "RunningTasks": status.running,
@@ -222,6 +226,16 @@ def render_service(service: Service, status: ServiceStatus | None = None) -> Jso
             "CompletedTasks": status.completed,
         }
     return result
+
+
+def _protection(service: Service) -> Json:
+    """The values in effect, also those from its labels."""
+    found = {
+        "Standby": interval_of(service),
+        "MaxLoss": accepted_loss_of(service),
+        "Lease": lease_of(service),
+    }
+    return {key: exact_span(seconds) if seconds else "" for key, seconds in found.items()}
 
 
 def _rollout(service: Service) -> Json:

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
+from common.model.cluster import Cluster
 from common.model.node import Node
 from common.model.service import Service
 from common.model.stack import Stack
@@ -19,7 +20,7 @@ class ProtectionLoop:
     """Its key is the name of a stack. The API and rollbacks derive the same for the services that they write."""
 
     name = "stack protection"
-    kinds = (Node, Service, Stack, VolumeCopy)
+    kinds = (Cluster, Node, Service, Stack, VolumeCopy)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -27,7 +28,7 @@ class ProtectionLoop:
         return sorted({*state.protected_stacks.keys(), *state.services_by_protection.keys()})
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """The stacks that may gain or lose a volume or a service; all if the nodes change that constraints select."""
+        """The stacks that may gain or lose a volume or a service; all after a change of the nodes or the heartbeat."""
         item = changed.new or changed.old
         if not (state.protected_stacks.keys() or isinstance(item, Stack | Service)):
             return ()
@@ -45,19 +46,23 @@ class ProtectionLoop:
                 return list(state.protected_stacks.keys())
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
-        """Updates the services that the stack covers, or has covered."""
-        from manager.volumes.protected_services import Services, protection_of  # noqa: PLC0415
+        """Updates the services that the stack covers, or has covered, and volumes that have no service to do so."""
+        from manager.volumes.protected_services import Services  # noqa: PLC0415
+        from manager.volumes.standby_settings import recorded  # noqa: PLC0415
 
-        services, protection = Services(state), protection_of(state, key)
+        services = Services(state)
         ids = {one.id for one in state.services_by_protection.of(key)}
-        ids.update(services.coverage(key, protection).services if protection else ())
+        ids.update(services.covered_by(key))
         derived = services.protections([state.services[one] for one in sorted(ids)])
         changes = (
             Update(object=replace(state.services[one], protection=wanted))
             for one, wanted in derived.items()
             if wanted != state.services[one].protection
         )
-        return Decision(changes=tuple(changes))
+        copies = () if state.protected_stacks.of(key) else state.copies.values()
+        ended = (recorded(state, one) for one in copies if one.standby_stack == key)
+        idle = (Update(object=one) for one in ended if not one.standby_stack)
+        return Decision(changes=(*changes, *idle))
 
 
 def _outline(item: object) -> object:
@@ -69,6 +74,8 @@ def _outline(item: object) -> object:
             return item.spec, item.protection
         case VolumeCopy():
             return item.users, has_options(item), item.facts.stack if item.facts else ""
+        case Cluster():
+            return item.spec.dispatcher
         case Node():
             return item.spec, item.description
         case _:

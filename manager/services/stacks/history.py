@@ -217,7 +217,13 @@ def why_member_not_restorable(state: State, stack: str, member: Member) -> str:
     for kind, key, name in objects_of(spec):
         if key not in tables[kind] and key not in NODE_NETWORKS:
             return f"its {kind} {name} has been removed"
-    return ""
+    if not state.protected_stacks.keys():
+        return ""
+    from manager.services.protection_conflicts import conflict_of_writes  # noqa: PLC0415 - only with protection
+
+    service = replace(holder, spec=spec) if holder else Service(id=member.service_id, spec=spec)
+    conflict = conflict_of_writes(state, {service.id: service})
+    return conflict.message if conflict else ""
 
 
 def why_not_restorable(state: State, release: Release) -> str:

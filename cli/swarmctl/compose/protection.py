@@ -1,0 +1,60 @@
+"""``x-swarmd: {protect: …}``: the protection that the files of a stack ask for."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from cli.swarmctl.client import Client
+from cli.swarmctl.compose.faults import Fault
+from cli.swarmctl.compose.kinds import OWN_EXTENSION
+from cli.swarmctl.compose.plan import Action, Difference, Step
+from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.errors import failure
+from cli.swarmctl.failover import Failover
+from cli.swarmctl.protection import OFF, OLDER_MANAGER, Json, plan_lines, request_protection
+
+
+def wanted_loss(extensions: Mapping[str, Any]) -> str | None:
+    """The ``max_loss`` of ``request_protection``; None if the files do not say."""
+    wanted = extensions.get(OWN_EXTENSION, {}).get("protect")
+    if isinstance(wanted, dict):
+        return str(wanted.get("max-loss", ""))
+    return None if wanted is None else ("" if wanted else OFF)
+
+
+def ignored(project: Project) -> Project:
+    """The project for ``compose up`` and ``compose run``, which neither set nor end a protection."""
+    warnings = project.warnings
+    if wanted_loss(project.extensions) not in (None, OFF):
+        place = project.place((OWN_EXTENSION, "protect"))
+        warnings += (
+            Fault(place, f"{OWN_EXTENSION}.protect", "applies only to `swarmctl stack deploy`"),
+        )
+    others = {key: value for key, value in project.extensions.items() if key != OWN_EXTENSION}
+    return replace(project, extensions=others, warnings=warnings)
+
+
+def change_of(project: Project, plan: Json | None) -> Json:
+    """The manager's plan if it changes the protection, else nothing.
+
+    Raises:
+        FailureError: the files ask for a protection, and the manager has ignored that.
+    """
+    if plan is None and wanted_loss(project.extensions) not in (None, OFF):
+        raise failure(OLDER_MANAGER)
+    return plan if plan and plan["Previous"] != plan["MaxLoss"] else {}
+
+
+def step_of(stack: str, plan: Json) -> Step:
+    """The change for ``stack plan``."""
+    difference = Difference("Protection.MaxLoss", plan["Previous"] or None, plan["MaxLoss"] or None)
+    return Step(action=Action.UPDATE, noun="stack", name=stack, differences=(difference,))
+
+
+def apply(client: Client, failover: Failover, stack: str, plan: Json, screen: Screen) -> None:
+    """Stores the change. It belongs to no release, so it stays if the deploy fails."""
+    request_protection(client, failover, stack, plan["MaxLoss"] or OFF, deploy="1")
+    screen.say(f"{'Protecting' if plan['MaxLoss'] else 'Ending the protection of'} stack {stack}")
+    for line in plan_lines(plan):
+        screen.say(line)

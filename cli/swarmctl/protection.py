@@ -1,0 +1,44 @@
+"""The requests about the protection of stacks, and their text."""
+
+from typing import Any, Final
+from urllib.parse import quote
+
+from cli.swarmctl.client import ApiError, Client, is_unknown_endpoint, on_unknown_endpoint
+from cli.swarmctl.failover import Failover
+from common.text.wording import and_more, named
+
+OFF: Final = "off"
+OLDER_MANAGER: Final = (
+    "this manager runs a release that cannot protect stacks: upgrade the managers"
+)
+Json = dict[str, Any]
+
+
+def protected_stacks(client: Client) -> dict[str, str]:
+    """The accepted loss of each."""
+    try:
+        return {one["Stack"]: one["MaxLoss"] for one in client.get("/swarmd/protections")}
+    except ApiError as error:
+        if is_unknown_endpoint(error):
+            return {}
+        raise
+
+
+def request_protection(
+    client: Client, failover: Failover, stack: str, max_loss: str, **flags: str
+) -> Json:
+    """Sets or ends the protection, and returns the plan. ``max_loss`` is a duration, ``OFF``, or ""."""
+    path, query = f"/swarmd/stacks/{quote(stack, safe='')}/protect", {"max-loss": max_loss, **flags}
+    with on_unknown_endpoint(OLDER_MANAGER):
+        answer: Json = failover.call(lambda: client.post(path, **query))
+    return answer
+
+
+def plan_lines(plan: Json) -> list[str]:
+    """What a protection means, and the moves that it needs."""
+    moves = (
+        f"Move:      {named('volume', one['Volumes'])} from {one['From']} to {one['To']}, "
+        f"which restarts {and_more(one['Services'])}"
+        for one in plan.get("Moves", ())
+    )
+    return [*plan.get("Notes", ()), *moves]

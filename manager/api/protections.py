@@ -1,0 +1,210 @@
+"""``/swarmd/stacks/{name}/protect`` and ``/swarmd/protections``: the protection of stacks."""
+
+import random  # noqa: TID251 - only named as a type
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from aiohttp import web
+
+from common.access.caller import Caller, needs_admin
+from common.engine_api.http import flag, json_response
+from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.features import PROTECTION
+from common.ids import id_source
+from common.labels.table import VOLUME_FAILOVER_MAX_LOSS
+from common.model.protection import Protection, ServiceProtection
+from common.model.service import Service
+from common.model.stack import Stack, check_stack_name
+from common.system.clock import Clock
+from common.text.spans import exact_span
+from manager.api.client_store import ClientStore, hidden_conflict, state_of, visible_state
+from manager.api.interfaces import SwarmNode
+from manager.api.rollouts import require_feature
+from manager.api.services import until
+from manager.api.version_check import update_in_sequence
+from manager.data.moves import colocation
+from manager.data.protection import checks, summary
+from manager.data.protection.preview import Preview
+from manager.services.protection_conflicts import check_writes, conflict_of_writes
+from manager.services.stacks.history import services_of
+from manager.store.changes import Change, Create, Delete, Update
+from manager.store.filtered import unfiltered
+from manager.store.state import State
+from manager.volumes.claims import name_of_node
+from manager.volumes.protected_services import Services, protection_of
+
+Json = dict[str, Any]
+
+
+class Protections:
+    """The handlers."""
+
+    def __init__(self, node: SwarmNode, clock: Clock, rng: random.Random) -> None:
+        self._node, self._clock, self._new_id = node, clock, id_source(rng)
+
+    async def list(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/protections``."""
+        state = state_of(self._node, request)
+        names = sorted(state.protected_stacks.keys())
+        return json_response(
+            [{"Stack": one, "MaxLoss": _shown(protection_of(state, one))} for one in names]
+        )
+
+    async def protect(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/stacks/{name}/protect``. It can be repeated.
+
+        With ``deploy``, the services are those that the deploy's check has judged, and not the stored ones.
+        """
+        store, name = ClientStore(self._node, request), request.match_info["name"]
+        check_stack_name(name)
+        is_deploy, is_dry_run = flag(request, "deploy"), flag(request, "dry-run")
+        answer: Json = {}
+
+        def decide() -> list[Change]:
+            state = unfiltered(store.state)
+            wanted = wanted_protection(state, name, request.query.get("max-loss", ""))
+            if not (is_deploy or services_of(state, name) or protection_of(state, name)):
+                raise NotFoundError(f"nothing found in stack: {name}")
+            if wanted and is_deploy:
+                checks.check_swarm(state, name)
+                _check_own(state, store.caller, Preview(state, name, wanted, {}))
+                answer.update(_change(state, name, wanted))
+            else:
+                answer.update(plan(state, store.caller, name, wanted, {}, self._clock.now()))
+            if is_dry_run:
+                return []
+            if answer.get("Moves") and not (answer["Previous"] or flag(request, "moves")):
+                hint = "run the command again to see them"
+                raise ConflictError(f"the protection of stack {name} needs moves", hint=hint)
+            return _stored(state, name, wanted)
+
+        await update_in_sequence(store, decide)
+        if answer["MaxLoss"] and not is_dry_run and (flag(request, "moves") or is_deploy):
+            await self._start_moves(store, name, only_whole=is_deploy)
+        return json_response(answer)
+
+    async def _start_moves(self, store: ClientStore, name: str, *, only_whole: bool) -> None:
+        """The leader joins split volumes by itself, but later, and moves no whole group off the only manager."""
+        state = unfiltered(store.state)
+
+        def derived() -> Sequence[Service] | None:
+            protection = protection_of(state, name)
+            wanted = Preview(state, name, protection, {}).covered if protection else []
+            is_stored = all(state.services[one.id].protection == one.protection for one in wanted)
+            return wanted if is_stored else None
+
+        def decide() -> list[Change]:
+            plans = colocation.plan_colocations(state, derived() or (), self._clock.now())
+            due = (one for one in plans if not (only_whole and one.parts[1:]))
+            return [change for one in due for change in colocation.start(state, one, self._new_id)]
+
+        await until(store, lambda _: derived() is not None)
+        await update_in_sequence(store, decide)
+
+
+def wanted_protection(state: State, stack: str, text: str) -> Protection | None:
+    """By the parameter ``max-loss``: a duration or "off". Without it, a protected stack keeps its value.
+
+    Raises:
+        InvalidInputError: the value is invalid.
+        ConflictError: a manager runs an older release.
+    """
+    try:
+        seconds = VOLUME_FAILOVER_MAX_LOSS.type.parse(text) if text else 0.0
+    except ValueError as error:
+        raise InvalidInputError(f"--max-loss: {error}") from None
+    if seconds is None:
+        return None
+    require_feature(state, "the protection of a stack", PROTECTION)
+    present = protection_of(state, stack) or Protection()
+    return replace(present, max_loss_seconds=seconds or present.max_loss_seconds)
+
+
+def plan(
+    state: State,
+    caller: Caller,
+    stack: str,
+    wanted: Protection | None,
+    written: Mapping[str, Service | None],
+    now: float,
+) -> Json:
+    """The response for a change of the protection, with the services of a deploy. ``state`` is unfiltered.
+
+    Raises:
+        SwarmdError: as ``checks``; or the caller does not own all that it would cover.
+    """
+    if wanted is None:
+        return _change(state, stack, None)
+    checks.check_swarm(state, stack)
+    _check_own(state, caller, Preview(state, stack, wanted, written))
+    preview = Preview(visible_state(state, caller), stack, wanted, written)
+    plans = colocation.plan_colocations(preview, preview.covered, now)
+    checks.check_stack(preview, plans)
+    moves = [
+        {
+            "Volumes": part.names,
+            "Services": sorted(service.spec.name for service in part.services),
+            "From": name_of_node(state, part.node_id),
+            "To": name_of_node(state, one.target_id),
+        }
+        for one in plans
+        for part in one.moves
+    ]
+    texts = {"Notes": summary.notes(preview), "Warnings": summary.warnings(preview, now)}
+    return _change(state, stack, wanted) | texts | {"Moves": moves}
+
+
+def for_deploy(
+    state: State,
+    caller: Caller,
+    stack: str,
+    max_loss: str | None,
+    written: Mapping[str, Service | None],
+    now: float,
+) -> tuple[Json, Mapping[str, ServiceProtection | None]]:
+    """Checks a deploy, whose files may ask for ``max_loss``. Returns the ``plan``, and the protection of its services.
+
+    A stack that stays as protected as it is can be deployed, even while the swarm could not fail over.
+
+    Raises:
+        SwarmdError: as ``plan`` and ``check_writes``.
+    """
+    present = protection_of(state, stack)
+    wanted = present if max_loss is None else wanted_protection(state, stack, max_loss)
+    if wanted != present:
+        covered = Preview(state, stack, wanted, written).covered if wanted else ()
+        answer = plan(state, caller, stack, wanted, written, now)
+        return answer, {one.id: one.protection for one in covered}
+    if error := conflict_of_writes(state, written):
+        check_writes(visible_state(state, caller), written)
+        raise hidden_conflict(error, "a protected volume")
+    derived = Services(state, written).protections([*filter(None, written.values())])
+    return _change(state, stack, wanted), derived
+
+
+def _check_own(state: State, caller: Caller, preview: Preview) -> None:
+    """A lease and a move can stop a service."""
+    visible = visible_state(state, caller)
+    for service in preview.covered if caller.is_confined else ():
+        if service.id in state.services and service.id not in visible.services:
+            raise needs_admin(caller, "the protection of a volume that another stack mounts")
+
+
+def _change(state: State, stack: str, wanted: Protection | None) -> Json:
+    return {"Previous": _shown(protection_of(state, stack)), "MaxLoss": _shown(wanted)}
+
+
+def _shown(protection: Protection | None) -> str:
+    return exact_span(protection.max_loss_seconds) if protection else ""
+
+
+def _stored(state: State, name: str, wanted: Protection | None) -> list[Change]:
+    stack = state.stacks.get(name)
+    if protection_of(state, name) == wanted:
+        return []
+    if stack is None:
+        return [Create(object=Stack(id=name, protection=wanted))]
+    if wanted is None and not (stack.release_ids or services_of(state, name)):
+        return [Delete(table="stack", id=name, basis=stack.version)]
+    return [Update(object=replace(stack, protection=wanted))]

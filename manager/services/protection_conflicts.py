@@ -1,0 +1,73 @@
+"""What in a service's spec excludes the protection of a stack. Pure, and loaded once a stack is protected."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from common.errors import InvalidInputError
+from common.labels.needs import Condition
+from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
+from common.model.service import Service, ServiceSpec
+from common.services.standby_labels import accepted_loss_of, interval_of, lease_of
+from common.text.spans import exact_span
+from manager.orchestrator.label_needs import unmet_needs
+from manager.services.setting_warnings import missed_loss_seconds
+from manager.store.state import State
+from manager.volumes.protected_services import Services
+
+
+def conflict_of(state: State, service: Service) -> InvalidInputError | None:
+    """Checks a protected service as if it had the labels that its protection stands for."""
+    if (protection := service.protection) is None:
+        return None
+    spec, known = _as_labels(service), {one.need for one in unmet_needs(service.spec)}
+    subject = f"service {spec.name} cannot be protected with stack {protection.stack}"
+    for unmet in unmet_needs(spec):
+        # A service that only writes to the volumes of others needs none that it follows, and a reader needs no lease.
+        is_waived = unmet.need.condition in (Condition.FOLLOWED_VOLUME, Condition.LABEL)
+        if unmet.need not in known and not is_waived:
+            return InvalidInputError(
+                f"{subject}, which gives it a lease and a standby: {unmet.error.message}",
+                hint="change the service, or leave the stack unprotected",
+            )
+    if least := missed_loss_seconds(state.cluster(), spec):
+        is_own = VOLUME_FAILOVER_MAX_LOSS.value_in(service.spec.labels) is not None
+        return InvalidInputError(
+            f"{subject}: {VOLUME_FAILOVER_MAX_LOSS.name if is_own else '--max-loss'} must be at least "
+            f"{exact_span(least)}",
+            hint="a node that is only cut off accepts writes until its lease and the stop grace period have expired",
+        )
+    return None
+
+
+def check_writes(state: State, written: Mapping[str, Service | None]) -> None:
+    """Raises the result of ``conflict_of_writes``."""
+    if error := conflict_of_writes(state, written):
+        raise error
+
+
+def conflict_of_writes(
+    state: State, written: Mapping[str, Service | None]
+) -> InvalidInputError | None:
+    """A conflict that the writes add, also for another service that they bring under a protection."""
+    services = Services(state, written)
+    derived = services.protections([*filter(None, written.values())]).values()
+    for stack in sorted({one.stack for one in derived if one}):
+        for key, service in services.covered_by(stack).items():
+            stored = state.services.get(key)
+            if stored and stored.protection and stored.spec is service.spec:
+                continue
+            if (error := conflict_of(state, service)) and not (
+                stored and conflict_of(state, stored)
+            ):
+                return error
+    return None
+
+
+def _as_labels(service: Service) -> ServiceSpec:
+    values = {
+        VOLUME_STANDBY.name: interval_of(service),
+        VOLUME_FAILOVER_MAX_LOSS.name: accepted_loss_of(service),
+        DISCONNECT_STOP_AFTER.name: lease_of(service),
+    }
+    labels = {name: f"{seconds:.3f}s" for name, seconds in values.items() if seconds}
+    return replace(service.spec, labels={**service.spec.labels, **labels})

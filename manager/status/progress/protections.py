@@ -1,0 +1,124 @@
+"""The status of a stack's protection. It has succeeded when a failover has all that it needs."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from common.model.node import Node
+from common.model.service import Service
+from common.model.stack import Stack
+from common.model.standby import Standby
+from common.model.task import Task, TaskState, may_run
+from common.model.volume import VolumeCopy, VolumeMove
+from common.operation import OperationState, Row, Status
+from common.services.disconnect import is_leased
+from common.services.standby_labels import lease_of
+from common.text.wording import named
+from manager.data.moves.colocation import disagreements, plan_colocations
+from manager.data.protection.checks import placed_groups
+from manager.data.protection.preview import Preview
+from manager.data.standbys import targets
+from manager.status.progress.kind import OperationKind, Query
+from manager.store.state import State
+from manager.store.watch import Changed
+from manager.volumes.claims import active_move, is_node_lost, name_of_node
+from manager.volumes.groups import VolumeGroup
+from manager.volumes.protected_services import protection_of
+from manager.volumes.standbys import copied_group, is_available, standbys_of
+
+STALLED_SECONDS: Final = 120.0
+"""How long it may wait while nothing is being copied; after that the wait fails, and the leader keeps trying."""
+_DONE, _FAILED = OperationState.SUCCEEDED, OperationState.FAILED
+
+
+def protection_status(state: State, query: Query, now: float) -> Status:
+    """Of the stack ``query.id``."""
+    status = Status("protection", query.id, OperationState.RUNNING)
+    if (protection := protection_of(state, query.id)) is None:
+        reason = f"the protection of stack {query.id} was ended"
+        return status._replace(state=OperationState.SUPERSEDED, reason=reason)
+    preview = Preview(state, query.id, protection, {})
+    plans = plan_colocations(preview, preview.covered, now)
+    moving = {copy.id for plan in plans for part in plan.moves for copy in part.copies}
+    groups = placed_groups(preview)
+    rows = [_of_group(preview, one, must_move=one.copies[0].id in moving) for one in groups]
+    rows += (row for service in preview.covered for row in _of_service(preview, service))
+    status = status._replace(rows=tuple(rows))
+    left = [row for row in rows if row.state is not _DONE]
+    if not left:
+        return status._replace(
+            state=_DONE, warnings=tuple(disagreements(preview, preview.covered, now))
+        )
+    deadline = max([query.since, *(at for one in groups for at in _progress(preview, one, now))])
+    deadline += STALLED_SECONDS
+    failed = next((row for row in left if row.state is _FAILED or now >= deadline), None)
+    if failed is not None:
+        return status._replace(
+            state=_FAILED, reason=f"{failed.name}: {failed.error or failed.text}"
+        )
+    return status._replace(look_again_at=deadline)
+
+
+def _of_group(state: State, group: VolumeGroup, *, must_move: bool) -> Row:
+    name = named("volume", group.names)
+    if is_node_lost(state, group.node_id):
+        return Row(name, f"node {name_of_node(state, group.node_id)} is down")
+    if move := active_move(state, group.copies[0]):
+        return Row(name, f"moving to {name_of_node(state, move.target_id)}")
+    if must_move:
+        return Row(name, "waiting for the move")
+    if not any(copy.is_created for copy in group.copies):
+        return Row(name, "waiting for the first task")
+    return _of_standby(state, group, name)
+
+
+def _of_standby(state: State, group: VolumeGroup, name: str) -> Row:
+    standbys = _standbys(state, group)
+    if not standbys:
+        return Row(name, "waiting for a standby", error=targets.why_unplaced(state, group))
+    best, host = standbys[0], name_of_node(state, standbys[0].target_id)
+    if is_available(state, best):
+        return Row(name, f"on {name_of_node(state, group.node_id)}, standby on {host}", _DONE)
+    return Row(name, f"copying to {host}", error=best.error)
+
+
+def _standbys(state: State, group: VolumeGroup) -> list[Standby]:
+    found = standbys_of(state, group.copies[0])
+    return [one for one in found if one.source_id == group.node_id and copied_group(state, one)]
+
+
+def _progress(state: State, group: VolumeGroup, now: float) -> Iterator[float]:
+    """When data was last copied for the first time. A copy that has not failed may take as long as it needs."""
+    yield from (copy.chosen_at for copy in group.copies)
+    for standby in _standbys(state, group):
+        is_first = not (standby.is_complete or standby.failures or standby.avoided)
+        if is_first and not any(
+            is_node_lost(state, one) for one in (group.node_id, standby.target_id)
+        ):
+            yield now
+    if active_move(state, group.copies[0]):
+        yield now
+
+
+def _of_service(preview: Preview, service: Service) -> Iterator[Row]:
+    name, stored = f"service {service.spec.name}", preview.stored(service)
+    tasks = [one for one in preview.tasks_of_service(service.id) if may_run(one)]
+    if stored is None or stored.protection is None:
+        yield Row(name, "waiting for the leader")
+    elif lease_of(service) and any(one.node_id and not is_leased(one) for one in tasks):
+        yield Row(name, "waiting for its lease")
+    elif lease_of(service) and any(one.status.state is TaskState.RUNNING for one in tasks):
+        yield Row(name, "has its lease", _DONE)
+
+
+def _is_affected(state: State, _query: Query, changed: Changed) -> bool:
+    item = changed.new or changed.old
+    service = state.services.get(item.service_id) if isinstance(item, Task) else None
+    return service is None or service.protection is not None
+
+
+KIND: Final = OperationKind(
+    status=protection_status,
+    reads=(Node, Service, Stack, Task, VolumeCopy, VolumeMove, Standby),
+    allows_deploy_role=True,
+    is_affected=_is_affected,
+)
