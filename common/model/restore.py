@@ -158,7 +158,8 @@ class VolumeRestore(Stored):
     has_had_standby: bool = False
     standby_labels: Mapping[str, Seconds] = field(default_factory=dict)
     failover_service_id: str = ""
-    """In a swarm restore, this and the three fields before it are those of the lost ``VolumeCopy``."""
+    standby_stack: str = ""
+    """In a swarm restore, this and the four fields before it are those of the lost ``VolumeCopy``."""
 
     @property
     def is_finished(self) -> bool:
