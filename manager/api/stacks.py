@@ -62,11 +62,16 @@ class Stacks:
         )
 
     async def remove(self, request: web.Request) -> web.Response:
-        """``DELETE /swarmd/stacks/{name}``: the record only."""
-        await self._write(
-            request, lambda state: releases.removed(state, request.match_info["name"])
+        """``DELETE /swarmd/stacks/{name}``: the record only, and not its protection."""
+        name = request.match_info["name"]
+        await self._write(request, lambda state: releases.removed(state, name))
+        if not state_of(self._node, request).protected_stacks.of(name):
+            return web.Response(status=204)
+        warning = (
+            f"stack {name} stays protected: its volumes keep their standbys, and its next deploy is covered; "
+            f"`swarmctl stack protect --off {name}` ends that"
         )
-        return web.Response(status=204)
+        return json_response({"Warnings": [warning]})
 
     async def deploy(self, request: web.Request) -> web.Response:
         """``POST /swarmd/stacks/{name}/deploy``."""

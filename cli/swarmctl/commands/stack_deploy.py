@@ -20,15 +20,11 @@ from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.flags.shared_flags import WAITING
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
-from cli.swarmctl.protection import plan_lines, protected_stacks
+from cli.swarmctl.protection import plan_lines
 from cli.swarmctl.source_commit import send_commit
 
 CHANGES = 2
 """Exit code of ``stack plan --exit-code`` where something would change."""
-_STAYS_PROTECTED = (
-    "Stack {0} stays protected: its volumes keep their standbys, and its next deploy fails over again. "
-    "`swarmctl stack protect --off {0}` ends that."
-)
 
 PROJECT_FLAGS = (
     repeatable("--profile NAME", "Enable the services of this profile", to="profiles"),
@@ -182,8 +178,6 @@ def rm(stacks: tuple[str, ...], *, detach: bool) -> None:
         try:
             if not remove_stack(current_client(), name, Screen(), waits=not detach):
                 echo(f"Nothing found in stack: {name}", err=True)
-            if name in protected_stacks(current_client()):
-                echo(_STAYS_PROTECTED.format(name), err=True)
         except FailureError as error:
             failed.append(error.message)
     if failed:

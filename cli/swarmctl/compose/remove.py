@@ -58,7 +58,7 @@ def remove_stack(client: Client, name: str, screen: Screen, *, waits: bool) -> b
 def _forget_releases(client: Client, name: str) -> None:
     """Comes first: it stops a running deploy, and a rollback that would bring services back."""
     try:
-        client.delete(f"/swarmd/stacks/{name}")
+        show_warnings(client.delete(f"/swarmd/stacks/{name}"))
     except ApiError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise

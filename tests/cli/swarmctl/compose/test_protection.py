@@ -1,0 +1,127 @@
+"""``x-swarmd: {protect: …}`` in files, and the commands that show a protection, against a real API."""
+
+import asyncio
+import json
+
+import pytest
+
+from cli.swarmctl.client import ApiError
+from cli.swarmctl.compose.protection import wanted_loss
+from cli.swarmctl.compose.remove import remove_stack
+from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
+from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.compose.text import plan_text, project_text
+from cli.swarmctl.output.service_text import pretty_service
+from cli.swarmctl.protection import protected_stacks
+from tests.cli.swarmctl.compose.conftest import SERVICE
+from tests.cli.swarmctl.compose.test_settings import shop  # noqa: F401 - a fixture
+from tests.support.volume_builders import new_node
+
+REPLACE = {"swarmd.disconnect.replace": "true"}
+
+
+@pytest.mark.parametrize(
+    ("texts", "loss"),
+    [
+        (["{}"], None),
+        (["{protect: true}"], ""),
+        (['{protect: "Yes"}'], ""),
+        (["{protect: false}"], "off"),
+        (["{protect: {max-loss: 120s}}"], "2m0s"),
+        (["{protect: {max-loss: 2m}}", "{protect: true}"], "2m0s"),
+        (["{protect: {max-loss: 2m}}", "{protect: off}"], "off"),
+    ],
+)
+def test_the_forms_of_the_key(folder, texts, loss):
+    project = folder.load(*(f"{SERVICE}x-swarmd: {text}" for text in texts))
+    assert wanted_loss(project.extensions) == loss
+    assert folder.load(project_text(project)).extensions == project.extensions
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("{protected: true}", "did you mean protect?"),
+        ("{protect: {max_loss: 2m}}", "did you mean max-loss?"),
+        ("{protect: true, max-loss: 2m}", "unknown key"),
+        ("{protect: {max-loss: 120}}", "the unit is missing"),
+        ("{protect: 5m}", "must be true or false"),
+        ("{protect: }", "is empty"),
+        ("protect", "must be a mapping"),
+    ],
+)
+def test_a_misspelling_is_refused(folder, text, message):
+    [fault] = folder.faults(f"{SERVICE}x-swarmd: {text}")
+    assert message in fault
+
+
+@pytest.mark.parametrize("key", ["x-swarm", "x-Swarmd", "x-protect", "    x-swarmd"])
+def test_a_similar_or_misplaced_extension_gets_a_warning(folder, key):
+    [warning] = folder.load(f"{SERVICE}{key}: {{protect: true}}").warnings
+    assert "did you mean x-swarmd at the top level?" in str(warning)
+
+
+@pytest.fixture
+def run(shop, folder):  # noqa: F811
+    async def run(protect=None, labels=None, *, plans=False, protects=True):
+        web = {"image": "a:1", "volumes": ["data:/data"], "deploy": {"labels": labels or {}}}
+        files = {"services": {"web": web}, "volumes": {"data": {}}}
+        files |= {} if protect is None else {"x-swarmd": {"protect": protect}}
+
+        def work():
+            options = Options(resolve="never", protects=protects)
+            planner = Planner(shop.client, folder.load(json.dumps(files)), options)
+            if plans:
+                return plan_text(planner.checked_plan(is_preview=True)[1])
+            deploy(shop.client, planner, Waiting(waits=False))
+            return protected_stacks(shop.client)
+
+        return await asyncio.to_thread(work)
+
+    return run
+
+
+async def test_a_deploy_protects_before_it_creates_services_or_changes_nothing(shop, run, capsys):  # noqa: F811
+    with pytest.raises(ApiError, match="only one host"):
+        await run(protect=True)
+    assert not (shop.state.stacks or shop.state.services or shop.state.networks)
+    assert await run(protect=True, protects=False) == {}
+    assert "applies only to `swarmctl stack deploy`" in capsys.readouterr().err
+    await asyncio.to_thread(remove_stack, shop.client, "shop", Screen(), waits=False)
+
+    await shop.swarm.add(new_node("w1"), new_node("w2"))
+    assert "~ stack shop\n    Protection.MaxLoss: + 5m\n" in await run(protect=True, plans=True)
+    assert not shop.state.stacks
+    assert await run({"max-loss": "2m"}) == {"shop": "2m"}
+    shown = pretty_service(await shop.swarm.get("/services/shop_web"), 0.0, {})
+    assert (
+        "Protection:\n Stack:\t\tshop\n Standby:\t\t10s\n MaxLoss:\t\t2m\n Lease:\t\t20s" in shown
+    )
+
+    await asyncio.to_thread(remove_stack, shop.client, "shop", Screen(), waits=False)
+    assert "stack shop stays protected" in capsys.readouterr().err
+    assert await run() == await run(protect=True) == {"shop": "2m"}
+    assert shop.service.protection.lease_seconds == 20
+    assert await run(protect=False, labels=REPLACE) == {}
+    assert REPLACE.items() <= shop.service.spec.labels.items()
+
+
+async def test_no_write_gets_around_labels_that_exclude_the_protection(shop, run):  # noqa: F811
+    await shop.swarm.add(new_node("w1"), new_node("w2"))
+    await shop.deploy(labels=REPLACE)
+    status, message = await shop.swarm.call("POST", "/swarmd/stacks/shop/protect")
+    assert (status, "swarmd.disconnect.replace" in message) == (400, True), message
+
+    await shop.deploy("a:2")
+    assert (await shop.swarm.call("POST", "/swarmd/stacks/shop/protect"))[0] == 200
+    refusal = "service shop_web cannot be protected"
+    with pytest.raises(ApiError, match=refusal):
+        await run(labels=REPLACE)
+    for labels in (REPLACE, {"swarmd.update.canary": "1"}):
+        assert refusal in await shop.update(labels)
+    slow = {"StopGracePeriod": 600 * 10**9}
+    assert "--max-loss must be at least" in await shop.update(
+        {}, edit=lambda spec: spec["TaskTemplate"]["ContainerSpec"].update(slow)
+    )
+    assert refusal in await shop.roll_back()
+    assert refusal in (await shop.swarm.call("POST", "/swarmd/stacks/shop/rollback?to=1"))[1]

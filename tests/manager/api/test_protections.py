@@ -1,0 +1,34 @@
+"""Who may protect a stack, and what the request refuses."""
+
+from tests.support.two_stacks import VIEWER, spec, two_stacks, volume
+from tests.support.volume_builders import new_node
+
+SHOP, BILLING = (f"/swarmd/stacks/{name}/protect" for name in ("shop", "billing"))
+
+
+async def test_a_credential_protects_and_sees_only_its_own_stack():
+    async with two_stacks() as swarm:
+        await swarm.root.add(new_node("w1"), new_node("w2"))
+        await swarm.as_root(f"{BILLING}?deploy=1", {})
+        assert (await swarm.call("POST", f"{BILLING}?max-loss=off"))[0] == 403
+        assert (await swarm.call("POST", f"{SHOP}?deploy=1"))[0] == 200
+        listed = await swarm.call("GET", "/swarmd/protections")
+        assert listed == (200, [{"Stack": "shop", "MaxLoss": "5m"}])
+        assert (await swarm.call("POST", f"{SHOP}?max-loss=off"))[1]["Previous"] == "5m"
+
+        await swarm.as_root("/services/create", spec("other_spy", container=volume("shop_data")))
+        for query in ("", "?deploy=1", "?dry-run=1"):
+            status, message = await swarm.call("POST", SHOP + query)
+            assert (status, "spy" in message) == (403, False), message
+        swarm.caller = VIEWER
+        assert (await swarm.call("POST", SHOP))[0] == 403
+
+
+async def test_invalid_requests_change_nothing(swarm):
+    status, message = await swarm.call("POST", SHOP)
+    assert (status, "upgrade swarmd on all managers" in message) == (409, True), message
+    async with two_stacks() as upgraded:
+        for value in ("0s", "13h", "5", "nan"):
+            assert (await upgraded.call("POST", f"{SHOP}?max-loss={value}"))[0] == 400
+        assert (await upgraded.root.call("POST", "/swarmd/stacks/typo/protect"))[0] == 404
+        assert await upgraded.root.get("/swarmd/protections") == []
