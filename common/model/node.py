@@ -152,6 +152,8 @@ class NodeDescription:
     """The host shuts down, and stops the writers of its volumes with a standby. It stays set until swarmd is back."""
     wants_sync: bool = field(default=False, metadata=NOT_IN_JSON)
     """swarmd is about to exit and cannot tell why, so it asks for one more sync of those volumes."""
+    is_exiting: bool = field(default=False, metadata=NOT_IN_JSON)
+    """swarmd is about to exit, and asks for longer leases. It stays set until swarmd is back."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -163,6 +165,8 @@ class NodeStatus:
     addr: str = ""
     routed_addresses: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """Of a router that is down: where on the ingress network its proxy may still send requests."""
+    silent_seconds: float = field(default=0.0, metadata=NOT_IN_JSON)
+    """For how long no leader had heard the node when it was marked as down. Needs the feature ``protection``."""
 
 
 class Reachability(StrEnum):
