@@ -109,6 +109,10 @@ class AgentParts:
                 images.supply.swarm = self._agent = None
         raise AssertionError("unreachable: the agent runs until cancelled")
 
+    def awaits_extension(self) -> bool:
+        """Whether a protected task on this node has yet to get the longer lease for a restart."""
+        return self._agent is not None and self._agent.awaits_extension()
+
     async def sync_before_exit(self, standbys: "Standbys", *, is_shutdown: bool) -> None:
         """Brings the standbys up to date, within a bound. Only a shutdown of the host stops the writers first."""
         from worker.agent import last_sync  # noqa: PLC0415 - only with standbys

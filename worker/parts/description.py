@@ -23,7 +23,7 @@ class Description:
     """Rings ``changed`` whenever the description may have changed."""
 
     _image_port = 0
-    _is_shutting_down = _wants_sync = False
+    _is_shutting_down = _wants_sync = _is_exiting = False
     _data_path_address = _snapshot_fault = _audit_fault = ""
     _trust: TlsInfo | None = None
     _node_addresses = NodeAddresses()
@@ -58,6 +58,7 @@ class Description:
             audit_fault=self._audit_fault,
             is_shutting_down=self._is_shutting_down,
             wants_sync=self._wants_sync,
+            is_exiting=self._is_exiting,
         )
 
     def redescribe(
@@ -100,6 +101,11 @@ class Description:
     def show_exit(self, *, is_shutdown: bool) -> None:
         """Announces that swarmd is about to exit: for a shutdown of the host, or else for an unknown reason."""
         self._is_shutting_down, self._wants_sync = is_shutdown, not is_shutdown
+        self.changed.ring()
+
+    def ask_for_longer_leases(self) -> None:
+        """Announces that swarmd is about to exit, so that protected tasks outlast its restart."""
+        self._is_exiting = True
         self.changed.ring()
 
     def show_trust(self, trust: TlsInfo | None) -> None:
