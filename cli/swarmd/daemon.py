@@ -28,6 +28,7 @@ from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
 from manager.api.monitoring import Monitoring
+from manager.orchestrator.task_leases import awaited_extensions
 from manager.security.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode
@@ -39,6 +40,9 @@ STOP_SECONDS_MAX = 30.0
 """Timeout of an orderly shutdown; after it swarmd exits at once. Containers keep running either way."""
 STOP_LATE_STATUS = 75
 """EX_TEMPFAIL of sysexits(3)."""
+EXTENSION_WAIT_SECONDS_MAX = 5.0
+"""How long an exit waits for longer leases: there may be no leader."""
+_POLL_SECONDS = 0.05
 log = logging.getLogger("swarmd")
 
 
@@ -51,6 +55,7 @@ class Daemon:
         self._events = EventLog(self._clock)
         self._stop = asyncio.Event()
         self._worker: WorkerNode | None = None
+        self._node: SwarmNode | None = None
         self._service_manager = ServiceManager()
 
     async def run(self) -> None:
@@ -75,6 +80,7 @@ class Daemon:
                         )
                         self._service_manager.notify(READY)
                     await self._stop.wait()
+                    await self._extend_leases()
                     await self._sync_standbys()
                 finally:
                     self._on_shutdown()
@@ -110,7 +116,7 @@ class Daemon:
                 rng=self._rng,
             )
         )
-        await stack.enter_async_context(node)
+        self._node = await stack.enter_async_context(node)
         if self._stop.is_set():
             return False
         applications = Applications(node, worker.api, self._events, audit, self._clock, self._rng)
@@ -126,6 +132,24 @@ class Daemon:
             await stack.enter_async_context(metrics_listener(options.metrics_addr, handler))
         self._events.on_event = await stack.enter_async_context(trimmed_heap(self._clock))
         return True
+
+    async def _extend_leases(self) -> None:
+        """Obtains longer leases for the protected tasks that a slow restart would stop."""
+        if self._worker is None or not self._awaits_extension(self._worker):
+            return
+        self._worker.description.ask_for_longer_leases()
+        deadline = self._clock.monotonic() + EXTENSION_WAIT_SECONDS_MAX
+        while self._awaits_extension(self._worker):
+            if self._clock.monotonic() >= deadline:
+                log.warning("exiting without longer leases: a slow restart stops protected tasks")
+                return
+            await self._clock.sleep(_POLL_SECONDS)
+
+    def _awaits_extension(self, worker: WorkerNode) -> bool:
+        node = self._node
+        if node is None or node.manager is None:
+            return worker.agent.awaits_extension()
+        return any(awaited_extensions(node.manager.store.state, node.node_id))
 
     async def _sync_standbys(self) -> None:
         """The last sync, while all parts still run: this node may be the leader. A known restart is not delayed."""

@@ -175,6 +175,22 @@ class TaskStatus:
     """Only in reports: the leader moves it to the service's failure history."""
     cut_off_in: TaskState | None = field(default=None, metadata=NOT_IN_JSON)
     """The state that it had reached when its lease expired. Stored with the feature ``protection``."""
+    held_lease: int = field(default=0, metadata=NOT_IN_JSON)
+    """The highest ``TaskLease.number`` that the agent and the supervisor of its node have enforced."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskLease:
+    """The lease of a protected task, which can change while it runs. Read it through ``common.services.disconnect``."""
+
+    seconds: float
+    """0.0: the protection has ended, and only a label can give the task a lease."""
+    number: int = 1
+    """Grows with each change after the assignment."""
+    certain_seconds: float = 0.0
+    """The longest lease that the node may enforce until it has acknowledged this one; 0.0: it may enforce none."""
+    is_extended: bool = False
+    """``seconds`` includes the extension for a restart of swarmd."""
 
 
 class ReplaceReason(StrEnum):
@@ -249,6 +265,8 @@ class Task(Stored):
     """Copied from the service when the task is created."""
     stopping_writers: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """The ids of other services' tasks on its node that are to stop and may write to its data. Only in assignments."""
+    lease: TaskLease | None = field(default=None, metadata=NOT_IN_JSON)
+    """None unless its service has been protected. Written by the orchestrator."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

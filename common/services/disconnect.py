@@ -2,19 +2,36 @@
 
 By default the task keeps running, and is replaced on another node once its node is down; the surplus copy stops when
 the node is back. A task with a volume is not replaced while its node is down: its data is there, and it may still write
-to it. The label ``swarmd.disconnect.replace`` changes either. A service with ``swarmd.disconnect.stop-after`` never has
-two copies: the agent stops the task after it has had no manager for that long (a lease), and managers replace the task
-only after the lease and the stop grace period have expired for certain.
+to it. The label ``swarmd.disconnect.replace`` changes either. A task with a lease, from the protection of a stack or
+from ``swarmd.disconnect.stop-after``, never has two copies: its node stops it after that long without a manager,
+and managers replace it only after the *fence*, when it has stopped for certain.
 
-The agent's lease starts when it sent the last message that a confirmed leader answered; the managers' period starts
-when they saw the node down, which is later. Each side uses its own clock: times of two machines are never compared.
+Why the fence holds. Each side uses its own clock: times of two machines are never compared.
+
+1. The node counts from when it *sent* the last message that a leader has answered. At the end of the lease the agent
+   stops the task, and a later answer does not undo that. The supervisor kills it ``kill_seconds`` after that end, also
+   without an agent.
+2. A leader answers a message only after a majority has confirmed, since its arrival, that it still leads. So all that
+   earlier leaders have answered was sent before this one took over, and all that this one has answered was sent before
+   it last heard the node. It counts from the later of the two moments, which is not before the node's.
+3. A node that is down gets no answer until it is stored as ready again. So the silence that the leader stores with
+   "down" continues for as long as that state does. A leader that did not see it stored counts from zero, because the
+   state may have been rolled back.
+4. The lease of a protected task can change. Until the node has acknowledged a change by its number, it enforces the new
+   lease or an earlier one, so managers assume the longest of them, and no lease if one of them is none. The node
+   acknowledges once the lease is on its disk and in its supervisor.
+
+This assumes clocks within ``CLOCK_DRIFT``, and a supervisor and a kernel that kill within ``KILL_SECONDS``.
 """
 
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from common.features import PROTECTION, supports
 from common.labels import table
 from common.model.container_spec import ContainerSpec, MountType
+from common.model.copy import changed
+from common.model.node import Node
 from common.model.task import Task, TaskState
 from common.services.volume_labels import keeps_anonymous_volumes
 from common.text.numbers import seconds
@@ -26,8 +43,19 @@ REPLACE_LABEL: Final = table.DISCONNECT_REPLACE.name
 STOP_GRACE_SECONDS_MAX: Final = 3600.0
 """Longest stop grace period of a service with a lease."""
 DEFAULT_STOP_GRACE_SECONDS: Final = 10.0
+PROTECTED_GRACE_SECONDS_MAX: Final = 3.0
+"""The stop grace period of a protected task whose lease has expired: its failover waits for it."""
+KILL_LATE_SECONDS: Final = 3.0
+"""How much later than the agent the supervisor kills a task. Released agents use this value."""
+PROTECTED_KILL_LATE_SECONDS: Final = 1.0
+KILL_SECONDS: Final = 3.0
+"""For the supervisor to notice that a kill is due, which it checks twice a second, and for the processes to end."""
 SLACK_SECONDS: Final = 10.0
-"""Tolerance for delays of the agent, including draining of ports and killing."""
+"""Covers ``KILL_LATE_SECONDS`` and ``KILL_SECONDS`` for a task that is not protected."""
+EXTENSION_SECONDS: Final = 40.0
+"""What a planned restart of swarmd adds to the leases of protected tasks."""
+_PROTECTED_LABEL: Final = "protected lease"
+"""Only in assignments. After an upgrade it tells the agent which tasks on its disk are protected."""
 CLOCK_DRIFT: Final = 0.001
 """Tolerated relative drift between two clocks, far above that of working hardware."""
 
@@ -83,24 +111,78 @@ def stop_grace_seconds(container: ContainerSpec | None) -> float:
     return DEFAULT_STOP_GRACE_SECONDS if grace is None else grace
 
 
+def enforced_lease(task: Task) -> float | None:
+    """How long a node that has received the task lets it run without a manager; None is unlimited."""
+    return (task.lease and task.lease.seconds) or stop_after_seconds(task.service_labels)
+
+
+def certain_lease(task: Task) -> float | None:
+    """The longest lease that its node may be enforcing; None if it may be enforcing none."""
+    if task.lease is None or is_acknowledged(task):
+        return enforced_lease(task)
+    return task.lease.certain_seconds or None
+
+
+def is_acknowledged(task: Task) -> bool:
+    """Whether the node has reported that it enforces the present ``Task.lease``."""
+    return task.lease is not None and task.status.held_lease == task.lease.number
+
+
 def is_leased(task: Task) -> bool:
-    """Whether the task has a lease."""
-    return STOP_AFTER_LABEL in task.service_labels
+    """Whether the task has a lease that the managers can rely on."""
+    if task.lease is None:
+        return STOP_AFTER_LABEL in task.service_labels
+    return certain_lease(task) is not None
 
 
-def silence_seconds_until_stopped(task: Task) -> float | None:
+def is_protected(task: Task) -> bool:
+    """Whether the task's lease is that of a protected service."""
+    return bool(task.lease.seconds) if task.lease else _PROTECTED_LABEL in task.service_labels
+
+
+def with_lease_labels(task: Task) -> Task:
+    """The task as agents get it. Those up to release 0.3.0 know only the label, and keep only labels on their disk."""
+    if task.lease is None or not task.lease.seconds:
+        return task
+    added = {STOP_AFTER_LABEL: f"{task.lease.seconds:.3f}s", _PROTECTED_LABEL: ""}
+    return changed(task, service_labels={**task.service_labels, **added})
+
+
+def expired_grace_seconds(container: ContainerSpec | None, *, protected: bool) -> float:
+    """How long after the end of its lease the agent kills a container."""
+    grace = stop_grace_seconds(container)
+    return min(grace, PROTECTED_GRACE_SECONDS_MAX) if protected else grace
+
+
+def kill_seconds(container: ContainerSpec | None, *, protected: bool) -> float:
+    """How long after the end of its lease the supervisor kills a container, should the agent not have."""
+    late = PROTECTED_KILL_LATE_SECONDS if protected else KILL_LATE_SECONDS
+    return expired_grace_seconds(container, protected=protected) + late
+
+
+def fence_seconds(
+    lease: float, container: ContainerSpec | None, *, protected: bool = False
+) -> float:
+    """After how long without contact a container with this lease has certainly stopped."""
+    if protected:
+        return (lease + kill_seconds(container, protected=True)) * (1 + CLOCK_DRIFT) + KILL_SECONDS
+    return (lease + stop_grace_seconds(container)) * (1 + CLOCK_DRIFT) + SLACK_SECONDS
+
+
+def silence_seconds_until_stopped(task: Task, node: Node | None = None) -> float | None:
     """After how long without contact to its node the task has certainly stopped; None if never certain."""
-    after = stop_after_seconds(task.service_labels)
-    return None if after is None else fence_seconds(after, task.spec.container_spec)
+    if (lease := certain_lease(task)) is None:
+        return None
+    # A task that was assigned to a silent node is never acknowledged, but came with its lease if it came at all.
+    is_first = task.lease is not None and task.lease.number == 1
+    is_known = is_acknowledged(task) or (
+        is_first and node is not None and supports(node, PROTECTION)
+    )
+    return fence_seconds(lease, task.spec.container_spec, protected=is_known and is_protected(task))
 
 
 def lease_wait(tasks: Iterable[Task]) -> str:
     """Continues a message about waiting for tasks on a node that is down; "" if none has a lease."""
     longest = max(filter(None, map(silence_seconds_until_stopped, tasks)), default=0.0)
-    when = f"about {exact_span(longest)} after its node was marked down"
+    when = f"about {exact_span(longest)} after the last contact with its node"
     return f", until its lease has expired ({when})" if longest else ""
-
-
-def fence_seconds(lease: float, container: ContainerSpec | None) -> float:
-    """After how long without contact a container with this lease has certainly stopped."""
-    return (lease + stop_grace_seconds(container)) * (1 + CLOCK_DRIFT) + SLACK_SECONDS

@@ -13,8 +13,8 @@ from common.model.cluster import Cluster
 from common.model.service import Service, ServiceSpec
 from common.services.disconnect import fence_seconds, stop_after_seconds
 
-DOWN_PERIODS: Final = 4
-"""A silent node is marked down within this many heartbeat periods."""
+MARGIN_PERIODS: Final = 4
+"""Heartbeat periods for an election, and for a sync in progress. More would refuse values that releases accept."""
 
 
 def interval_of(service: Service) -> float | None:
@@ -55,9 +55,9 @@ def fencing_lease(labels: Mapping[str, str]) -> float | None:
 
 
 def failover_seconds(cluster: Cluster, spec: ServiceSpec) -> float:
-    """From the loss of a node until a task of this spec has certainly stopped. It may write for that long."""
-    down = DOWN_PERIODS * cluster.spec.dispatcher.heartbeat_period_seconds
-    return down + fence_seconds(
+    """What the accepted loss must allow beyond the interval. It covers ``time_to_fence``, also with a new leader."""
+    margin = MARGIN_PERIODS * cluster.spec.dispatcher.heartbeat_period_seconds
+    return margin + fence_seconds(
         fencing_lease(spec.labels) or 0.0, spec.task_template.container_spec
     )
 

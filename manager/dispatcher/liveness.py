@@ -24,6 +24,8 @@ from manager.store.store import Store
 
 GRACE_PERIODS: Final = 3
 """Missed heartbeats after which a node is down."""
+TAKE_OVER_GRACE_PERIODS: Final = 2 * GRACE_PERIODS
+"""The same for a new leader, which the nodes have to find first."""
 JITTER: Final = 0.1
 """The random part of each heartbeat period, so that nodes do not send at the same time."""
 EXPIRE_SECONDS_MIN: Final = 0.1
@@ -80,6 +82,9 @@ class Liveness:
         self._present, self._on_down = present, on_down
         self._allowance = allowance
         self._heartbeats = Heartbeats()
+        self._began_at = clock.monotonic()
+        self._heard_at: dict[str, float] = {}
+        """Leases count from this, or from the beginning of the epoch: see ``common.services.disconnect``."""
         self._allowances: dict[str, float] = {}
         """Of the nodes that lagged at their last heartbeat, or whose managers did."""
         self._overdue: dict[str, float] = {}
@@ -134,6 +139,7 @@ class Liveness:
 
         It waits for the answer by its own allowance or the granted one, however soon the managers catch up.
         """
+        self._heard_at[node_id] = self._clock.monotonic()
         if node_id in self._paced:
             self._returned_at = self._clock.monotonic()
         self._clear(node_id)
@@ -162,6 +168,7 @@ class Liveness:
         """Drops a removed node."""
         self._heartbeats.forget(node_id)
         self._down.forget(node_id)
+        self._heard_at.pop(node_id, None)
         self._clear(node_id)
 
     def _clear(self, node_id: str) -> None:
@@ -186,7 +193,9 @@ class Liveness:
             elif node.status.state is NodeState.DISCONNECTED:
                 self._heartbeats.expect(node.id, now + self._grace_seconds)
             else:
-                self._heartbeats.expect(node.id, now + 2 * self._grace_seconds)
+                self._heartbeats.expect(
+                    node.id, now + TAKE_OVER_GRACE_PERIODS * self.period_seconds
+                )
                 self._slow.add(node.id)
                 found.append(node_state(node.id, NodeState.UNKNOWN, MESSAGE_UNKNOWN))
         await self._write(found, "cannot mark nodes as unknown")
@@ -314,8 +323,10 @@ class Liveness:
         if node_id not in self._store.state.nodes:
             return []
         _log.warning("node %s is down: heartbeat failure", node_id)
-        self._down.expect(node_id, self._clock.monotonic() + ORPHAN_SECONDS)
-        return [node_state(node_id, NodeState.DOWN, MESSAGE_DOWN)]
+        now = self._clock.monotonic()
+        self._down.expect(node_id, now + ORPHAN_SECONDS)
+        silent_seconds = now - self._heard_at.get(node_id, self._began_at)
+        return [node_state(node_id, NodeState.DOWN, MESSAGE_DOWN, silent_seconds)]
 
     async def _orphan_tasks(self, node_ids: Sequence[str]) -> None:
         """Orphans the tasks of nodes that have been down for a day."""

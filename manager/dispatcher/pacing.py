@@ -1,7 +1,7 @@
 """Paces the eviction of nodes that went silent together, at the rates of Kubernetes' node controller. Pure.
 
 Hosts rarely fail together. More likely the leader or its network is at fault, and their tasks still run: replacing
-them all would overload the remaining nodes. A later decision is always safe, since leases count from it.
+them all would overload the remaining nodes. A later decision is always safe, since no lease ends before it.
 """
 
 import math

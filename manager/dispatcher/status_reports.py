@@ -7,7 +7,7 @@ from common.encoding.codec import encode
 from common.features import PROTECTION, is_enabled
 from common.model import task_errors
 from common.model.copy import changed
-from common.model.node import Node, NodeDescription, NodeState, NodeStatus
+from common.model.node import Node, NodeDescription, NodeState, NodeStatus, is_down
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, may_run
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
@@ -49,8 +49,10 @@ def observations(
     ]
 
 
-def node_state(node_id: str, state: NodeState, message: str = "") -> StatusUpdate:
-    """The update of a node's state."""
+def node_state(
+    node_id: str, state: NodeState, message: str = "", silent_seconds: float = 0.0
+) -> StatusUpdate:
+    """The update of a node's state. ``silent_seconds`` is for a node that goes down."""
 
     def change(seen: State) -> Change | None:
         node = seen.nodes.get(node_id)
@@ -61,8 +63,15 @@ def node_state(node_id: str, state: NodeState, message: str = "") -> StatusUpdat
             routed = ()
         elif state is NodeState.DOWN and not routed and is_router(seen, node_id):
             routed = routed_addresses(seen)
+        silent = silent_seconds if is_enabled(seen.cluster(), PROTECTION) else 0.0
+        if state is NodeState.DOWN and is_down(node):  # the time since then is counted already
+            silent = node.status.silent_seconds
         status = NodeStatus(
-            state=state, message=message, addr=node.status.addr, routed_addresses=routed
+            state=state,
+            message=message,
+            addr=node.status.addr,
+            routed_addresses=routed,
+            silent_seconds=silent,
         )
         return None if status == node.status else Update(object=changed(node, status=status))
 
@@ -150,7 +159,7 @@ def _observation(
         task = seen.tasks.get(task_id)
         if task is None or task.node_id != node_id:
             return None
-        status = whole = _with_lease_expiry(seen, task, reported)
+        status = whole = _with_lease_expiry(seen, task, _with_held_lease(task, reported))
         if status.state < task.status.state:
             return None
         if status.output is not None or status.is_out_of_memory:
@@ -163,13 +172,21 @@ def _observation(
     return change
 
 
+def _with_held_lease(task: Task, status: TaskStatus) -> TaskStatus:
+    """An acknowledgement outlasts a restart of the agent. One of a lease that was not given is ignored."""
+    given = task.lease.number if task.lease else 0
+    held = max(task.status.held_lease, status.held_lease if status.held_lease <= given else 0)
+    return status if held == status.held_lease else changed(status, held_lease=held)
+
+
 def _with_lease_expiry(seen: State, task: Task, status: TaskStatus) -> TaskStatus:
     """A stop by the lease as it is stored. Agents up to release 0.3.0 report it as a failure."""
     has_failed = status.state in (TaskState.FAILED, TaskState.REJECTED)
-    if has_failed and is_leased(task) and task_errors.is_cut_off(status.err):
+    may_expire = task.lease is not None or is_leased(task)
+    if has_failed and may_expire and task_errors.is_cut_off(status.err):
         reached = TaskState.RUNNING if status.state is TaskState.FAILED else TaskState.READY
         status = changed(status, state=TaskState.SHUTDOWN, cut_off_in=reached)
-    if status.cut_off_in is None or (is_leased(task) and is_enabled(seen.cluster(), PROTECTION)):
+    if status.cut_off_in is None or (may_expire and is_enabled(seen.cluster(), PROTECTION)):
         return status
     return changed(status, cut_off_in=None)
 

@@ -30,11 +30,14 @@ class SilentNode:
 
 
 class Silences:
-    """Since when nodes are down, by this manager's monotonic clock. A moment that it did not observe counts as now."""
+    """Since when nodes that are down have been silent, by this manager's monotonic clock.
+
+    The silence before a node went down counts only if this manager saw it go down. Otherwise the count begins now.
+    """
 
     def __init__(self) -> None:
         self._since: dict[str, tuple[int, float]] = {}
-        """The last seen version of each node that is down, and since when it is."""
+        """The last seen version of each node that is down, and since when it is silent."""
 
     def begin(self, nodes: Iterable[Node], at: float) -> None:
         """Starts over with the present nodes."""
@@ -45,11 +48,11 @@ class Silences:
         if node is None or not is_down(node):
             self._since.pop(node_id, None)
             return
-        _, since = self._since.get(node_id, (0, at))
+        _, since = self._since.get(node_id, (0, at - node.status.silent_seconds))
         self._since[node_id] = (node.version, since)
 
     def seconds(self, node: Node, at: float) -> float:
-        """How long the node has been down; 0.0 if it has changed since it was last noted."""
+        """How long the node has been silent; 0.0 if it has changed since it was last noted."""
         version, since = self._since.get(node.id, (0, at))
         return at - since if version == node.version else 0.0
 
@@ -59,7 +62,7 @@ def decide(view: SilentNode, now: float) -> Decision:
     changes: list[Change] = []
     later: list[float] = []
     for task in view.tasks:
-        needed = silence_seconds_until_stopped(task)
+        needed = silence_seconds_until_stopped(task, view.node)
         if needed is None or has_ended(task) or not was_assigned(task):
             continue
         if needed <= view.silent_seconds:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from common.model.cluster import DEFAULT_TASK_HISTORY, Cluster
-from common.model.node import Node, is_down
+from common.model.node import Node, Role, is_down
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy
@@ -13,6 +13,7 @@ from common.system.clock import Clock
 from manager.orchestrator import (
     constraint_enforcer,
     lease_expiry,
+    task_leases,
     task_reaper,
     verification,
 )
@@ -211,6 +212,53 @@ class ConstraintLoop:
             must_stay=lambda service, task: PlacedTasks(state, service).must_stay(task),
         )
         return constraint_enforcer.decide(view)
+
+
+class TaskLeaseLoop:
+    """Changes the leases of protected tasks in place; its key is a service id."""
+
+    name = "leases of protected tasks"
+    kinds = (Node, Service, Task)
+    settle_seconds = 0.0
+
+    def keys(self, state: State) -> Iterable[str]:
+        """The services that are protected, or have tasks from when they were."""
+        return {*_protected(state), *(one.service_id for one in state.tasks.values() if one.lease)}
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """A service whose protection has changed, or that has a new task; those that a changed node affects."""
+        match changed.old, changed.new:
+            case old, Service() as service:
+                before = old.protection if isinstance(old, Service) else None
+                return (service.id,) if before != service.protection else ()
+            case old, Task(service_id=key) as task if not isinstance(old, Task) or (
+                was_just_assigned(old, task)
+            ):
+                found = state.services.get(key)
+                return (key,) if task.lease or (found and found.protection) else ()
+            case Node() as old, Node() as node if _lease_facts(old) != _lease_facts(node):
+                own = {one.service_id for one in state.tasks_of_node(node.id) if one.lease}
+                if Role.MANAGER in (old.spec.role, node.spec.role):
+                    return own.union(_protected(state))
+                return own.union(_protected(state, node.id))
+            case _:
+                return ()
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
+        """Changes the leases of one service's tasks."""
+        service = state.services.get(key)
+        return _NOTHING if service is None else task_leases.decide(state, service)
+
+
+def _protected(state: State, node_id: str = "") -> list[str]:
+    """The ids of the protected services; with a node, of those that have a task there."""
+    keys = {one.service_id for one in state.tasks_of_node(node_id)} if node_id else state.services
+    return [key for key in keys if (found := state.services.get(key)) and found.protection]
+
+
+def _lease_facts(node: Node) -> object:
+    described = node.description
+    return node.status.state, node.spec.role, described.is_exiting, described.is_shutting_down
 
 
 class LeaseLoop:

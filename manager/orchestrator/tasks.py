@@ -13,6 +13,7 @@ from common.services.constraints import node_satisfies, parse_constraints
 from common.services.disconnect import stop_after_seconds
 from common.services.revisions import current_revision, is_rollback, revision_of_task, spec_of
 from common.services.standby_labels import fencing_lease
+from manager.orchestrator.task_leases import first_lease
 
 COMPARED_MAX = 1024
 """The cache size for comparisons of specs."""
@@ -33,7 +34,7 @@ def new_task(
     """Creates a task from a revision, by default the current one; ``node_id`` only for global services."""
     revision = revision or current_revision(service)
     spec = spec_of(service, revision)  # its labels decide on the image and on placeholders
-    return Task(
+    task = Task(
         id=task_id,
         created_at=now,
         service_id=service.id,
@@ -50,6 +51,11 @@ def new_task(
         update_order=update_order(service),
         volume_guard=service.volume_guard,
     )
+    return _with_lease(task, service)
+
+
+def _with_lease(task: Task, service: Service) -> Task:
+    return task if service.protection is None else replace(task, lease=first_lease(service, task))
 
 
 def with_revision_of(task: Task, model: Task, service: Service) -> Task:
@@ -59,7 +65,7 @@ def with_revision_of(task: Task, model: Task, service: Service) -> Task:
         stored = spec_of(service, revision)
         spec, labels = _as_with_auth_of(spec, stored.task_template), stored.labels
         digest = digest or revision.image.digest
-    return replace(
+    task = replace(
         task,
         spec=spec,
         service_labels=labels,
@@ -67,6 +73,7 @@ def with_revision_of(task: Task, model: Task, service: Service) -> Task:
         revision=model.revision,
         image_digest=digest,
     )
+    return _with_lease(task, service)
 
 
 def is_of_failed_revision(task: Task, service: Service) -> bool:

@@ -174,6 +174,7 @@ class Agent:
                 group.create_task(self._work_off_backlog())
                 group.create_task(self._dataplane_sync.run())
                 group.create_task(self._table.run())
+                await self._send_run_limits()  # an earlier release may have set later ones
                 group.create_task(self._end_leases())
                 group.create_task(self._write_retry.run(self._save_refused))
                 group.create_task(SessionLoop(self._session_deps, self, assignments).run())
@@ -259,18 +260,19 @@ class Agent:
                 runner.cut_off()
 
     async def _send_run_limits(self) -> None:
-        """The supervisor ends the tasks should this process not be there to do it."""
-        limits = {
-            container.id: limit
-            for runner in self._runners.values()
-            if runner.is_leased
-            and (container := runner.container()) is not None
-            and (limit := self._lease.limits(runner.task)) is not None
-        }
-        if limits == self._limits:
-            return
+        """The supervisor ends the tasks should this process not be there to do it. Then their leases hold."""
+        limits, enforced = {}, []
+        for runner in self._runners.values():
+            task = runner.task
+            if task is None or not runner.is_leased or not (limit := self._lease.limits(task)):
+                continue
+            if (container := runner.container()) is not None:  # otherwise its start sets them
+                limits[container.id] = limit
+            if task.lease is not None and self._state_file.is_saved(task.id):
+                enforced.append((runner, task.lease.number))
         try:
-            await self._deps.containers.let_run_until(limits)
+            if limits != self._limits:
+                await self._deps.containers.let_run_until(limits)
         except (SwarmdError, OSError) as error:
             _log.warning(
                 "cannot send the run limits; tasks will outlive their lease if swarmd stops: %s",
@@ -278,6 +280,17 @@ class Agent:
             )
             return
         self._limits = limits
+        for runner, number in enforced:
+            runner.acknowledge_lease(number)
+
+    def awaits_extension(self) -> bool:
+        """Whether a protected task has yet to get the longer lease for a restart of swarmd."""
+        return any(
+            lease.seconds
+            and not (lease.is_extended and runner.reported_status.held_lease == lease.number)
+            for runner in self._runners.values()
+            if runner.is_leased and runner.task is not None and (lease := runner.task.lease)
+        )
 
     async def _follow_containers(self) -> Never:
         async for container in self._deps.containers.changed():
@@ -341,6 +354,8 @@ class Agent:
             runner = self._runners[task.id]
             self._state_file.save(task, runner.status)
             runner.change(task)
+            if runner.is_leased:
+                self._leased.set()
             yield
         for task_id in plan.forget:
             self._forget(self._runners[task_id])
@@ -395,7 +410,7 @@ class Agent:
     def statuses(self) -> Mapping[str, TaskStatus]:
         """The status of each task that a manager has assigned, as last seen by this agent."""
         statuses = {
-            task_id: runner.status
+            task_id: runner.reported_status
             for task_id, runner in self._runners.items()
             if runner.task is not None and runner.status.state >= TaskState.ACCEPTED
         }

@@ -176,5 +176,6 @@ def _is_changed(before: Task | None, now: Task) -> bool:
     """Whether something differs that the agent does not itself report."""
     return before is not None and (
         before.desired_state != now.desired_state
+        or before.lease != now.lease
         or (now.status.state > TaskState.RUNNING) != (before.status.state > TaskState.RUNNING)
     )

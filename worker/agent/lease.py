@@ -13,7 +13,12 @@ from typing import Final
 
 from common.encoding.codec import CodecError, decode, encode
 from common.model.task import Task
-from common.services.disconnect import stop_after_seconds, stop_grace_seconds
+from common.services.disconnect import (
+    enforced_lease,
+    expired_grace_seconds,
+    is_protected,
+    kill_seconds,
+)
 from common.system.clock import BootClock
 from common.system.files import NEW_SUFFIX
 
@@ -21,8 +26,8 @@ LOOK_SECONDS: Final = 0.5
 """How often leases are checked: so they also expire soon after the machine was suspended."""
 LATE_SECONDS: Final = 1.0
 """How much later than the agent the supervisor stops a task, should the agent not be there to do it."""
-KILL_LATE_SECONDS: Final = 3.0
-"""The same for the kill after the grace: the agent drains ports first."""
+NEVER: Final = 100 * 365 * 24 * 3600.0
+"""The limit, in seconds since boot, of a task that has lost its lease: running supervisors cannot delete one."""
 _log = logging.getLogger(__name__)
 
 
@@ -103,7 +108,7 @@ class Lease:
 
     def left_seconds(self, task: Task | None) -> float | None:
         """How long the task may still run if no manager answers; less than 0: it is over. None: for ever."""
-        after = stop_after_seconds(task.service_labels) if task is not None else None
+        after = enforced_lease(task) if task is not None else None
         if after is None:
             return None
         if self._last_contact is None:
@@ -112,12 +117,15 @@ class Lease:
 
     def limits(self, task: Task | None) -> tuple[float, float] | None:
         """When the supervisor stops and kills the task unless the limits are extended; None: never."""
-        after = stop_after_seconds(task.service_labels) if task is not None else None
-        if task is None or after is None or self._last_contact is None:
+        if task is None:
+            return None
+        if (after := enforced_lease(task)) is None:
+            return None if task.lease is None else (NEVER, NEVER)
+        if self._last_contact is None:
             return None
         ends = self._last_contact + after
-        grace = stop_grace_seconds(task.spec.container_spec)
-        return ends + LATE_SECONDS, ends + grace + KILL_LATE_SECONDS
+        kill = kill_seconds(task.spec.container_spec, protected=is_protected(task))
+        return ends + LATE_SECONDS, ends + kill
 
     def is_over(self, task: Task | None) -> bool:
         """Whether the task must not run."""
@@ -129,4 +137,5 @@ class Lease:
         left = self.left_seconds(task)
         if task is None or left is None or left > 0:
             return grace
-        return max(0.0, min(grace, left + stop_grace_seconds(task.spec.container_spec)))
+        longest = expired_grace_seconds(task.spec.container_spec, protected=is_protected(task))
+        return max(0.0, min(grace, left + longest))

@@ -127,6 +127,10 @@ class StateFile:
         """Saves a task and its status. If that fails, what was written before stands."""
         self._save_task(task.id, Remembered(task=task, status=status))
 
+    def is_saved(self, task_id: str) -> bool:
+        """Whether the last ``save`` of the task has been written."""
+        return task_id not in self._refused
+
     def forget(self, task_id: str) -> None:
         """Removes a task. Removing an unknown one has no effect."""
         self._refused.pop(task_id, None)

@@ -16,7 +16,7 @@ from common.model.endpoint import HostPort, PortConfig, PublishMode
 from common.model.node import NodeDescription
 from common.model.task import OutputLine, PortStatus, Task, TaskState, TaskStatus
 from common.routes.labels import routed_ports
-from common.services.disconnect import is_leased
+from common.services.disconnect import enforced_lease
 from common.services.rollout_labels import update_deadline_seconds
 from common.services.service_labels import PullPolicy, drain_seconds, pull_policy
 from common.services.task_image import follows_tag, task_image
@@ -113,6 +113,9 @@ class TaskRunner:
         self.status = status
         self._deps = deps
         self.is_lost_with_host = self.is_shutting_down = False
+        self._held_lease = 0
+        self._has_reported = status.state >= TaskState.ACCEPTED
+        """Whether ``status`` may be reported: it is not while it waits for the task's ports."""
         self._container_id = ""
         if container is not None:
             self._set_container(container)
@@ -148,8 +151,28 @@ class TaskRunner:
 
     @property
     def is_leased(self) -> bool:
-        """Whether the task must stop when this node has had no manager for some time."""
-        return self.task is not None and is_leased(self.task) and not is_final(self.status)
+        """Whether the task has a lease, or had one that the supervisor may still know."""
+        task = self.task
+        has_lease = task is not None and bool(task.lease or enforced_lease(task))
+        return has_lease and not is_final(self.status)
+
+    @property
+    def reported_status(self) -> TaskStatus:
+        """The status as managers get it."""
+        if self.status.held_lease == self._held_lease:
+            return self.status
+        return replace(self.status, held_lease=self._held_lease)
+
+    def acknowledge_lease(self, number: int) -> None:
+        """Reports that the lease with this number is enforced, whatever happens to the agent."""
+        if number != self._held_lease:
+            self._held_lease = number
+            if self._has_reported:
+                self._report()
+
+    def _report(self) -> None:
+        self._has_reported = True
+        self._deps.report(self.task_id, self.reported_status)
 
     def cut_off(self) -> None:
         """The lease has expired: the task stops even if a manager answers later."""
@@ -284,13 +307,13 @@ class TaskRunner:
     # ------------------------------------------------------------------------------ outcomes
 
     async def _become(self, status: TaskStatus) -> None:
-        self.status = status
+        self.status, self._has_reported = status, False
         if self.task is not None and (status.state >= TaskState.RUNNING or status.err):
             self._deps.state_file.save(self.task, status)
         self._update_ports()
         if status.state is TaskState.RUNNING and self._ports:
             await self._deps.table.settle()  # a task that is reported as RUNNING is reachable
-        self._deps.report(self.task_id, status)
+        self._report()
 
     async def _wait(self, until: float | None) -> None:
         if until is None:
@@ -454,7 +477,7 @@ class TaskRunner:
             await self._deps.clock.sleep(next(pauses))
             if self._progress not in ("", self.status.message):
                 self.status = replace(self.status, message=self._progress, err="")
-                self._deps.report(self.task_id, self.status)
+                self._report()
 
     def _on_progress(self, text: str) -> None:
         self._progress = text

@@ -24,6 +24,8 @@ from manager.volumes.standbys import (
 
 FROZEN_SHARE_MAX: Final = 0.01
 """The share of the time for which syncs may freeze a service."""
+PROTECTED_FROZEN_SHARE_MAX: Final = 0.05
+"""The same under the protection of a stack, whose interval of ten seconds then allows freezes of half a second."""
 SYNC_SECONDS_MAX: Final = 12 * 3600.0
 """Agents end a sync that stalls much earlier."""
 URGENT_SECONDS_MIN: Final = 1.0
@@ -70,12 +72,18 @@ def usual_freeze_seconds(state: State, group: VolumeGroup) -> float:
 
 
 def shortest_interval(state: State, group: VolumeGroup) -> float:
-    """The interval that keeps freezes within ``FROZEN_SHARE_MAX``.
+    """The interval that keeps freezes within ``frozen_share_max``.
 
     Each freeze lengthens the next ``FREEZES_KEPT`` intervals equally. If it lengthened only one, a single slow freeze
     would leave the standby without a sync for a hundred times as long.
     """
-    return sum(map(sum, _freezes(state, group))) / FREEZES_KEPT / FROZEN_SHARE_MAX
+    return sum(map(sum, _freezes(state, group))) / FREEZES_KEPT / frozen_share_max(group)
+
+
+def frozen_share_max(group: VolumeGroup) -> float:
+    """The share of the time for which syncs may freeze the group's services."""
+    is_protected = any(service.protection for service in group.services)
+    return PROTECTED_FROZEN_SHARE_MAX if is_protected else FROZEN_SHARE_MAX
 
 
 def _freezes(state: State, group: VolumeGroup) -> list[tuple[float, ...]]:

@@ -10,8 +10,9 @@ from common.model.container_spec import LOG_DRIVERS, Driver
 from common.model.copy import changed as changed_copy
 from common.model.secret import Secret
 from common.model.shared import cached_by_identity
-from common.model.task import Task, TaskSpec, TaskState, with_registry_auth
+from common.model.task import Task, TaskLease, TaskSpec, TaskState, with_registry_auth
 from common.protocol.messages import TASKS_PER_MESSAGE_MAX, Assignments
+from common.services.disconnect import with_lease_labels
 from common.services.task_image import task_image
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
 from manager.store.weights import WEIGHT_MAX, task_weight
@@ -30,6 +31,7 @@ class SentTask:
 
     desired_state: TaskState
     is_finished: bool
+    lease: TaskLease | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,7 +55,7 @@ def is_assigned(task: Task | None, node_id: str) -> bool:
 
 def sent_state_of(task: Task) -> SentTask:
     """The state of a task after it was sent to its agent."""
-    return SentTask(task.desired_state, task.status.state > TaskState.RUNNING)
+    return SentTask(task.desired_state, task.status.state > TaskState.RUNNING, task.lease)
 
 
 def is_nothing_draining(_: str) -> bool:
@@ -94,6 +96,7 @@ def as_sent(task: Task, is_draining: Callable[[str], bool]) -> Task:
 
     Registry credentials are removed from tasks that have ended or are to stop.
     """
+    task = with_lease_labels(task)
     if task.desired_state > TaskState.RUNNING and is_draining(task.id):
         return changed_copy(task, desired_state=TaskState.RUNNING)
     if task.desired_state < TaskState.SHUTDOWN and task.status.state <= TaskState.RUNNING:

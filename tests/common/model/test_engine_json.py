@@ -70,6 +70,7 @@ def without_kept_back(value: Any) -> Any:
                 audit_fault="",
                 is_shutting_down=False,
                 wants_sync=False,
+                is_exiting=False,
                 damage="",
                 has_restic=False,
                 restic=None,
@@ -82,7 +83,7 @@ def without_kept_back(value: Any) -> Any:
             return replace(
                 value,
                 description=description,
-                status=replace(value.status, routed_addresses=()),
+                status=replace(value.status, routed_addresses=(), silent_seconds=0.0),
                 number=0,
                 spec_version=0,
                 has_abandoned_volumes=False,
@@ -102,6 +103,7 @@ def without_kept_back(value: Any) -> Any:
                 is_out_of_memory=False,
                 output=None,
                 cut_off_in=None,
+                held_lease=0,
             )
             spec = with_registry_auth(value.spec, "")
             return replace(
@@ -120,6 +122,7 @@ def without_kept_back(value: Any) -> Any:
                 spec=spec,
                 waits_for_writers=False,
                 stopping_writers=(),
+                lease=None,
             )
         case Service():
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)

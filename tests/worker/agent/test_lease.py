@@ -6,9 +6,9 @@ import pytest
 
 from common.model.container_spec import ContainerSpec
 from common.model.task import Task, TaskSpec
-from common.services.disconnect import STOP_AFTER_LABEL
+from common.services.disconnect import KILL_LATE_SECONDS, STOP_AFTER_LABEL
 from tests.support.fake_clock import FakeBootClock, FakeClock
-from worker.agent.lease import KILL_LATE_SECONDS, LATE_SECONDS, Lease
+from worker.agent.lease import LATE_SECONDS, Lease
 
 GRACE = 4.0
 SPEC = TaskSpec(container_spec=ContainerSpec(image="x", stop_grace_period_seconds=GRACE))

@@ -1,0 +1,102 @@
+"""Gives the tasks of protected services their lease, and changes it while they run. Pure.
+
+A swarmd that is about to exit announces that, and the leases that would expire during its restart are extended until it
+is back. ``common.services.disconnect`` explains when the managers rely on a change.
+"""
+
+from collections.abc import Iterator
+
+from common.features import PROTECTION, supports
+from common.model.copy import changed
+from common.model.node import Node, Role, is_down, is_down_or_disconnected, is_shutting_down
+from common.model.service import Service
+from common.model.task import Task, TaskLease, TaskState, may_run
+from common.services.disconnect import (
+    EXTENSION_SECONDS,
+    certain_lease,
+    is_acknowledged,
+    is_protected,
+    stop_after_seconds,
+)
+from manager.store.changes import Update
+from manager.store.decision import Decision
+from manager.store.state import State
+
+
+def first_lease(service: Service, task: Task) -> TaskLease | None:
+    """The lease of a task that no node has received yet."""
+    seconds = _wanted_seconds(service, task)
+    return TaskLease(seconds=seconds, certain_seconds=seconds) if seconds else None
+
+
+def _wanted_seconds(service: Service, task: Task) -> float:
+    if service.protection is None or not service.protection.lease_seconds:
+        return 0.0
+    return stop_after_seconds(task.service_labels) or service.protection.lease_seconds
+
+
+def decide(state: State, service: Service) -> Decision:
+    """Brings the leases of the service's tasks in line with its protection, and with restarts of swarmd."""
+    tasks = state.tasks_of_service(service.id)
+    if service.protection is None and not any(task.lease for task in tasks):
+        return Decision()
+    is_leaderless = _will_lose_quorum(state)
+    updates = []
+    for task in tasks:
+        if task.status.state < TaskState.ASSIGNED:
+            lease = first_lease(service, task)
+        elif may_run(task) and (node := state.nodes.get(task.node_id)) and not is_down(node):
+            extend = _needs_extension(node, is_leaderless=is_leaderless)
+            lease = _next_lease(task, _wanted_seconds(service, task), extend=extend)
+        else:  # A change would not reach the node, and would take away what the managers rely on.
+            continue
+        if lease != task.lease:
+            updates.append(Update(object=changed(task, lease=lease)))
+    return Decision(changes=tuple(updates))
+
+
+def _next_lease(task: Task, seconds: float, *, extend: bool) -> TaskLease | None:
+    old, extend = task.lease, extend and bool(seconds)
+    seconds += EXTENSION_SECONDS if extend else 0.0
+    if seconds == (old.seconds if old else 0.0):
+        return old
+    before, after = certain_lease(task), seconds or stop_after_seconds(task.service_labels)
+    return TaskLease(
+        seconds=seconds,
+        number=(old.number if old else 1) + 1,
+        certain_seconds=max(before, after) if before and after else 0.0,
+        is_extended=extend,
+    )
+
+
+def _needs_extension(node: Node, *, is_leaderless: bool, exiting_id: str = "") -> bool:
+    """A host that shuts down stops its writers itself."""
+    is_exiting = node.description.is_exiting or node.id == exiting_id
+    is_able = supports(node, PROTECTION) and not is_shutting_down(node)
+    return is_able and (is_exiting or is_leaderless)
+
+
+def _will_lose_quorum(state: State, exiting_id: str = "") -> bool:
+    """Whether there is no leader once the managers that are exiting have done so."""
+    managers = [node for node in state.nodes.values() if node.spec.role is Role.MANAGER]
+    exiting = {
+        node.id
+        for node in managers
+        if (node.description.is_exiting or node.id == exiting_id) and not is_down(node)
+    }
+    staying = sum(not (node.id in exiting or is_down_or_disconnected(node)) for node in managers)
+    return bool(exiting) and staying <= len(managers) // 2
+
+
+def awaited_extensions(state: State, exiting_id: str) -> Iterator[Task]:
+    """The tasks that a restart of swarmd on this node would endanger, until their nodes have a longer lease."""
+    is_leaderless = _will_lose_quorum(state, exiting_id)
+    for service in state.services.values():
+        for task in state.tasks_of_service(service.id) if service.protection else ():
+            node = state.nodes.get(task.node_id)
+            if node is None or is_down_or_disconnected(node) or not may_run(task):
+                continue
+            is_done = task.lease is not None and task.lease.is_extended and is_acknowledged(task)
+            is_needed = _needs_extension(node, is_leaderless=is_leaderless, exiting_id=exiting_id)
+            if is_protected(task) and is_needed and not is_done:
+                yield task
