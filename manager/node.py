@@ -50,6 +50,7 @@ from manager.orchestrator.loops import (
     ConstraintLoop,
     LeaseLoop,
     RemovedServicesLoop,
+    TaskLeaseLoop,
     TaskReaperLoop,
     VerificationLoop,
 )
@@ -331,6 +332,7 @@ async def run_loops(
         VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),
+        TaskLeaseLoop(),
         LeaseLoop(clock),
         TaskReaperLoop(),
         AttachmentTaskLoop(),
