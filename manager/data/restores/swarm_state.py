@@ -26,6 +26,7 @@ from manager.orchestrator.slots import (
     is_wanted,
     was_assigned,
 )
+from manager.orchestrator.task_leases import first_lease
 from manager.store.decision import NewId
 from manager.store.kinds import KINDS, StoredObject, check_computed
 from manager.store.state import State
@@ -147,24 +148,24 @@ def _tasks(state: State, service: Service, now: float, new_id: NewId) -> Iterato
         task for task in state.tasks_of_service(service.id) if task.desired_state < TaskState.REMOVE
     ]
     if service.job_status is not None:
-        yield from _of_job(tasks, now, new_id)
+        yield from _of_job(service, tasks, now, new_id)
     elif not is_per_node(service.spec.mode):
         for slot in by_number(tasks).values():
             task = incumbent_and_successor(slot.wanted)[0] if slot.wanted else None
             if task is None or has_ended(task):
                 yield from (_orphaned(one, now) for one in slot.tasks)
             else:
-                yield _unassigned(task, now, new_id)
+                yield _unassigned(service, task, now, new_id)
 
 
-def _of_job(tasks: Collection[Task], now: float, new_id: NewId) -> Iterator[Task]:
+def _of_job(service: Service, tasks: Collection[Task], now: float, new_id: NewId) -> Iterator[Task]:
     """A task that may have started has an unknown result, as on a node that is removed."""
     for task in tasks:
         may_have_started = was_assigned(task) and task.desired_state >= TaskState.RUNNING
         if has_ended(task) or may_have_started or not is_wanted(task):
             yield _orphaned(task, now)
         elif task.slot:
-            yield _unassigned(task, now, new_id)
+            yield _unassigned(service, task, now, new_id)
 
 
 def _orphaned(task: Task, now: float) -> Task:
@@ -174,7 +175,7 @@ def _orphaned(task: Task, now: float) -> Task:
     return replace(task, status=status)
 
 
-def _unassigned(task: Task, now: float, new_id: NewId) -> Task:
+def _unassigned(service: Service, task: Task, now: float, new_id: NewId) -> Task:
     """A new task in the place of one that was lost."""
     return Task(
         id=new_id(),
@@ -193,6 +194,7 @@ def _unassigned(task: Task, now: float, new_id: NewId) -> Task:
         run=task.run,
         update_order=task.update_order,
         volume_guard=task.volume_guard,
+        lease=first_lease(service, task),
         desired_state=TaskState.READY,  # the orchestrator starts it when its dependencies are up
         status=TaskStatus(timestamp=now, state=TaskState.NEW, message="created"),
     )

@@ -117,7 +117,7 @@ class StandbyCheck:
     def _slow(self, group: VolumeGroup, interval: float, shortest: float) -> Iterator[Problem]:
         if shortest > SLOW_FACTOR * interval:
             usual = syncs.usual_freeze_seconds(self._state, group)
-            suitable = usual / syncs.FROZEN_SHARE_MAX
+            suitable = usual / syncs.frozen_share_max(group)
             advice = (
                 f"set --standby {exact_span(max(suitable, shortest))} or more, "
                 "or use the database's own replication"
