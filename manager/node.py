@@ -51,6 +51,7 @@ from manager.orchestrator.loops import (
     ConstraintLoop,
     LeaseLoop,
     RemovedServicesLoop,
+    TaskLeaseLoop,
     TaskReaperLoop,
     VerificationLoop,
 )
@@ -332,6 +333,7 @@ async def run_loops(
         VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),
+        TaskLeaseLoop(),
         LeaseLoop(clock),
         TaskReaperLoop(),
         AttachmentTaskLoop(),
