@@ -85,8 +85,9 @@ def is_replaced_while_down(service: Service) -> bool:
     """Whether the service has asked to run elsewhere while its node is down.
 
     A lease beside the label of a standby does not ask for that, even if it is "off": it was set for a failover.
+    No label of a protected service does.
     """
-    labels = service.spec.labels
+    labels = service.spec.labels if service.protection is None else {}
     has_only_lease = STOP_AFTER_LABEL in labels and VOLUME_STANDBY.name not in labels
     return has_only_lease or labels.get(REPLACE_LABEL) == "true"
 

@@ -200,7 +200,7 @@ def _combine(state: State, service: Service, task: Task, affinities: Sequence[Af
         return Located(location=_on_copies(state, task, tied, excluded))
     preferred = frozenset[str]().union(*(affinity.preferred for affinity in free))
     # A preferred node has data, which matters more than its release.
-    features = () if preferred else features_to_store(service.spec.labels)
+    features = () if preferred else features_to_store(service)
     preferred = preferred or _near_neighbours(state, service, task.slot)
     names = and_more([affinity.name for affinity in free if affinity.excluded])
     location = Location(preferred=preferred, excluded=excluded, features=features, reason=names)

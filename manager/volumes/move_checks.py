@@ -44,8 +44,9 @@ def unsuitable_target(target: Node, services: Iterable[Service]) -> str:
         return "it is drained" if target.spec.availability is Availability.DRAIN else "it is paused"
     if not supports(target, VOLUMES):
         return "it runs a release that cannot move volumes"
-    for spec in (service.spec for service in services):
-        for feature in (*features_to_run(spec.labels), *features_to_store(spec.labels)):
+    for service in services:
+        spec = service.spec
+        for feature in (*features_to_run(spec.labels), *features_to_store(service)):
             if not supports(target, feature):
                 return f"its release lacks the feature {feature}, which service {spec.name} uses: upgrade it"
     return target.description.disk_fault

@@ -3,8 +3,9 @@
 from collections.abc import Mapping
 
 from common.features import ROUTES, STANDBY, VOLUMES
+from common.model.service import Service
 from common.routes.labels import plain_routes
-from common.services.standby_labels import standby_seconds
+from common.services.standby_labels import interval_of
 from common.services.volume_labels import keeps_anonymous_volumes
 
 
@@ -14,6 +15,6 @@ def features_to_run(labels: Mapping[str, str]) -> tuple[str, ...]:
     return tuple(feature for feature, is_used in uses if is_used)
 
 
-def features_to_store(labels: Mapping[str, str]) -> tuple[str, ...]:
+def features_to_store(service: Service) -> tuple[str, ...]:
     """For a node that is to get the volumes. A task whose data is already on an older node still runs there."""
-    return (STANDBY,) if standby_seconds(labels) else ()
+    return (STANDBY,) if interval_of(service) else ()
