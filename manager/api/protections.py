@@ -18,13 +18,14 @@ from common.model.service import Service
 from common.model.stack import Stack, check_stack_name
 from common.system.clock import Clock
 from common.text.spans import exact_span
+from manager.api import protection_text
 from manager.api.client_store import ClientStore, hidden_conflict, state_of, visible_state
 from manager.api.interfaces import SwarmNode
 from manager.api.rollouts import require_feature
 from manager.api.services import until
 from manager.api.version_check import update_in_sequence
 from manager.data.moves import colocation
-from manager.data.protection import checks, summary
+from manager.data.protection import checks
 from manager.data.protection.preview import Preview
 from manager.services.protection_conflicts import check_writes, conflict_of_writes
 from manager.services.stacks.history import services_of
@@ -151,7 +152,10 @@ def plan(
         for one in plans
         for part in one.moves
     ]
-    texts = {"Notes": summary.notes(preview), "Warnings": summary.warnings(preview, now)}
+    texts = {
+        "Notes": protection_text.notes(preview),
+        "Warnings": protection_text.warnings(preview, now),
+    }
     return _change(state, stack, wanted) | texts | {"Moves": moves}
 
 

@@ -1,1 +1,1 @@
-"""The protection of stacks: the loop that keeps it on their services, and what `stack protect` checks and reports."""
+"""The protection of stacks: the loop that keeps it on their services, and the checks of ``stack protect``."""

@@ -1,6 +1,6 @@
 """What the protection of a stack means, in plain words."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from common.model.container_spec import MountType
 from common.model.node import is_down, node_name
@@ -9,7 +9,6 @@ from common.services.disconnect import stop_after_seconds
 from common.services.service_volumes import node_volumes_of_service, volumes_of_service
 from common.services.standby_labels import (
     accepted_loss_of,
-    failover_seconds,
     interval_of,
     lease_of,
     max_loss_seconds,
@@ -20,6 +19,7 @@ from common.text.wording import and_more, named
 from manager.cluster.quorum import keeps_quorum, managers_in
 from manager.data.moves.colocation import disagreements
 from manager.data.protection.preview import Preview
+from manager.dispatcher.fence_times import time_to_fence
 from manager.services.stacks.history import services_of
 from manager.volumes.protected_services import interval_for
 from manager.volumes.warnings import WARNINGS_MAX, overruled_off_warnings
@@ -27,8 +27,8 @@ from manager.volumes.warnings import WARNINGS_MAX, overruled_off_warnings
 
 def notes(preview: Preview) -> list[str]:
     """What was chosen, and what a lost host then costs."""
-    covered, cluster = preview.covered, preview.cluster()
-    if not covered or cluster is None:
+    covered = preview.covered
+    if not covered:
         return [
             f"Stack {preview.stack} has no volume to protect yet. Those that you add are covered."
         ]
@@ -40,11 +40,11 @@ def notes(preview: Preview) -> list[str]:
         f"Standby:   another node gets a copy every {exact_span(interval_for(preview.protection))}",
     ]
     if writers := [one for one in covered if lease_of(one)]:
-        wait = max(failover_seconds(cluster, one.spec) for one in writers)
         lease = max(lease_of(one) or 0.0 for one in writers)
+        usual, late = (_fence(preview, writers, leader_died=one) for one in (False, True))
         found += [
             f"Lease:     services that write stop after {exact_span(lease)} without a manager",
-            f"Downtime:  after a host is lost, they start on the standby in about {exact_span(wait)}",
+            f"Downtime:  about {usual} after a host is lost ({late} if it was the leader), plus their start",
             f"Data loss: about {exact_span(interval)} of writes; no failover if it could exceed {exact_span(limit)}",
         ]
     return [*found, *[text for one in covered for text in _own_labels(one)][:WARNINGS_MAX]]
@@ -56,6 +56,19 @@ def warnings(preview: Preview, now: float) -> list[str]:
     found += disagreements(preview, preview.covered, now)
     found += (text for one in preview.covered for text in overruled_off_warnings(one))
     return found[:WARNINGS_MAX]
+
+
+def _fence(preview: Preview, writers: Sequence[Service], *, leader_died: bool) -> str:
+    estimates = (
+        time_to_fence(
+            preview.cluster(),
+            lease_of(one) or 0.0,
+            one.spec.task_template.container_spec,
+            leader_died=leader_died,
+        )
+        for one in writers
+    )
+    return exact_span(max(one.expected for one in estimates))
 
 
 def _own_labels(service: Service) -> Iterator[str]:
