@@ -139,6 +139,8 @@ class Standby(Stored):
     """While the source is down: the ids of the services that still wrote there, by name. Needs ``protection``."""
     is_early: bool = False
     """The latest sync was requested for an exit, before the share of freezes allowed it. Needs ``protection``."""
+    joining: tuple[StandbyVolume, ...] = ()
+    """New volumes of its group. Syncs copy them too, and the first that succeeds adds them. Needs ``protection``."""
 
     @property
     def is_deleting(self) -> bool:

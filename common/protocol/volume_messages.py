@@ -127,6 +127,8 @@ class AssignedMove:
     standby_id: str = ""
     """The target has this standby of the same volumes, so only the difference is sent."""
     leftovers: Leftovers = Leftovers.DELETE
+    keeps_as: Mapping[str, str] = field(default_factory=dict)
+    """The volumes of which the target has an old copy, each with the name under which it keeps that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -158,6 +160,8 @@ class AssignedStandby:
     """For the source: the standby has everything that was written before the last writer stopped."""
     empty_volumes: tuple[str, ...] = ()
     """With the order to delete it: the target keeps it after all if it has files in one of these volumes."""
+    joining: tuple[str, ...] = ()
+    """Those of ``volumes`` that the next sync adds. The standby is complete without them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

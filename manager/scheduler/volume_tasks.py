@@ -1,6 +1,8 @@
 """Unassigned tasks with named volumes. Each is located again when something that its location depends on changes."""
 
 from collections.abc import Iterable
+from dataclasses import replace
+from functools import cache
 
 from common.model.cluster import Cluster
 from common.model.node import Node
@@ -9,7 +11,8 @@ from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes, volumes_of_task
-from manager.store.indexes import ObjectsByKeys
+from manager.scheduler.cluster import Cluster as Loads
+from manager.store.indexes import ObjectsByKeys, group_key
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.volumes.location import Located, Location, Locator
@@ -21,8 +24,8 @@ VOLUME_KINDS = (Cluster, Service, VolumeCopy, VolumeMove, Standby)
 class VolumeTasks:
     """Locations are read from the store's state, which may be ahead of the scheduler: claims are checked on commit."""
 
-    def __init__(self, state: State) -> None:
-        self._state = state
+    def __init__(self, state: State, loads: Loads) -> None:
+        self._state, self._loads = state, loads
         self.tasks: dict[str, Task] = {}
         """By id. Usually empty: the scheduler's hot path checks that before it calls anything."""
         self._by_volume: ObjectsByKeys[str, Task] = ObjectsByKeys(_names)
@@ -53,8 +56,9 @@ class VolumeTasks:
     def observe(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """Takes in a committed change."""
         match new or old:
-            case VolumeCopy(name=name):
+            case VolumeCopy(name=name) as copy:
                 self._mark((name,))
+                self._mark_groups(copy)
             case Standby(names=names):
                 self._mark(names)
             case VolumeMove() as move if not isinstance(old, VolumeMove) or old.phase != move.phase:
@@ -77,14 +81,34 @@ class VolumeTasks:
         ids = self.tasks if self._is_all_unlocated else self._unlocated
         self._unlocated, self._is_all_unlocated = {}, False
         locator = Locator(self._state)
+        nodes_for = cache(self._nodes_for_group)
         for task_id in ids:
-            self._located[task_id] = locator.locate(self.tasks[task_id])
+            found = locator.locate(self.tasks[task_id])
+            if found.first_of_group:
+                location = replace(found.location, preferred=nodes_for(found.first_of_group))
+                found = replace(found, location=location)
+            self._located[task_id] = found
         return [(self.tasks[task_id], self._located[task_id].location) for task_id in ids]
 
     def goes_first(self, task: Task) -> bool:
         """Whether the task must be assigned before the other slots of its service."""
         found = self._located.get(task.id)
         return found is not None and found.goes_first
+
+    def _nodes_for_group(self, key: str) -> frozenset[str]:
+        from manager.scheduler.group_room import nodes_for_group  # noqa: PLC0415 - only with protection
+
+        services = list(self._state.services_by_group.of(key))
+        return nodes_for_group(self._state, services, self._loads.nodes)
+
+    def _mark_groups(self, copy: VolumeCopy) -> None:
+        """The new volumes of a protected stack follow those that it has."""
+        state = self._state
+        services = filter(None, map(state.service_named, {user.service for user in copy.users}))
+        for key in sorted(set(map(group_key, services))):
+            for service in state.services_by_group.of(key):
+                ids = (task.id for task in state.tasks_of_service(service.id))
+                self._unlocated.update((one, None) for one in ids if one in self.tasks)
 
     def _mark(self, names: Iterable[str]) -> None:
         for name in names:

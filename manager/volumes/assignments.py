@@ -38,6 +38,7 @@ from manager.volumes.claims import (
 from manager.volumes.deletion import is_due, judge
 from manager.volumes.history_notes import assigned_history_note
 from manager.volumes.needs import copies_with_changed_needs, needs_of
+from manager.volumes.set_aside import name_after_move
 from manager.volumes.sleeping_services import (
     nodes_of_changed_sleeping_service,
     sleeping_services_on,
@@ -140,7 +141,10 @@ def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
     if isinstance(changed.new, Recovery):  # an activation ends with it
         return {one.target_id for one in state.standbys_by_source.of(changed.new.node_id)}
     versions = [one for one in (changed.old, changed.new) if isinstance(one, Standby)]
-    orders = [(one.source_id, one.sync_id, one.activation, one.has_last_writes) for one in versions]
+    orders = [
+        (one.source_id, one.sync_id, one.activation, one.has_last_writes, one.volumes, one.joining)
+        for one in versions
+    ]
     if len(orders) > 1 and orders[0] == orders[1]:
         return set()
     return {key for one in versions for key in (one.source_id, one.target_id)}
@@ -210,7 +214,13 @@ def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:
         images=images_of(task for task in tasks if _follows(state, task, move)),
         standby_id=move.standby_id,
         leftovers=_leftovers(state, move),
+        keeps_as=_keeps_as(state, move) if move.is_active and move.target_id == node_id else {},
     )
+
+
+def _keeps_as(state: State, move: VolumeMove) -> dict[str, str]:
+    copies = filter(None, (state.volumes.copy(name, move.target_id) for name in move.volumes))
+    return {copy.name: name for copy in copies if (name := name_after_move(copy))}
 
 
 def _leftovers(state: State, move: VolumeMove) -> Leftovers:

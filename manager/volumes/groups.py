@@ -7,6 +7,7 @@ from common.model.node import Node
 from common.model.service import Service
 from common.model.volume import VolumeCopy, VolumeUser
 from common.services.service_volumes import NamedVolume, volumes_of_service
+from manager.store.indexes import group_key
 from manager.store.state import State
 from manager.volumes.claims import (
     LiveUser,
@@ -21,7 +22,7 @@ from manager.volumes.claims import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VolumeGroup:
-    """Copies on one node that are connected by the slots that use them."""
+    """Copies on one node that are connected by the slots that use them, or by the group of a protected stack."""
 
     node_id: str
     copies: tuple[VolumeCopy, ...]
@@ -41,16 +42,59 @@ class VolumeGroup:
 
 def group_of(state: State, first: VolumeCopy) -> VolumeGroup:
     """The group that a copy belongs to."""
+    return _connected(state, first, joins_stacks=True)
+
+
+def part_of(state: State, first: VolumeCopy) -> VolumeGroup:
+    """The copies that slots connect with this one. Unlike the rest of its group, they can never be separated."""
+    return _connected(state, first, joins_stacks=False)
+
+
+def parts_of(state: State, group: VolumeGroup) -> Iterator[VolumeGroup]:
+    """Each ``part_of`` one of its copies."""
+    seen: set[str] = set()
+    for copy in group.copies:
+        if copy.name not in seen:
+            part = part_of(state, copy)
+            seen.update(part.names)
+            yield part
+
+
+def _connected(state: State, first: VolumeCopy, *, joins_stacks: bool) -> VolumeGroup:
     found, queue, users = {first.name: first}, [first], []
+    slots: set[VolumeUser] = set()
+    keys = {""}
     while queue:
-        for user in live_users(state, queue.pop()):
+        for user in live_users(state, present := queue.pop()):
             users.append(user)
-            for copy in _copies_of(state, user, first.node_id):
+            others = [] if user.claim in slots else [*_copies_of(state, user, first.node_id)]
+            slots.add(user.claim)
+            key = group_key_of(user, present) if joins_stacks else ""
+            if key not in keys:
+                keys.add(key)
+                others += _copies_in_group(state, key, first.node_id)
+            for copy in others:
                 if copy.name not in found:
                     found[copy.name] = copy
                     queue.append(copy)
     copies = tuple(copy for _, copy in sorted(found.items()))
     return VolumeGroup(node_id=first.node_id, copies=copies, users=tuple(users))
+
+
+def group_key_of(user: LiveUser, copy: VolumeCopy) -> str:
+    """The group of a protected stack to which the slot ties its copy; "" if there is none.
+
+    A copy that does not exist yet could be neither synced nor moved, and would hold up all others.
+    """
+    key = group_key(user.service)
+    is_tied = key and _is_colocated(user.service, user.volume) and not user.is_scaled_away
+    return key if is_tied and copy.is_created and not has_options(copy) else ""
+
+
+def _copies_in_group(state: State, key: str, node_id: str) -> Iterator[VolumeCopy]:
+    for service in state.services_by_group.of(key):
+        copies = colocated_copies(state, service)
+        yield from (copy for copy in copies if copy.node_id == node_id and copy.is_created)
 
 
 def groups_on(state: State, node_id: str) -> Iterator[VolumeGroup]:
@@ -105,7 +149,7 @@ def services_of_groups(state: State, copies: Iterable[VolumeCopy]) -> list[Servi
 
 def can_meet(state: State, service: Service, copies: Iterable[VolumeCopy]) -> bool:
     """Whether any node satisfies the constraints of a service and of all that use these copies."""
-    services = [service, *services_of_groups(state, copies)]
+    services = [service, *(one for copy in copies for one in part_of(state, copy).services)]
     return any(suits_all(services, node) for node in state.nodes.values())
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from common.features import VOLUMES
 from common.model.node import Node, is_down, node_name
@@ -11,6 +12,7 @@ from common.model.volume import MoveCause, MovePhase, VolumeCopy
 from common.services.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
 from common.text.wording import and_more
 from manager.store.changes import ClaimVolume
+from manager.store.indexes import group_key
 from manager.store.state import State
 from manager.volumes.affinity import Affinity, Bond, affinity_of_claim, affinity_without_claim
 from manager.volumes.claims import (
@@ -32,12 +34,21 @@ from manager.volumes.claims import (
     was_never_created,
     why_unusable,
 )
-from manager.volumes.groups import can_meet, group_of, services_of_groups, suits_all
+from manager.volumes.groups import (
+    can_meet,
+    colocated_volumes,
+    group_of,
+    services_of_groups,
+    suits_all,
+)
 from manager.volumes.history_notes import successor_of
 from manager.volumes.locks import lock_of_move, moving_text
 from manager.volumes.move_checks import unsuitable_target, why_cannot_leave, why_cannot_take_volumes
 from manager.volumes.needed_features import features_to_store
 from manager.volumes.standbys import complete_standby
+
+if TYPE_CHECKING:
+    from manager.volumes.group_nodes import GroupNode
 
 NEIGHBOURS_MAX = 64
 """How many services that are connected by shared volumes a first placement considers."""
@@ -79,6 +90,8 @@ class Located:
     """Its assignment may change the location of other tasks."""
     goes_first: bool = False
     """Its claim decides where the other slots of its service run, so it is assigned before them."""
+    first_of_group: str = ""
+    """The ``group_key`` of a protected stack's group that has no volume yet, and will follow this task."""
 
 
 class Locator:
@@ -87,6 +100,7 @@ class Locator:
     def __init__(self, state: State) -> None:
         self._state = state
         self._unclaimed: dict[tuple[str, int, str], Affinity] = {}
+        self._groups: dict[str, GroupNode] = {}
 
     def locate(self, task: Task) -> Located:
         """Where a task that has no node yet may run."""
@@ -101,6 +115,8 @@ class Locator:
             return Located(location=_waiting("the swarm is recording where its volumes are"))
         affinities = [self.affinity(service, task, volume) for volume in volumes]
         located = _combine(state, service, task, affinities)
+        if (key := group_key(service)) and _needs_new_volumes(service, affinities):
+            located = self._with_group(key, located)
         if located.location.excluded and (host := _abandoned_host(state, task, volumes)):
             reason = f"`swarmctl node recover {host}` restores its data; {located.location.reason}"
             located = replace(located, location=replace(located.location, reason=reason))
@@ -126,9 +142,24 @@ class Locator:
         return replace(
             located,
             claims=tuple(claims.values()),
-            affects_others=is_shared or goes_first or bool(located.location.preferred),
+            affects_others=is_shared
+            or goes_first
+            or bool(located.location.preferred or located.first_of_group),
             goes_first=goes_first,
         )
+
+    def _with_group(self, key: str, located: Located) -> Located:
+        """Only a preference: a task for which the node has no room runs elsewhere, and ``status`` reports that."""
+        from manager.volumes.group_nodes import group_node  # noqa: PLC0415 - only with protection
+
+        if key not in self._groups:
+            self._groups[key] = group_node(self._state, key)
+        found = self._groups[key]
+        if found.waits:
+            return Located(location=_waiting(found.waits))
+        if not found.node_id:
+            return replace(located, first_of_group=key)
+        return Located(location=replace(located.location, preferred=frozenset((found.node_id,))))
 
     def affinity(self, service: Service, task: Task, volume: NamedVolume) -> Affinity:
         """Where one of its volumes lets the task run."""
@@ -141,6 +172,14 @@ class Locator:
         if key not in self._unclaimed:
             self._unclaimed[key] = affinity_without_claim(state, service, task.spec, volume)
         return self._unclaimed[key]
+
+
+def _needs_new_volumes(service: Service, affinities: Sequence[Affinity]) -> bool:
+    """Whether no existing data decides where the task runs, and it gets a volume that belongs with its group."""
+    if any(one.copies or one.waits or one.preferred for one in affinities):
+        return False
+    names = {volume.name for volume in colocated_volumes(service)}
+    return any(one.bond is Bond.FREE and one.name in names for one in affinities)
 
 
 def _abandoned_host(state: State, task: Task, volumes: Sequence[NamedVolume]) -> str:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from common.features import VOLUMES, supports
+from common.features import PROTECTION, VOLUMES, is_enabled, supports
 from common.model.node import Availability, Node, node_name
 from common.model.service import Service
 from common.model.task import TaskState, may_run
@@ -21,6 +21,7 @@ from manager.volumes.deletion import Replacement, judge
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.inventory import Inventory
 from manager.volumes.needed_features import features_to_run, features_to_store
+from manager.volumes.set_aside import name_after_move
 
 
 def why_cannot_leave(state: State, group: VolumeGroup) -> str:
@@ -62,9 +63,18 @@ def why_cannot_take_volumes(state: State, group: VolumeGroup, target: Node) -> s
         copy = state.volumes.copy(name, target.id)
         if copy is None or judge(state, Replacement(copy, arriving)).may_delete:
             continue
+        if _is_set_aside(state, copy, target):
+            continue
         if copy.users or copy.stale or copy.move_id or has_data(copy) or has_options(copy):
             return occupied_text(state, copy)
     return ""
+
+
+def _is_set_aside(state: State, copy: VolumeCopy, target: Node) -> bool:
+    """Whether the target keeps the copy under another name when the move installs its volume."""
+    name = name_after_move(copy)
+    can_rename = is_enabled(state.cluster(), PROTECTION) and supports(target, PROTECTION)
+    return bool(name) and can_rename and state.volumes.copy(name, target.id) is None
 
 
 def occupied_text(state: State, copy: VolumeCopy) -> str:

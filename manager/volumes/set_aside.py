@@ -1,10 +1,10 @@
-"""The names under which a recovery keeps the data that it replaces, and a node the data that it may not delete."""
+"""The names under which a recovery or a move keeps the data that it replaces, and a node what it may not delete."""
 
 import re
 from datetime import UTC, datetime
 from typing import Final
 
-from common.model.volume import StaleReason
+from common.model.volume import StaleReason, VolumeCopy
 
 _STEM_CHARS_MAX: Final = 220
 """Of the original name, so that the suffix fits."""
@@ -16,6 +16,15 @@ _SUFFIX: Final = re.compile(
 def set_aside_name(name: str, now: float) -> str:
     """The name for the present data of a volume."""
     return f"{name[:_STEM_CHARS_MAX]}-replaced-{datetime.fromtimestamp(now, UTC):%Y%m%d-%H%M%S}"
+
+
+def name_after_move(copy: VolumeCopy) -> str:
+    """The name under which a move to its node keeps a copy that a recovery has replaced; "" for any other copy."""
+    stale = copy.stale
+    if stale is None or not stale.since or (copy.facts and copy.facts.options_digest):
+        return ""
+    is_replaced = stale.reason in (StaleReason.RECOVERED, StaleReason.REPLACED)
+    return set_aside_name(copy.name, stale.since) if is_replaced else ""
 
 
 def set_aside_at(name: str) -> float:

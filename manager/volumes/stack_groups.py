@@ -11,7 +11,7 @@ from typing import Final
 
 from common.model.service import Service
 from manager.store.state import State
-from manager.volumes.claims import is_node_lost, suits
+from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_node_lost, suits
 from manager.volumes.groups import colocated_volumes
 
 FAILOVER_NODES_MIN: Final = 2
@@ -24,18 +24,21 @@ class _Members:
 
     services: list[Service]
     nodes: frozenset[str]
+    volumes: frozenset[str]
     is_fixed: bool = False
     """They are a group already, and a node with their data is lost."""
 
     def add(self, other: "_Members") -> None:
         self.services += other.services
         self.nodes &= other.nodes
+        self.volumes |= other.volumes
         self.is_fixed |= other.is_fixed
 
     def can_take(self, other: "_Members") -> bool:
         """Services that cannot fail over anyway may join, if that takes no node from any."""
         common = self.nodes & other.nodes
-        return len(common) >= FAILOVER_NODES_MIN or (bool(common) and self.nodes == other.nodes)
+        can_meet = len(common) >= FAILOVER_NODES_MIN or (bool(common) and self.nodes == other.nodes)
+        return can_meet and len(self.volumes | other.volumes) <= CLAIMS_PER_TASK_MAX
 
 
 def stack_groups(state: State, stack: str, services: Iterable[Service]) -> dict[str, str]:
@@ -74,14 +77,15 @@ def _sharing(state: State, services: Iterable[Service]) -> list[_Members]:
     for service in services:
         spec = service.spec.task_template
         nodes = frozenset(node.id for node in state.nodes.values() if suits(spec, node))
-        found[service.id] = own = _Members([service], nodes)
-        for volume in colocated_volumes(service):
-            for key in by_volume.setdefault(volume.name, []):
+        names = frozenset(volume.name for volume in colocated_volumes(service))
+        found[service.id] = own = _Members([service], nodes, names)
+        for name in sorted(names):
+            for key in by_volume.setdefault(name, []):
                 if (other := found[key]) is not own and other.nodes & own.nodes:
                     found |= dict.fromkeys((one.id for one in own.services), other)
                     other.add(own)
                     own = other
-            by_volume[volume.name].append(service.id)
+            by_volume[name].append(service.id)
     return list({id(one): one for one in found.values()}.values())
 
 
@@ -99,15 +103,18 @@ def _joined(state: State, parts: Sequence[_Members]) -> _Members:
     copies = (copy for one in services for copy in state.volumes.of_service(one.spec.name))
     return _Members(
         services,
-        frozenset[str].intersection(*(part.nodes for part in parts)),
+        frozenset.intersection(*(part.nodes for part in parts)),
+        frozenset[str]().union(*(part.volumes for part in parts)),
         is_fixed=any(is_node_lost(state, copy.node_id) for copy in copies),
     )
 
 
 def _must_split(state: State, stack: str, group: _Members) -> bool:
     """A group that is left with one node by a removal gets its standby when another one joins."""
-    if len(group.nodes) != 1:
-        return not group.nodes
+    if not group.nodes or len(group.volumes) > CLAIMS_PER_TASK_MAX:
+        return True
+    if len(group.nodes) >= FAILOVER_NODES_MIN:
+        return False
     return any(
         not _present_group(stack, one) or _has_new_placement(state, one) for one in group.services
     )

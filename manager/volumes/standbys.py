@@ -1,11 +1,13 @@
 """Basic questions about standbys. ``manager.data.standbys`` makes the decisions."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import Final
 
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
+from common.model.history import Origin
 from common.model.service import Service
-from common.model.standby import Standby
+from common.model.standby import Standby, StandbyVolume
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import NamedVolume
 from common.services.standby_labels import accepted_loss_of, interval_of, lease_of
@@ -19,10 +21,12 @@ from manager.volumes.claims import (
     live_users,
 )
 from manager.volumes.groups import VolumeGroup, group_of
-from manager.volumes.histories import history_id
+from manager.volumes.histories import history_id, history_of
 
 REMOVED_SECONDS: Final = 10.0
 """How long the standby of a removed volume keeps its name: a script may be removing each copy that it has listed."""
+REPORT_SECONDS_MAX: Final = 10.0
+"""A volume that its node reports later than this after its creation does not count as new."""
 
 
 def wanted_interval(group: VolumeGroup) -> float | None:
@@ -110,24 +114,86 @@ def idle_copies(state: State, standby: Standby) -> list[VolumeCopy]:
 def copied_group(state: State, standby: Standby) -> VolumeGroup | None:
     """The group that syncs copy; None if its volumes have changed, or the standby was activated.
 
-    If no service uses any of them, the standby keeps them together, and the group has no users.
+    Volumes that have lost their services stay in the standby. If all have, the group has no users.
     """
     copies = source_copies(state, standby)
     if standby.activation is not None or len(copies) < len(standby.volumes):
         return None
-    group = group_of(state, copies[0])
-    if group.users:
-        return group if group.names == standby.names else None
-    if any(copy.stale or any(live_users(state, copy)) for copy in copies):
+    used = next((copy for copy in copies if any(live_users(state, copy))), None)
+    if used is None:
+        is_current = not any(copy.stale for copy in copies) and not standby.joining
+        idle = VolumeGroup(node_id=standby.source_id, copies=tuple(copies), users=())
+        return idle if is_current else None
+    group = group_of(state, used)
+    is_whole = set(lacking_volumes(group, standby)) == set(standby.joining)
+    return group if is_whole and are_others_idle(state, group, copies) else None
+
+
+def lacking_volumes(group: VolumeGroup, standby: Standby) -> list[StandbyVolume]:
+    """The volumes of the group that no sync has brought to the standby yet."""
+    names = set(standby.names)
+    return [one for one in standby_volumes(group) if one.name not in names]
+
+
+def standby_volumes(group: VolumeGroup) -> Iterator[StandbyVolume]:
+    """Those of the group's volumes that its node has reported."""
+    for copy in group.copies:
+        if copy.facts is not None and (history := history_of(copy)) is not None:
+            yield StandbyVolume(name=copy.name, history=history, created_at=copy.facts.created_at)
+
+
+def are_others_idle(state: State, group: VolumeGroup, copies: Iterable[VolumeCopy]) -> bool:
+    """Whether each copy outside the group has no service, and is still to have its standby."""
+    names = set(group.names)
+    return all(
+        not (copy.stale or is_missing(copy) or any(live_users(state, copy)))
+        and wants_standby(state, copy)
+        for copy in copies
+        if copy.name not in names
+    )
+
+
+def interim_group(state: State, standby: Standby) -> VolumeGroup | None:
+    """The volumes of a standby whose group has changed, for as long as one of them has no other to fail over to."""
+    copies = source_copies(state, standby)
+    is_intact = len(copies) == len(standby.volumes) and not any(copy.stale for copy in copies)
+    if standby.activation is not None or standby.joining or not (standby.is_complete and is_intact):
         return None
-    return VolumeGroup(node_id=standby.source_id, copies=tuple(copies), users=())
+    users = {copy.name: tuple(live_users(state, copy)) for copy in copies}
+    others = {one.id: one for copy in copies for one in standbys_of(state, copy)}.values()
+    current = (one for one in others if one.is_complete and copied_group(state, one))
+    replaced = {name for one in current for name in one.names}
+    waiting = tuple(user for name, own in users.items() if name not in replaced for user in own)
+    group = VolumeGroup(node_id=standby.source_id, copies=tuple(copies), users=waiting)
+    return group if waiting else None
+
+
+def with_joined(standby: Standby) -> Standby:
+    """After a sync that has succeeded. A change of ``joining`` cancels the sync in progress, so it has them all."""
+    volumes = sorted((*standby.volumes, *standby.joining), key=lambda one: one.name)
+    return replace(standby, volumes=tuple(volumes), joining=()) if standby.joining else standby
+
+
+def created_empty_at(copy: VolumeCopy) -> float:
+    """When the volume was created without data on its node; 0.0 if it has, or may have, data from before."""
+    history = copy.history
+    if (
+        history is None
+        or history.origin is not Origin.EMPTY
+        or copy.facts is None
+        or copy.chosen_at
+    ):
+        return 0.0
+    # A host may have brought it along. Its clock can only make the volume count as old.
+    is_found = copy.facts.created_at < history.began_at - REPORT_SECONDS_MAX
+    return 0.0 if is_found else history.began_at
 
 
 def base_for_move(state: State, group: VolumeGroup, target_id: str) -> Standby | None:
     """The standby from which a move to that node can start."""
     for standby in standbys_of(state, group.copies[0]):
         is_between = (standby.source_id, standby.target_id) == (group.node_id, target_id)
-        is_whole = standby.is_complete and standby.names == group.names
+        is_whole = standby.is_complete and standby.names == group.names and not standby.joining
         if is_between and is_whole and copied_group(state, standby):
             return standby
     return None

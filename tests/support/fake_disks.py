@@ -225,8 +225,9 @@ class FakeDisks:
             if source is None:
                 return MoveProgress(error=f"no such volume: {name}")
             is_taken = name in disk and disk[name].rows
-            if is_taken and not self.assigned[move.target_id].is_replaceable(name):
+            keeps_as = move.keeps_as.get(name, "")
+            if is_taken and not keeps_as and not self.assigned[move.target_id].is_replaceable(name):
                 return MoveProgress(error=f"volume {name} already exists and is not empty")
             moved = replace(source, rows=list(source.rows), move_id=move.id, restore_id="")
-            self.install(move.target_id, name, moved)
+            self.install(move.target_id, name, moved, keeps_as)
         return MoveProgress(stage=TransferStage.INSTALLED)

@@ -1,6 +1,6 @@
 """The files of one standby on its target. Everything here blocks."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -52,14 +52,14 @@ class StandbyDirectory:
         """The content of a volume. Its parent becomes the volume's directory."""
         return self.trees / name / "_data"
 
-    def tree_names(self, skips_empty: bool) -> list[str]:  # noqa: FBT001 - called through ``on_disk``
-        """The volumes that have a tree."""
+    def tree_names(self, even_if_empty: Container[str]) -> list[str]:
+        """The volumes that have a tree with any entry."""
         names = sorted(one.name for one in self.trees.iterdir()) if self.trees.exists() else ()
         trees = ((name, self.tree(name)) for name in names)
         return [
             name
             for name, tree in trees
-            if tree.is_dir() and (not skips_empty or any(tree.iterdir()))
+            if tree.is_dir() and (name in even_if_empty or any(tree.iterdir()))
         ]
 
     def was_complete(self) -> bool:

@@ -6,13 +6,14 @@ from dataclasses import replace
 from common.model.node import Node, NodeState
 from common.model.service import Service
 from common.model.task import TaskState, may_run
+from common.model.volume import VolumeMove
 from common.network.host_ports import ports_at_of
 from common.services.scaling import awake_replicas
 from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
-from manager.scheduler.requirements import Requirement, requirement_from
+from manager.scheduler.requirements import requirement_from, requirement_of_service
 from manager.store.state import State
-from manager.volumes.groups import VolumeGroup, group_of, suits_all
+from manager.volumes.groups import VolumeGroup, joined, parts_of, suits_all
 from manager.volumes.move_checks import unsuitable_target
 
 
@@ -27,6 +28,13 @@ def why_cannot_take_tasks(
         if not suits_all((service,), target):
             return f"the constraints of service {service.spec.name} exclude it"
     return _lack_of_room(state, group, target, staying)
+
+
+def moving_group(state: State, move: VolumeMove) -> VolumeGroup:
+    """What slots connect with the volumes of a move. One that joins their stack meanwhile follows with its own move."""
+    copies = tuple(filter(None, (state.volumes.copy(one, move.source_id) for one in move.volumes)))
+    own = VolumeGroup(node_id=move.source_id, copies=copies, users=())
+    return joined(list(parts_of(state, own)))
 
 
 def why_not_ready(node: Node) -> str:
@@ -47,7 +55,7 @@ def _lack_of_room(state: State, group: VolumeGroup, target: Node, staying: Colle
         if task.desired_state <= TaskState.RUNNING:
             counts[task.service_id] = counts.get(task.service_id, 0) + 1
     for service, is_ours in _arriving(state, group, target, staying):
-        requirement = _requirement(service)
+        requirement = requirement_of_service(service)
         for check in all_filters(requirement, {load: counts.get(service.id, 0)}) if is_ours else ():
             if not check.room(load):
                 return f"service {service.spec.name} does not fit ({check.details([load])})"
@@ -69,7 +77,9 @@ def _arriving(
         first = state.volumes.copy(move.volumes[0], move.source_id)
         is_arriving = move.stops_users and move.target_id == target.id
         if is_arriving and first is not None and first not in group.copies:
-            yield from ((one, False) for one in _with_tasks(group_of(state, first), move.staying))
+            yield from (
+                (one, False) for one in _with_tasks(moving_group(state, move), move.staying)
+            )
     yield from ((one, True) for one in _with_tasks(group, staying))
 
 
@@ -85,9 +95,3 @@ def _with_tasks(group: VolumeGroup, staying: Collection[str]) -> Iterator[Servic
         left[service.id] = count - 1
         if count > 0 and service.spec.name not in staying:
             yield service
-
-
-def _requirement(service: Service) -> Requirement:
-    spec = service.spec.task_template
-    ports = (*service.endpoint.ports, *ports_at_of(spec))
-    return requirement_from(spec, ports, joins=bool(service.endpoint.virtual_ips))

@@ -6,7 +6,7 @@ from typing import Final
 
 from common.model.node import Node, Role, node_name
 from common.model.service import Service
-from common.model.volume import MoveCause, VolumeCopy
+from common.model.volume import MoveCause, MovePhase, VolumeCopy
 from common.text.wording import and_more, named
 from manager.data.moves import transitions
 from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
@@ -21,7 +21,13 @@ from manager.store.changes import Change
 from manager.store.decision import Decision, NewId
 from manager.store.indexes import group_key
 from manager.store.state import State
-from manager.volumes.claims import active_move, can_be_lost, has_data, name_of_node
+from manager.volumes.claims import (
+    CLAIMS_PER_TASK_MAX,
+    active_move,
+    can_be_lost,
+    has_data,
+    name_of_node,
+)
 from manager.volumes.groups import (
     VolumeGroup,
     colocated_copies,
@@ -34,6 +40,7 @@ from manager.volumes.inventory import InBackup, Inventory
 from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
 from manager.volumes.standbys import complete_standby
 
+ATTEMPTS_MAX: Final = 3
 SETTLE_SECONDS: Final = 10.0
 """How long the leader waits after a change of a service or a copy: a deploy or a recovery may have more of them."""
 
@@ -89,14 +96,17 @@ def disagreements(state: State, services: Iterable[Service], now: float) -> list
     groups = _by_group(services)
     found = [text for one in groups if (text := _why_split(state, _plan(state, one, now)))]
     if len(groups) > 1:
-        names = (
-            {one.name for each in group for one in colocated_volumes(each)} for group in groups
+        names = [
+            sorted({one.name for each in group for one in colocated_volumes(each)})
+            for group in groups
+        ]
+        first, *others = (named("volume", one) for one in names)
+        why = (
+            f"at most {CLAIMS_PER_TASK_MAX} volumes stay together"
+            if sum(map(len, names)) > CLAIMS_PER_TASK_MAX
+            else "no two nodes satisfy the constraints of all their services"
         )
-        first, *others = (named("volume", sorted(one)) for one in names)
-        found.append(
-            f"{first} can disagree with {and_more(others)} after a failover: no two nodes satisfy the "
-            "constraints of all their services"
-        )
+        found.append(f"{first} can disagree with {and_more(others)} after a failover: {why}")
     return found
 
 
@@ -191,26 +201,53 @@ def _with_target(state: State, plan: Colocation, nodes: Iterable[Node], now: flo
     for node in sorted((one for one in nodes if not targets or one.id in targets), key=rank):
         unsuitable = why_not_ready(node) or why_cannot_take_tasks(state, whole, node)
         away = (part for part in parts if part.node_id != node.id)
-        reasons = (_why_cannot_arrive(state, part, node, parts, now) for part in away)
-        if not (why := unsuitable or next(filter(None, reasons), "")):
-            return replace(plan, target_id=node.id)
+        reasons = (_why_cannot_arrive(state, part, node, parts) for part in away)
+        if not (
+            why := unsuitable or _why_unsafe(state, parts, node) or next(filter(None, reasons), "")
+        ):
+            failure = "" if targets else _failure(state, parts, node, now)
+            return replace(plan, blocked=failure) if failure else replace(plan, target_id=node.id)
         refusals.append(Refusal.of(whole, node, why, is_unsuitable=bool(unsuitable)))
     return replace(plan, blocked=refusals_text(refusals))
 
 
 def _why_cannot_arrive(
-    state: State, part: VolumeGroup, target: Node, parts: Sequence[VolumeGroup], now: float
+    state: State, part: VolumeGroup, target: Node, parts: Sequence[VolumeGroup]
 ) -> str:
     others = {name for one in parts if one is not part for name in one.names}
     if twice := sorted(others.intersection(part.names)):
         return f"the services use several copies of volume {twice[0]}"
     if any(copy.move_id for copy in part.copies):
         return ""
-    return (
-        why_cannot_leave(state, part)
-        or why_cannot_take_volumes(state, part, target)
-        or recent_failure(state, part, target, now)
-    )
+    return why_cannot_leave(state, part) or why_cannot_take_volumes(state, part, target)
+
+
+def _why_unsafe(state: State, parts: Sequence[VolumeGroup], target: Node) -> str:
+    """Volumes that can fail over now must not lose that."""
+    if can_be_lost(state, target) or not any(
+        can_be_lost(state, state.nodes[one.node_id]) for one in parts
+    ):
+        return ""
+    return "the managers would lose their quorum with it"
+
+
+def _failure(state: State, parts: Sequence[VolumeGroup], target: Node, now: float) -> str:
+    """Each attempt may stop the services, so they are limited until one of those is updated, or a move succeeds."""
+    since = max(one.spec_version for part in parts for one in part.services)
+    moves = {
+        one.id: one for part in parts for one in state.volumes.moves_of(part.names[0])
+    }.values()
+    since = max((since, *(one.version for one in moves if one.phase is MovePhase.DONE)))
+    failed = [
+        one for one in moves if one.cause is MoveCause.SHARING and one.error and one.version > since
+    ]
+    if len({one.created_at for one in failed}) >= ATTEMPTS_MAX:
+        last = max(failed, key=lambda one: one.ended_at)
+        return (
+            f"{ATTEMPTS_MAX} attempts have failed ({last.error}); "
+            f"`swarmctl volume move {last.volumes[0]} {node_name(target)}` tries again"
+        )
+    return next(filter(None, (recent_failure(state, part, target, now) for part in parts)), "")
 
 
 def _size(state: State, part: VolumeGroup) -> tuple[int, int]:

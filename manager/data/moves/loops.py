@@ -8,6 +8,7 @@ from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes
 from manager.store.decision import Decision, NewId
+from manager.store.indexes import group_key
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.assignments import copies_of_changed_service
@@ -76,6 +77,41 @@ class GatheringLoop:
 
         service = state.services.get(key)
         return Decision() if service is None else planner.gather(state, service, now, new_id)
+
+
+class ColocationLoop:
+    """Brings the volumes of a protected stack's group to one node; its key is a ``group_key``."""
+
+    name = "volume colocation"
+    kinds = (Service, VolumeCopy)
+    settle_seconds = 0.0
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All groups."""
+        return sorted({group_key(service) for service in state.services.values()} - {""})
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The group that a service has joined, and those of a copy's users. A split one is looked at regularly."""
+        old, new = changed.old, changed.new
+        if isinstance(new, Service):
+            is_same = (
+                isinstance(old, Service)
+                and old.spec is new.spec
+                and old.protection == new.protection
+            )
+            return () if is_same or not group_key(new) else (group_key(new),)
+        if not isinstance(new, VolumeCopy) or (
+            isinstance(old, VolumeCopy) and old.users == new.users
+        ):
+            return ()
+        services = filter(None, map(state.service_named, {user.service for user in new.users}))
+        return sorted(set(map(group_key, services)) - {""})
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
+        """Plans the moves of one group."""
+        from manager.data.moves import colocation  # noqa: PLC0415 - only with protection
+
+        return colocation.colocate(state, key, now, new_id)
 
 
 class MoveLoop:

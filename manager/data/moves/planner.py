@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from common.aio.backoff import backoff_seconds
 from common.model.node import Node, NodeState, node_name
@@ -22,7 +23,7 @@ from manager.volumes.claims import (
     suits,
     why_unusable,
 )
-from manager.volumes.groups import VolumeGroup, group_of, groups_on, suits_all
+from manager.volumes.groups import VolumeGroup, group_of, groups_on, parts_of, suits_all
 from manager.volumes.location import Locator
 from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
 from manager.volumes.standbys import base_for_move
@@ -66,7 +67,7 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Decision:
     has_turn = sum(one.is_active and one.source_id == node.id for one in moves) < MOVES_PER_NODE_MAX
     needed: set[str] = set()
     blocked = 0
-    for group in groups_on(state, node.id) if _may_need_moves(state, node) else ():
+    for group in _movable_groups(state, node) if _may_need_moves(state, node) else ():
         cause = cause_of_move(group, node)
         if cause is None or any(copy.move_id for copy in group.copies):
             continue
@@ -86,6 +87,16 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Decision:
     )
     changes += [Update(object=replace(copy, blocked="")) for copy in freed]
     return Decision(changes=tuple(changes), look_again_at=again)
+
+
+def _movable_groups(state: State, node: Node) -> Iterator[VolumeGroup]:
+    """If no node suits all services of a stack's group, each part goes its own way: a split would copy them all."""
+    for group in groups_on(state, node.id):
+        services = group.services
+        if any(suits_all(services, one) for one in chain((node,), state.nodes.values())):
+            yield group
+        else:
+            yield from parts_of(state, group)
 
 
 def _may_need_moves(state: State, node: Node) -> bool:

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.node import Node, node_name
+from common.model.service import Service
 from common.model.task import may_run
 from common.model.volume import MoveCause, Staleness, StaleReason, VolumeCopy, VolumeUser, copy_id
 from common.services.service_volumes import volumes_of_service
@@ -12,6 +13,7 @@ from common.text.wording import and_more
 from manager.data.moves import transitions
 from manager.data.moves.planner import why_cannot_move
 from manager.store.changes import Change, Create, Update
+from manager.store.indexes import group_key
 from manager.store.state import State
 from manager.volumes.claims import (
     has_data,
@@ -24,7 +26,7 @@ from manager.volumes.claims import (
     suits,
     tasks_mounting,
 )
-from manager.volumes.groups import group_of
+from manager.volumes.groups import colocated_volumes, group_of
 from manager.volumes.histories import made_current
 from manager.volumes.locks import refuse_during_recovery
 
@@ -126,7 +128,21 @@ def _used_together(state: State, name: str, node: Node) -> list[str]:
                     continue
                 if copy.stale or is_outdated(copy) or _replaces_outdated(state, copy):
                     names.append(copy.name)
+            if service is not None:
+                names += sorted(set(_replaced_with(state, service, known, node)) - set(names))
     return names
+
+
+def _replaced_with(state: State, service: Service, name: str, node: Node) -> Iterator[str]:
+    """The volumes of the service's group whose copies on the node became stale together with this one."""
+    chosen = state.volumes.copy(name, node.id)
+    if chosen is None or chosen.stale is None:
+        return
+    for other in state.services_by_group.of(group_key(service)):
+        for volume in colocated_volumes(other):
+            copy = state.volumes.copy(volume.name, node.id)
+            if copy is not None and copy.stale and copy.stale.since == chosen.stale.since:
+                yield copy.name
 
 
 def _replaces_outdated(state: State, copy: VolumeCopy) -> bool:

@@ -21,12 +21,12 @@ from common.model.volume import (
     copy_id,
 )
 from common.services.disconnect import stop_grace_seconds
-from manager.data.moves.checks import why_cannot_take_tasks
+from manager.data.moves.checks import moving_group, why_cannot_take_tasks
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import Decision
 from manager.store.state import State
 from manager.volumes.claims import is_evacuated, name_of_node, tasks_mounting
-from manager.volumes.groups import VolumeGroup, group_of, suits_all
+from manager.volumes.groups import VolumeGroup, suits_all
 from manager.volumes.histories import branched, history_of, records_histories, with_standby_of
 from manager.volumes.locks import running_users
 from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
@@ -78,7 +78,7 @@ def advance(state: State, move: VolumeMove, now: float) -> Decision:
     sources = _sources(state, move)
     if len(sources) < len(move.volumes):
         return Decision(changes=fail(state, move, "the volume was removed", now))
-    group = group_of(state, sources[0])
+    group = moving_group(state, move)
     move_on = _is_ready_for_next_phase(state, move)
     error = move.progress.error or _node_failure(state, move) or _cancellation(state, move, group)
     deadline = _deadline(state, move)
@@ -142,26 +142,13 @@ def _why_cannot_continue(state: State, move: VolumeMove, group: VolumeGroup) -> 
     """What has changed since the move started, so that it must not continue."""
     if not set(group.names) <= set(move.volumes):
         return "a service has started to use it together with another volume"
-    target = state.nodes[move.target_id]
-    for part in _groups(state, move):
-        if why := why_cannot_leave(state, part):
-            return why
-        staying = _staying(state, move, part)
-        if why := why_cannot_take_volumes(state, part, target) or why_cannot_take_tasks(
-            state, part, target, staying
-        ):
-            return f"node {node_name(target)} cannot take it: {why}"
-    return ""
-
-
-def _groups(state: State, move: VolumeMove) -> Iterator[VolumeGroup]:
-    """The group of the move; several if a service that connected its volumes has been removed."""
-    seen: set[str] = set()
-    for copy in _sources(state, move):
-        if copy.name not in seen:
-            group = group_of(state, copy)
-            seen.update(group.names)
-            yield group
+    if why := why_cannot_leave(state, group):
+        return why
+    target, staying = state.nodes[move.target_id], _staying(state, move, group)
+    why = why_cannot_take_volumes(state, group, target) or why_cannot_take_tasks(
+        state, group, target, staying
+    )
+    return why and f"node {node_name(target)} cannot take it: {why}"
 
 
 def _staying(state: State, move: VolumeMove, group: VolumeGroup) -> tuple[str, ...]:

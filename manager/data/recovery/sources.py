@@ -1,6 +1,6 @@
 """Which volumes of a lost node are recovered together, and from which moment."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from common.errors import ConflictError
 from common.model.backup import Backup
@@ -9,6 +9,7 @@ from common.model.volume import VolumeUser
 from common.text.wording import and_more, named
 from manager.store.state import State
 from manager.volumes.claims import CLAIMS_PER_TASK_MAX
+from manager.volumes.groups import group_key_of
 from manager.volumes.histories import history_of, is_same_copy
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.volumes.losses import Loss, unavailable_standby
@@ -18,10 +19,24 @@ Sources = Mapping[str, Source]
 
 
 def grouped(losses: Sequence[Loss]) -> list[list[Loss]]:
-    """The losses that are connected by their slots, or by a standby, which can be activated only once."""
+    """The losses that are connected by their slots, or by a standby, which can be activated only once.
+
+    So are those of one group of a protected stack, if that gives them all from one instant and none older data.
+    """
+    by_key: dict[str, list[Loss]] = {}
+    for part in _connected(losses, _links):
+        for key in {key for loss in part for key in _group_keys(loss)}:
+            by_key.setdefault(key, []).extend(part)
+    keys = {key for key, together in by_key.items() if _have_one_instant(together)}
+    return _connected(losses, lambda loss: [*_links(loss), *(_group_keys(loss) & keys)])
+
+
+def _connected(
+    losses: Sequence[Loss], links: Callable[[Loss], list[VolumeUser | str]]
+) -> list[list[Loss]]:
     by_link: dict[VolumeUser | str, list[Loss]] = {}
     for loss in losses:
-        for link in _links(loss):
+        for link in links(loss):
             by_link.setdefault(link, []).append(loss)
     groups, seen = [], set[str]()
     for first in losses:
@@ -30,7 +45,7 @@ def grouped(losses: Sequence[Loss]) -> list[list[Loss]]:
             if (loss := queue.pop()).copy.name not in seen:
                 seen.add(loss.copy.name)
                 group.append(loss)
-                queue += (other for link in _links(loss) for other in by_link.pop(link, ()))
+                queue += (other for link in links(loss) for other in by_link.pop(link, ()))
         if group:
             groups.append(sorted(group, key=lambda one: one.copy.name))
     return groups
@@ -39,6 +54,15 @@ def grouped(losses: Sequence[Loss]) -> list[list[Loss]]:
 def _links(loss: Loss) -> list[VolumeUser | str]:
     standbys = (one.standby.id for one in loss.sources if isinstance(one, InStandby))
     return [*(user.claim for user in loss.live_users), *standbys]
+
+
+def _group_keys(loss: Loss) -> set[str]:
+    return {group_key_of(user, loss.copy) for user in loss.live_users} - {""}
+
+
+def _have_one_instant(losses: Sequence[Loss]) -> bool:
+    """Volumes without a source start empty, on the node of the others."""
+    return len({_moment(loss.sources[0]) for loss in losses if loss.sources}) <= 1
 
 
 def in_standby(loss: Loss, standby: Standby) -> tuple[Source, ...]:

@@ -37,7 +37,7 @@ def _assigned(state: State, standby: Standby, *, is_target: bool) -> AssignedSta
     source = state.nodes.get(standby.source_id)
     return AssignedStandby(
         id=standby.id,
-        volumes={volume.name: volume.created_at for volume in standby.volumes},
+        volumes={one.name: one.created_at for one in (*standby.volumes, *standby.joining)},
         source_id=standby.source_id,
         target_id=standby.target_id,
         source_address="" if source is None else share_address(source),
@@ -45,6 +45,7 @@ def _assigned(state: State, standby: Standby, *, is_target: bool) -> AssignedSta
         images=images_of(tasks_of_standby(state, standby)) if is_target else (),
         activation=_activation(state, standby) if is_target else None,
         has_last_writes=standby.has_last_writes and not is_target,
+        joining=tuple(one.name for one in standby.joining),
     )
 
 

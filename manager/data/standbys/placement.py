@@ -5,16 +5,17 @@ from dataclasses import replace
 from typing import Final
 
 from common.model.node import Node
-from common.model.standby import Standby, StandbyProgress, StandbyVolume
-from common.model.volume import StaleReason
+from common.model.standby import Standby, StandbyProgress
+from common.model.volume import StaleReason, VolumeCopy
 from manager.data.recovery.retirement import detach, retire, retire_unwanted
 from manager.data.standbys import targets
+from manager.data.standbys.adaptation import adapted_standby, without_leavers
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import is_missing, is_node_lost, is_node_ready
 from manager.volumes.groups import VolumeGroup, groups_on, suits_all
-from manager.volumes.histories import history_id, history_of
+from manager.volumes.histories import history_id
 from manager.volumes.standby_settings import recorded, records_settings
 from manager.volumes.standbys import (
     REMOVED_SECONDS,
@@ -24,6 +25,7 @@ from manager.volumes.standbys import (
     is_used_by_move,
     is_used_by_recovery,
     source_copies,
+    standby_volumes,
     standbys_of,
     wanted_interval,
 )
@@ -53,7 +55,8 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
             changes=tuple(retire(state, one) for one in unusable),
             look_again_at=None if records_settings(state) else now + RECHECK_SECONDS,
         )
-    if changes := tuple(_removal_marks(state, standbys, now)):
+    withdrawn = tuple(filter(None, (without_leavers(state, one) for one in standbys)))
+    if changes := withdrawn or tuple(_removal_marks(state, standbys, now)):
         return Decision(changes=changes, look_again_at=now + REMOVED_SECONDS)
     groups = [group for group in groups_on(state, node_id) if wanted_interval(group)]
     kept = {one.id for one in standbys if _stays(state, one, now)}
@@ -109,7 +112,7 @@ def _relocated(state: State, standby: Standby) -> Change | None:
     if standby.target_id in holders:
         return retire(state, standby)
     moved = replace(standby, source_id=holders.pop(), source=StandbyProgress())
-    return Update(object=replace(moved, sync_id="", fenced_at=0.0, interrupted={}))
+    return Update(object=replace(moved, joining=(), sync_id="", fenced_at=0.0, interrupted={}))
 
 
 def _stays(state: State, standby: Standby, now: float) -> bool:
@@ -126,13 +129,29 @@ def _wanted(state: State, group: VolumeGroup, now: float, new_id: NewId) -> list
     known = _known(state, group)
     if any(copy.move_id or is_missing(copy) for copy in group.copies):
         return known
-    known = [one for one in known if suits_all(group.services, state.nodes[one.target_id])]
+    known = [one for one in known if _may_read(state, group, one)]
     current = [one for one in known if copied_group(state, one)]
-    best = _best(state, group, current, now, new_id)
+    adapted = None if current else adapted_standby(state, group, known, now)
+    best = adapted or _best(state, group, current, now, new_id)
     if best is None:
         return known
-    earlier = [one for one in known if one.is_complete and not best.is_complete]
-    return [best, *earlier[:1]]
+    if best.is_complete and not best.joining:
+        return [best]
+    earlier = (
+        next((one for one in known if _has_data_of(one, copy)), None) for copy in group.copies
+    )
+    return [best, *{one.id: one for one in earlier if one and one.id != best.id}.values()]
+
+
+def _may_read(state: State, group: VolumeGroup, standby: Standby) -> bool:
+    """Whether its node satisfies the constraints of the services whose volumes it gets."""
+    names = {one.name for one in (*standby.volumes, *standby.joining)}
+    services = {one.service.id: one.service for one in group.users if one.volume.name in names}
+    return suits_all(services.values(), state.nodes[standby.target_id])
+
+
+def _has_data_of(standby: Standby, copy: VolumeCopy) -> bool:
+    return standby.is_complete and copy.name in standby.names
 
 
 def _known(state: State, group: VolumeGroup) -> list[Standby]:
@@ -175,14 +194,8 @@ def avoided_nodes(standbys: Sequence[Standby], now: float) -> dict[str, float]:
 def _new(group: VolumeGroup, target: Node, avoided: Mapping[str, float], key: str) -> Standby:
     return Standby(
         id=key,
-        volumes=tuple(_volumes(group)),
+        volumes=tuple(standby_volumes(group)),
         source_id=group.node_id,
         target_id=target.id,
         avoided=avoided,
     )
-
-
-def _volumes(group: VolumeGroup) -> Iterator[StandbyVolume]:
-    for copy in group.copies:
-        if copy.facts is not None and (history := history_of(copy)) is not None:
-            yield StandbyVolume(name=copy.name, history=history, created_at=copy.facts.created_at)

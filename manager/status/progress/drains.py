@@ -50,7 +50,8 @@ def drain_status(state: State, query: Query, now: float) -> Status:
     done = status._replace(state=OperationState.SUCCEEDED, reason=f"{name} has no tasks")
     standbys = state.standbys_by_source.of(node.id)
     if not tasks and not copies:
-        return after_last_syncs(state, done, standbys, query.since, now)
+        done = after_last_syncs(state, done, standbys, query.since, now)
+        return _after_new_standbys(state, done, ended, query.since, now)
     left = sorted({_name(task, node) for task in tasks}) + [f"volume {one.name}" for one in copies]
     if is_down(node):
         reason = f"node {name} went down before the drain finished; still there: {and_more(left)}"
@@ -77,6 +78,17 @@ def drain_status(state: State, query: Query, now: float) -> Status:
         notes=notes,
         look_again_at=soonest(paused_at, explains_at if now < explains_at else None),
     )
+
+
+def _after_new_standbys(
+    state: State, status: Status, moves: Sequence[VolumeMove], since: float, now: float
+) -> Status:
+    copies = (copy for move in moves for copy in state.volumes.named(move.volumes[0]))
+    if not (state.standbys_by_target.of(status.id) or any(one.has_had_standby for one in copies)):
+        return status
+    from manager.status.progress.new_standbys import after_new_standbys  # noqa: PLC0415 - only with standbys
+
+    return after_new_standbys(state, status, state.nodes[status.id], moves, since, now)
 
 
 def _name(task: Task, node: Node) -> str:

@@ -96,8 +96,10 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
         for name in self.assigned.volumes:
             try:
                 await self._volumes.staging.check_install(
-                    Volume(name=name, created_at=0.0, move_id=self.assigned.id)
+                    Volume(name=name, created_at=0.0, move_id=self.assigned.id),
+                    replaces=name in self.assigned.keeps_as,
                 )
+                await self._volumes.staging.kept_record(name, self.assigned.keeps_as.get(name, ""))
             except ConflictError as error:
                 raise ConflictError(f"on the target node, {error}") from error
         await self._begin_copying()
@@ -213,7 +215,13 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
                 if not await self._move_into_standby(status.records):
                     await self._copy()
                     for volume in self._new_volumes(status.records):
-                        await self._volumes.staging.install(self._staged[volume.name], volume)
+                        keeps_as = self.assigned.keeps_as.get(volume.name, "")
+                        await self._volumes.staging.install(
+                            self._staged[volume.name],
+                            volume,
+                            replaces=bool(keeps_as),
+                            keeps_as=keeps_as,
+                        )
             with suppress(UnavailableError):
                 await control.end()
 
@@ -335,4 +343,5 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
         self, copy: StandbyCopy, records: Mapping[str, VolumeRecord]
     ) -> None:
         for volume in self._new_volumes(records, copy.id):
-            await copy.install(volume.name, volume)
+            keeps_as = self.assigned.keeps_as.get(volume.name, "")
+            await copy.install(volume.name, volume, replaces=bool(keeps_as), keeps_as=keeps_as)

@@ -54,14 +54,22 @@ class StandbyCopy:
             return False
         return await on_disk(self._directory.was_complete)
 
-    async def check_updatable(self, names: Collection[str]) -> None:
-        """Raises ``ConflictError`` if a sync over these volumes would destroy the standby."""
+    async def check_updatable(
+        self, names: Collection[str], kept: Collection[str] | None = None
+    ) -> None:
+        """Raises ``ConflictError`` if a sync over these volumes would destroy the standby.
+
+        With ``kept``, it must have only those: the sync adds the other names, and leaves any further tree alone.
+        """
         for name in names:
             check_name(name)
             if self.is_installed(name):
                 raise ConflictError(f"the standby has already been installed as volume {name}")
         found = await self.generation()
-        if found is not None and found.trees.keys() != set(names):
+        if found is None:
+            return
+        present = found.trees.keys()
+        if not (present == set(names) if kept is None else present >= set(kept)):
             raise ConflictError("the standby is a copy of other volumes")
 
     async def receive(

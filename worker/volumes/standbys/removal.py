@@ -1,7 +1,7 @@
 """Deletes standbys when the managers order it. Others that are no longer assigned become ordinary volumes."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from common.aio.isolated_task import run_whole
 from common.errors import SwarmdError
@@ -73,14 +73,29 @@ async def _recover(copy: StandbyCopy) -> None:
         _log.warning("standby %s: %s", copy.id, error)
 
 
-async def _keep(copy: StandbyCopy, volumes: LocalVolumes, clock: Clock) -> None:
-    """Turns the trees into volumes; of a damaged or incomplete standby, those that have any entry."""
+async def keep_other_trees(
+    copy: StandbyCopy, names: Collection[str], volumes: LocalVolumes, clock: Clock
+) -> None:
+    """Before a sync over ``names``: turns the trees of volumes that have left the standby into volumes."""
+    directory = volumes.standbys.directory(copy.id)
+    generation = await copy.generation()
+    trees = await on_disk(directory.tree_names, generation.trees if generation else ())
+    if set(trees).difference(names):
+        await _keep(copy, volumes, clock, staying=names)
+
+
+async def _keep(
+    copy: StandbyCopy, volumes: LocalVolumes, clock: Clock, staying: Collection[str] = ()
+) -> None:
+    """Turns the trees into volumes; of those that are not part of a generation, only the ones with any entry."""
     await _recover(copy)
     directory, generation = volumes.standbys.directory(copy.id), await copy.generation()
     known = generation or await on_disk(directory.last_known)
     data_at = known.started_at if known else clock.now()
     kind = "standby" if generation else "damaged-standby"
-    for name in await on_disk(directory.tree_names, generation is None):
+    for name in await on_disk(directory.tree_names, generation.trees if generation else ()):
+        if name in staying:
+            continue
         # If its stack is unknown, this label keeps every stack's credential out.
         labels = known.trees[name].labels if known and name in known.trees else {STACK_LABEL: ""}
         volume = Volume(

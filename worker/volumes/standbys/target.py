@@ -17,6 +17,7 @@ from worker.volumes.peers.dialing import Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
 from worker.volumes.standbys.copy import StandbyCopy
+from worker.volumes.standbys.removal import keep_other_trees
 from worker.volumes.standbys.slots import SyncSlots
 
 CONNECTIONS_MAX: Final = 2
@@ -85,7 +86,7 @@ class StandbyTarget(StandbyAttempt):
 
     async def _disk_state(self) -> dict[str, object]:
         """A standby that cannot be read cannot be activated either."""
-        volumes = self.assigned.volumes
+        volumes = _synced_volumes(self.assigned)
         try:
             found = await self._copy.generation(volumes)
             is_damaged = found is None and await self._copy.is_damaged(volumes)
@@ -127,14 +128,15 @@ class StandbyTarget(StandbyAttempt):
                 None,
             )
 
-        await self._copy.check_updatable(requested.volumes)
+        await self._copy.check_updatable(requested.volumes, _synced_volumes(requested))
+        await keep_other_trees(self._copy, requested.volumes, self._volumes, self._clock)
         await self._while_requested(self._pull(requested), is_requested)
 
     async def _pull(self, requested: AssignedStandby) -> None:
         losses = 0
         while True:
             await self._copy.recover()
-            found = await self._copy.generation(requested.volumes)
+            found = await self._copy.generation(_synced_volumes(requested))
             if found is not None and found.sync_id == requested.sync_id:
                 return
             request = Request(
@@ -191,3 +193,8 @@ class StandbyTarget(StandbyAttempt):
             return log_failure(f"the pull of {image.image} for a standby", error)
         pulled.add(image.image)
         return ""
+
+
+def _synced_volumes(assigned: AssignedStandby) -> dict[str, float]:
+    """Those that the managers count on."""
+    return {name: at for name, at in assigned.volumes.items() if name not in assigned.joining}

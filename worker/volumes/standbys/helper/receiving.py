@@ -1,12 +1,13 @@
 """The file work of the target: receives one sync from an untrusted source."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
 from common.errors import SystemFailureError
+from common.system.files import sync_directory
 from worker.volumes.standby_directory import Generation
 from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.index_exchange import offer_index
@@ -52,8 +53,10 @@ class SyncReceiver:
         replay(self._trees)
         self._directory.remember(draft)
         if previous := self._directory.generation():
-            if damage := self._trees.mismatch(previous, self._heartbeat):
+            kept = {name: one for name, one in previous.trees.items() if name in draft.trees}
+            if damage := self._trees.mismatch(replace(previous, trees=kept), self._heartbeat):
                 raise invalidated(self._directory, damage)
+            self._add_trees(sorted(draft.trees.keys() - kept.keys()))
             self._update(draft)
         elif self._directory.was_complete():
             # Not in place: if the source is lost meanwhile, what is intact must still be of one instant.
@@ -66,6 +69,15 @@ class SyncReceiver:
     def _scan(self, draft: Generation) -> None:
         for name in draft.trees:
             self._directory.tree(name).mkdir(parents=True, exist_ok=True)
+            self._trees.scan(name, self._heartbeat)
+
+    def _add_trees(self, names: Iterable[str]) -> None:
+        """They stay outside the generation until the journal fills them, which needs them to be durable."""
+        for name in names:
+            tree = self._directory.tree(name)
+            tree.mkdir(parents=True, exist_ok=True)
+            sync_tree(tree.parent, self._heartbeat)
+            sync_directory(self._directory.trees)
             self._trees.scan(name, self._heartbeat)
 
     def _update(self, draft: Generation) -> None:

@@ -7,6 +7,8 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 from dataclasses import replace
 from pathlib import Path
 
+from xxhash import xxh3_128_hexdigest
+
 from common.encoding.codec import encode
 from common.system.descriptors import closing_fd
 from common.system.files import replace_durably
@@ -25,12 +27,17 @@ def open_indexes(directory: Path, names: Iterable[str]) -> Iterator[dict[str, In
     try:
         with ExitStack() as stack:
             yield {
-                name: stack.enter_context(closing(Index(str(directory / str(number)))))
-                for number, name in enumerate(sorted(names))
+                name: stack.enter_context(closing(Index(str(directory / _file_name(name)))))
+                for name in sorted(names)
             }
     except sqlite3.Error:
         remove_tree(str(directory))
         raise
+
+
+def _file_name(volume: str) -> str:
+    """Not its position, which changes when a volume joins; nor its name, which may leave no room for a suffix."""
+    return xxh3_128_hexdigest(volume.encode())
 
 
 def open_tree(directory: StandbyDirectory, name: str) -> AbstractContextManager[int]:
