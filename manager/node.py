@@ -34,7 +34,7 @@ from manager.cluster.role_manager import keep_members
 from manager.data.backups import interfaces as backups
 from manager.data.backups.driver import Work, drive_backups
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
-from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.moves.loops import ColocationLoop, EvacuationLoop, GatheringLoop, MoveLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
 from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
@@ -339,6 +339,7 @@ async def run_loops(
         ReadCheckLoop(),
         EvacuationLoop(),
         GatheringLoop(),
+        ColocationLoop(),
         MoveLoop(),
         BackupScheduleLoop(),
         BackupPartLoop(),

@@ -55,7 +55,7 @@ class Scheduler:
         """Volumes and the tasks that are being replaced are read from ``state``; without it they are ignored."""
         self.cluster = Cluster()
         state = state or State()
-        self._with_volumes = VolumeTasks(state)
+        self._with_volumes = VolumeTasks(state, self.cluster)
         self._locked_out = LockedOutTasks(state)
         self._successors = Successors(state, self.cluster)
         self.awaits_commit = False
