@@ -11,7 +11,7 @@ from manager.volumes.claims import is_left_by_move
 from manager.volumes.histories import history_of, records_histories, reported_history
 from manager.volumes.history_notes import believed_history_note, later_history, with_outdated_mark
 from manager.volumes.rejoined import ended_history
-from manager.volumes.set_aside import set_aside_at, set_aside_reason
+from manager.volumes.set_aside import name_after_move, original_name, set_aside_at, set_aside_reason
 
 INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
 
@@ -64,6 +64,10 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     if not (since and records_histories(state)):
         ended = ended_history(state, node, facts) if records_histories(state) else None
         return changed(copy, stale=INHERITED, history=ended) if ended or facts.was_stale else copy
+    earlier = state.volumes.copy(original_name(facts.name), node.id)
+    if earlier is not None and name_after_move(earlier) == facts.name:
+        history, lost_at = history_of(earlier), earlier.lost_at
+        return changed(copy, history=history, lost_at=lost_at, stale=earlier.stale)
     knows_all_marks = is_enabled(state.cluster(), PROTECTION)
     if reason is StaleReason.LEFTOVER and not knows_all_marks:
         reason = StaleReason.STANDBY
