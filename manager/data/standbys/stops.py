@@ -20,7 +20,7 @@ from manager.store.state import State
 from manager.volumes.claims import DRAINED, LiveUser, live_users, why_unusable
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.history_notes import rolled_back_at
-from manager.volumes.standbys import copied_group, source_copies
+from manager.volumes.standbys import copied_group, interim_group, source_copies
 
 REMOVED_MAX: Final = 100
 """The most stops that are kept for services of which nothing else is left."""
@@ -67,7 +67,8 @@ def unsynced_services(standby: Standby) -> list[str]:
 
 def synced_group(state: State, standby: Standby) -> VolumeGroup | None:
     """As ``copied_group``. If a stop has changed the group, its former volumes still get their last sync together."""
-    if (group := copied_group(state, standby)) or not unsynced_services(standby):
+    group = copied_group(state, standby) or interim_group(state, standby)
+    if group or not unsynced_services(standby):
         return group
     copies = tuple(copy for copy in source_copies(state, standby) if not copy.stale)
     if standby.activation is not None or len(copies) < len(standby.volumes):

@@ -20,6 +20,7 @@ from manager.volumes.standbys import (
     is_used_by_recovery,
     standbys_of,
     wanted_interval,
+    with_joined,
 )
 
 FROZEN_SHARE_MAX: Final = 0.01
@@ -113,7 +114,8 @@ def _due_at(state: State, standby: Standby, interval: float) -> float:
     if _is_asked(state, standby) or stops.has_stop(standby, StopStage.STOPPED):
         return standby.started_at + URGENT_SECONDS_MIN
     # A last sync that was cancelled counts no failure.
-    if standby.failures or not standby.is_complete or stops.has_stop(standby, StopStage.REQUESTED):
+    is_lacking = not standby.is_complete or standby.joining
+    if standby.failures or is_lacking or stops.has_stop(standby, StopStage.REQUESTED):
         retries = max(standby.failures - 1, 0)
         return standby.ended_at + backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, retries)
     return standby.data_at + interval
@@ -124,6 +126,7 @@ def _ended(state: State, standby: Standby, now: float) -> Standby | None:
     source, target = standby.source, standby.target
     after = replace(standby, sync_id="", ended_at=now)
     if target.ended_id == standby.sync_id and target.has_data and not target.error:
+        after = with_joined(after)
         return replace(stops.after_success(after), data_at=standby.started_at, failures=0, error="")
     if source.ended_id == standby.sync_id and source.error:
         error = f"{name_of_node(state, standby.source_id)}: {source.error}"
