@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from common.features import PROTECTION, is_enabled, supports
 from common.model.recovery import RecoveredGroup, SourceKind
 from common.model.standby import Activation, Standby
 from manager.data.recovery.replaced import replaced_data
@@ -50,9 +51,21 @@ def superseded_standbys(state: State, node_id: str, group: RecoveredGroup) -> It
         moments = (recovered.get((one.name, one.history.id)) for one in standby.volumes)
         is_older = all(at is not None and written_until(state, standby) <= at for at in moments)
         if standby.id == group.standby_id:
-            yield detach(standby)
+            yield _after_use(state, standby, group)
         elif is_older:
             yield start_deletion(standby)
+
+
+def _after_use(state: State, standby: Standby, group: RecoveredGroup) -> Change:
+    """It stays the standby of its volumes that are idle, or belong to another group by now."""
+    taken = {one.name: one.source is SourceKind.STANDBY for one in group.volumes}
+    rest = tuple(one for one in standby.volumes if one.name not in taken)
+    is_given_up = not all(taken.get(name, True) for name in standby.names)
+    target = state.nodes[standby.target_id]
+    can_shrink = is_enabled(state.cluster(), PROTECTION) and supports(target, PROTECTION)
+    if is_given_up or not (rest and can_shrink):
+        return detach(standby)
+    return Update(object=replace(standby, volumes=rest, joining=(), activation=None))
 
 
 def is_installed(state: State, standby: Standby, name: str) -> bool:

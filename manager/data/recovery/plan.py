@@ -42,7 +42,7 @@ from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.losses import Loss, loss_of, unavailable_standby, unrecovered
 from manager.volumes.migrations import lacks_migration, migrations_of
 from manager.volumes.needs import needs_of_copy
-from manager.volumes.standbys import complete_standby
+from manager.volumes.standbys import complete_standby, is_used_by_recovery
 
 VOLUMES_MAX: Final = CLAIMS_PER_TASK_MAX
 """In one recovery, so that it starts in one entry."""
@@ -145,6 +145,11 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
         sources.update(found if target_id else {})
         volumes = tuple(_volume(one, sources.get(one.copy.name)) for one in together)
         standby = standby_among(found)
+        if standby and is_used_by_recovery(state, standby):
+            raise ConflictError(
+                f"the standby of {named('volume', list(found))} is being installed for other volumes",
+                hint="try again in a moment",
+            )
         standby_id = standby.id if standby and target_id else ""
         groups.append(RecoveredGroup(volumes=volumes, target_id=target_id, standby_id=standby_id))
         count += len(together)
@@ -218,7 +223,7 @@ def _losses(state: State, inventory: Inventory, wanted: Wanted) -> list[Loss]:
     if outdated := next((copy for copy in copies if copy.users and is_outdated(copy)), None):
         raise ConflictError(missing_text(state, outdated))
     if (standby := wanted.standby) is not None:
-        own = (one for one in losses if one.copy.name in standby.names)
+        own = (one for one in losses if one.copy.name in (*standby.names, *wanted.empty))
         return [replace(one, sources=in_standby(one, standby)) for one in own]
     if (backup := wanted.backup) is None:
         return losses

@@ -24,6 +24,7 @@ from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
 from manager.data.standbys import stops
+from manager.data.standbys.covers import Cover, covers
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -133,16 +134,25 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     # Not for a removed node: its tasks are orphaned at once, without waiting for their leases.
     if not is_down(state.nodes.get(group.node_id)):
         return "its node was removed"
-    standby = complete_standby(state, group.copies[0])
-    if standby is None or not set(group.names) <= set(standby.names):
-        return "it has no complete standby"
+    reason = ""
+    for cover in covers(state, group):
+        planned = _plan_from(state, cover, now) if wants_failover(cover.group) else ""
+        if isinstance(planned, Plan):
+            return planned
+        reason = reason or planned
+    return reason or "it has no complete standby"
+
+
+def _plan_from(state: State, cover: Cover, now: float) -> Plan | str:
+    group, standby = cover.group, cover.standby
     standby = _without_replaced_services(state, group, stops.noted(state, standby, now))
     why = _why_writers_prevent_it(state, group) or _awaited_node(state, standby)
     why = why or _why_no_failover(state, group, standby)
     if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
         return why
     try:
-        planned = plan(state, Wanted(node_id=group.node_id, standby=standby), {})
+        wanted = Wanted(node_id=group.node_id, standby=cover.source, empty=cover.empty)
+        planned = plan(state, wanted, {})
     except ConflictError as error:
         return error.message
     opened = [one for one in planned.groups if one.is_open and one.standby_id]
