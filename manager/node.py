@@ -35,6 +35,7 @@ from manager.data.backups import interfaces as backups
 from manager.data.backups.driver import Work, drive_backups
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.data.moves.loops import ColocationLoop, EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
 from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
@@ -50,6 +51,7 @@ from manager.orchestrator.loops import (
     ConstraintLoop,
     LeaseLoop,
     RemovedServicesLoop,
+    TaskLeaseLoop,
     TaskReaperLoop,
     VerificationLoop,
 )
@@ -331,6 +333,7 @@ async def run_loops(
         VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),
+        TaskLeaseLoop(),
         LeaseLoop(clock),
         TaskReaperLoop(),
         AttachmentTaskLoop(),
@@ -345,6 +348,7 @@ async def run_loops(
         BackupPartLoop(),
         RestoreLoop(),
         RecoveryLoop(),
+        ProtectionLoop(),
         StandbyPlacementLoop(),
         StandbySyncLoop(),
         FailoverLoop(),
