@@ -50,6 +50,7 @@ from manager.store.decision import Decision, Deferred, NewId, soonest
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.watch import Changed
+from manager.volumes.failovers import lease_for_job
 from manager.volumes.locks import LOCK_KINDS, locked_services, why_locked_out
 from manager.volumes.migrations import interrupting_volumes
 from manager.volumes.placed_tasks import affected_users
@@ -180,6 +181,7 @@ class ServiceLoop:
             self._views.of(state, service, now),
             tasks=progress.open_tasks(state.tasks),
             interrupting_volumes=interrupting_volumes(state, service, now),
+            volume_lease=lease_for_job(state, service),
         )
         return decided(view, decide, note_created)
 

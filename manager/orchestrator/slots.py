@@ -212,6 +212,8 @@ class ServiceView:
     """No further slot is updated now (``error_rate_check``)."""
     interrupting_volumes: tuple[str, ...] = ()
     """Of a migration: the volumes that have gone back in time during its pending run."""
+    volume_lease: float | None = None
+    """Of a job: the lease that the failover of its volumes needs, for tasks without one of their own."""
 
     @property
     def deadline_seconds(self) -> float:

@@ -1,0 +1,55 @@
+"""What a failover means for the services around it. ``manager.data.standbys.failover`` decides on it."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from common.model.service import Service
+from common.services.service_volumes import volumes_of_service
+from common.services.standby_labels import accepted_loss_of, lease_of
+from manager.store.state import State
+from manager.volumes.claims import live_users
+from manager.volumes.groups import VolumeGroup
+
+
+def essential(group: VolumeGroup) -> VolumeGroup:
+    """The group with only those users that a standby's node must be able to run.
+
+    Readers and jobs follow the writers if they can. They count only if nothing else writes.
+    """
+    lasting = [one for one in group.users if not _is_one_off(one.service)]
+    writers = {
+        one.service.id for one in lasting if one.volume.writes and one.service.job_status is None
+    }
+    users = (one for one in lasting if one.service.id in writers or not writers)
+    return replace(group, users=tuple(users))
+
+
+def _is_one_off(service: Service) -> bool:
+    return service.job_status is not None and service.job_status.one_off is not None
+
+
+def arriving_groups(state: State) -> Iterator[tuple[str, VolumeGroup]]:
+    """The groups that recoveries are taking from standbys, each with the id of the node that is to run its services."""
+    for recovery in state.recoveries.values():
+        for group in recovery.groups if recovery.is_active else ():
+            if not group.standby_id or group.error:
+                continue
+            copies = tuple(
+                replace(copy, users=one.users)
+                for one in group.volumes
+                if (copy := state.volumes.copy(one.name, recovery.node_id))
+            )
+            users = tuple(user for copy in copies for user in live_users(state, copy))
+            yield group.target_id, VolumeGroup(node_id=recovery.node_id, copies=copies, users=users)
+
+
+def lease_for_job(state: State, job: Service) -> float | None:
+    """The lease of the services that fail over with a volume that the job writes to; None if there are none.
+
+    Without it a run would prevent the failover, even one that was never reported: a node that is only cut off may
+    have started it. The longest lease is enough, since the failover waits for that one anyway.
+    """
+    names = (one.name for one in volumes_of_service(job, 1) if one.writes)
+    others = (other for name in names for other in state.volumes.services_mounting(name))
+    leases = (lease_of(other) for other in others if accepted_loss_of(other))
+    return max(filter(None, leases), default=None)
