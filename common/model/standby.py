@@ -96,6 +96,16 @@ class Stop:
     """When the leader found that they had ended."""
 
 
+class FailoverOutlook(StrEnum):
+    """What the other control loops can expect of a standby if its source is not ready."""
+
+    POSSIBLE = "possible"
+    """Its node holds room for the services."""
+    IMMINENT = "imminent"
+    """Also, tasks on its node keep away from the volumes that it will replace."""
+    REFUSED = "refused"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standby(Stored):
     """One standby of a group of volumes. A group has a second one while the first is being replaced."""
@@ -139,6 +149,8 @@ class Standby(Stored):
     """While the source is down: the ids of the services that still wrote there, by name. Needs ``protection``."""
     is_early: bool = False
     """The latest sync was requested for an exit, before the share of freezes allowed it. Needs ``protection``."""
+    outlook: FailoverOutlook = FailoverOutlook.POSSIBLE
+    """Changes only while the source is down. Needs ``protection``."""
 
     @property
     def is_deleting(self) -> bool:

@@ -125,6 +125,10 @@ class Cluster:
         """The number of tasks of a service on each node."""
         return self._service_tasks.get(service_id, _NO_TASKS)
 
+    def is_expected(self, task: Task) -> bool:
+        """Whether the task's assignment is proposed, and its commit has not been taken in."""
+        return task.id in self._expected
+
     def failing(self, version: ServiceVersion, now: float) -> Mapping[NodeLoad, int]:
         """The nodes that rank last for this version, with their number of failures."""
         failing = self.failures.failing(version, now)
@@ -160,7 +164,8 @@ class Cluster:
         if before != after:
             if before is not None:
                 had = (old or task) if change is None else change
-                self._leave(task, before, had.generic_resources)
+                requirement = self._requirements.of(task)
+                self._leave(task.service_id, before, requirement, had.generic_resources)
             if new is not None and after is not None:
                 requirement = self._requirements.of(new)
                 self._arrive(new.service_id, after, requirement, new.generic_resources)
@@ -177,7 +182,20 @@ class Cluster:
         """Reverts a refused assignment."""
         change = self._expected.pop(task.id, None)
         if change is not None:
-            self._leave(task, (change.node_id, True), change.generic_resources)
+            requirement = self._requirements.of(task)
+            self.release(task.service_id, change.node_id, requirement, change.generic_resources)
+
+    def hold(
+        self, service_id: str, node_id: str, needs: Requirement, generic: Sequence[GenericResource]
+    ) -> None:
+        """Counts a task that is yet to come."""
+        self._arrive(service_id, (node_id, True), needs, generic)
+
+    def release(
+        self, service_id: str, node_id: str, needs: Requirement, generic: Sequence[GenericResource]
+    ) -> None:
+        """Reverts ``hold``."""
+        self._leave(service_id, (node_id, True), needs, generic)
 
     # -------------------------------------------------------------------------------- counting
 
@@ -202,21 +220,27 @@ class Cluster:
                 counts = self._service_tasks[service_id] = {}
             counts[load] = counts.get(load, 0) + 1
 
-    def _leave(self, task: Task, place: Place, generic: Sequence[GenericResource]) -> None:
+    def _leave(
+        self,
+        service_id: str,
+        place: Place,
+        requirement: Requirement,
+        generic: Sequence[GenericResource],
+    ) -> None:
         node_id, wanted = place
         load = self._loads[node_id]
-        load.give_back(self._requirements.of(task), generic)
+        load.give_back(requirement, generic)
         self.stamp += 1
         self.gains.append(load)
         self._pools.moves.append(load)
         if wanted:
             load.tasks -= 1
-            counts = self._service_tasks[task.service_id]
+            counts = self._service_tasks[service_id]
             counts[load] -= 1
             if not counts[load]:
                 del counts[load]
             if not counts:
-                del self._service_tasks[task.service_id]
+                del self._service_tasks[service_id]
         self._drop_if_idle(load)
 
     def _drop_if_idle(self, load: NodeLoad) -> None:

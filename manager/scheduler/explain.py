@@ -35,17 +35,21 @@ class Explanation:
         return text == self.reasons or text.startswith(f"{self.reasons}: ")
 
 
-def explain(requirement: Requirement, service_id: str, cluster: Cluster) -> Explanation:
-    """Why no node can take another such task: every node counts for the first filter that refuses it."""
+def explain(
+    requirement: Requirement, service_id: str, cluster: Cluster, held: str = ""
+) -> Explanation:
+    """Why no node can take another such task: every node counts for the first filter that refuses it.
+
+    ``held`` tells of room that it could have had.
+    """
     location = requirement.site.volumes
-    if location.nodes is not None:
-        loads = filter(None, map(cluster.node, sorted(location.nodes)))
-        why = _explanation(requirement, cluster.service_tasks(service_id), loads)
-        return Explanation(
-            f"{location.reason} ({why.reasons})" if why.reasons else location.reason, why.details
-        )
-    why = _explanation(requirement, cluster.service_tasks(service_id), cluster.nodes)
-    return Explanation(f"{NO_NODE} ({why.reasons})" if why.reasons else NO_NODE, why.details)
+    if location.nodes is None:
+        loads, text = cluster.nodes, NO_NODE
+    else:
+        loads, text = list(filter(None, map(cluster.node, sorted(location.nodes)))), location.reason
+    why = _explanation(requirement, cluster.service_tasks(service_id), loads)
+    reasons = "; ".join(filter(None, (why.reasons, held)))
+    return Explanation(f"{text} ({reasons})" if reasons else text, why.details)
 
 
 def explain_preassigned(task: Task, cluster: Cluster) -> Explanation:

@@ -77,6 +77,11 @@ class UnassignedTasks:
         key = next(iter(self._ready))
         return Group(key=key, tasks=list(islice(self._tasks[key].values(), limit)))
 
+    def alone(self, task_id: str) -> Group | None:
+        """A group of only that task, whether it is ready or parked."""
+        key = self._group_of.get(task_id)
+        return None if key is None else Group(key=key, tasks=[self._tasks[key][task_id]])
+
     def park(self, key: GroupKey) -> None:
         """Parks a group: no node has room for it now."""
         if key in self._tasks:

@@ -11,6 +11,7 @@ from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
 from common.model.placement import Placement, Platform
 from common.model.resources import Resources
+from common.model.service import Service
 from common.model.task import Task, TaskSpec
 from common.network.host_ports import ports_at_of
 from common.services.constraints import Constraint, attribute, parse_constraints
@@ -128,6 +129,13 @@ def located(requirement: Requirement, location: Location) -> Requirement:
     if location.ignores_constraints:
         site = replace(site, constraints=())
     return _needing(replace(requirement, site=site), *location.features)
+
+
+def requirement_of_service(service: Service) -> Requirement:
+    """The requirements of a task that the service does not have yet."""
+    spec = service.spec.task_template
+    ports = (*service.endpoint.ports, *ports_at_of(spec))
+    return requirement_from(spec, ports, joins=bool(service.endpoint.virtual_ips))
 
 
 def requirement_from(

@@ -3,8 +3,10 @@
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from common.model.node import Node
+from common.model.recovery import Recovery
 from common.model.task import Task, TaskState
 from common.services.service_volumes import mounts_volumes
 from manager.scheduler.cluster import Cluster
@@ -20,6 +22,9 @@ from manager.scheduler.volume_tasks import VolumeTasks
 from manager.store.changes import AssignTask, ClaimVolume, ExplainTask
 from manager.store.kinds import StoredObject
 from manager.store.state import State
+
+if TYPE_CHECKING:
+    from manager.scheduler.holds import Holds
 
 GROUP_MAX = 1000
 """The most tasks of a group per decision."""
@@ -54,7 +59,8 @@ class Scheduler:
     def __init__(self, state: State | None = None) -> None:
         """Volumes and the tasks that are being replaced are read from ``state``; without it they are ignored."""
         self.cluster = Cluster()
-        state = state or State()
+        self._state = state = state or State()
+        self._holds: Holds | None = None
         self._with_volumes = VolumeTasks(state)
         self._locked_out = LockedOutTasks(state)
         self._successors = Successors(state, self.cluster)
@@ -77,8 +83,10 @@ class Scheduler:
     # ------------------------------------------------------------------------------ what happens
 
     def ignores(self, item: StoredObject | None) -> bool:
-        """Whether ``observe`` would do nothing: other objects matter only to pending tasks with volumes."""
-        return not (isinstance(item, (Task, Node)) or self._locked_out.tasks)
+        """Whether ``observe`` would do nothing: other objects matter only to holds and pending tasks with volumes."""
+        if self._locked_out.tasks or (self._holds is not None and self._holds.is_active):
+            return False
+        return not isinstance(item, (Task, Node, Recovery))
 
     def observe(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """Takes in a committed object; ``old`` is its former version."""
@@ -93,11 +101,15 @@ class Scheduler:
             self._with_volumes.observe(old, new)
         if self._locked_out.tasks:
             self._locked_out.observe(old, new)
+        if self._holds is not None:
+            self._holds.observe(present)
 
     def refused(self, decision: Decision, stored: Task | None) -> None:
         """Reverts a decision that was not committed, and retries the task as it is stored now."""
         self.cluster.forget(decision.task)
         self._classify(decision.task, stored)
+        if self._holds is not None:
+            self._holds.is_outdated = True
 
     def _task_changed(self, old: Task | None, new: Task | None) -> None:
         self.cluster.task_changed(old, new)
@@ -150,6 +162,7 @@ class Scheduler:
             or self._preassigned.has_ready
             or self._with_volumes.has_unlocated
             or self._locked_out.is_outdated
+            or (self._holds is not None and self._holds.is_outdated)
         )
 
     def look_again_at(self) -> float | None:
@@ -165,9 +178,15 @@ class Scheduler:
         """
         self.awaits_commit = False
         self._follow_locks()
+        self._follow_failovers()
         self._wake_fitting()
         if self._with_volumes.tasks:
             self._locate()
+            if self._holds is not None and (held := self._holds.redeem(self._unassigned)):
+                return self._expect_all(held, decide(held, self.cluster, now))
+        return self._decide_next(now)
+
+    def _decide_next(self, now: float) -> list[Decision]:
         if self._preassigned.has_ready:
             return self._decide_preassigned()
         group = self._unassigned.next_group(GROUP_MAX)
@@ -224,6 +243,14 @@ class Scheduler:
     def _follow_locks(self) -> None:
         for task in self._locked_out.recheck() if self._locked_out.is_outdated else ():
             self._classify(task, task)
+
+    def _follow_failovers(self) -> None:
+        if self._holds is None and (self._state.standbys or self._state.recoveries):
+            from manager.scheduler.holds import Holds  # noqa: PLC0415 - only with standbys
+
+            self._holds = Holds(self._state, self.cluster)
+        if self._holds is not None:
+            self._holds.update()
 
     def _explain_locked_out(self) -> list[ExplainTask]:
         locked_out, changes = self._locked_out, list[ExplainTask]()
@@ -329,7 +356,8 @@ class Scheduler:
         known = (service_id if requirement.max_replicas else "", requirement)
         if known in self._texts:
             return self._texts[known], False
-        text = self._texts[known] = explain(requirement, service_id, self.cluster)
+        held = "" if self._holds is None else self._holds.explain(requirement, service_id)
+        text = self._texts[known] = explain(requirement, service_id, self.cluster, held)
         return text, True
 
 

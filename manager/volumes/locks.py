@@ -1,4 +1,4 @@
-"""Volume locks: a move, a backup, a restore or a recovery keeps tasks away from a volume.
+"""Volume locks: a move, a backup, a restore, a recovery or an imminent failover keeps tasks away from a volume.
 
 The orchestrator stops them, the scheduler starts none, and the operation continues once ``running_users`` is empty.
 A lock is derived from the stored operation, so it ends with it and changes no service.
@@ -9,14 +9,16 @@ from dataclasses import dataclass
 
 from common.errors import ConflictError
 from common.model.backup import BackupPart
-from common.model.recovery import RecoveredVolume, Recovery
+from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.restore import Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
+from common.model.standby import FailoverOutlook, Standby
 from common.model.task import Task, may_run
 from common.model.volume import VolumeCopy, VolumeUser
 from common.services.service_volumes import (
     NamedVolume,
     node_volumes_of_task,
+    volumes_of_service,
     volumes_of_task,
     volumes_on_node,
 )
@@ -31,7 +33,7 @@ from manager.volumes.claims import (
     user_of,
 )
 
-LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery)
+LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery, Standby)
 """Besides moves, which the orchestrator and the scheduler watch for their claims."""
 
 
@@ -59,7 +61,7 @@ class VolumeLocks:
 
 def may_have_locks(state: State) -> bool:
     """A quick check, which is false while there is no object of ``LOCK_KINDS``."""
-    return bool(state.restores or state.backup_parts or state.recoveries)
+    return bool(state.restores or state.backup_parts or state.recoveries or state.standbys)
 
 
 def running_users(state: State, node_id: str, names: Collection[str]) -> list[Task]:
@@ -87,6 +89,7 @@ def locks_of(state: State, service: Service) -> VolumeLocks | None:
         *_of_parts(parts),
         *_of_restores(state, volumes),
         *(one for one in _of_recoveries(state) if any(user.service == name for user in one.users)),
+        *_of_activations(state, _names_of(state, service) if state.standbys else ()),
     ]
     if not (locks or parts or volumes):
         return None
@@ -125,6 +128,34 @@ def _of_recoveries(state: State) -> Iterator[VolumeLock]:
         reason = f"volume {volume.name} of node {recovery.node_name} is being recovered"
         for node_id in locked_for_recovery(state, recovery, volume):
             yield VolumeLock(volume.name, node_id, reason, volume.users)
+
+
+def _names_of(state: State, service: Service) -> set[str]:
+    claimed = (copy.name for copy in state.volumes.of_service(service.spec.name))
+    return {*claimed, *(volume.name for volume in volumes_of_service(service, 1))}
+
+
+def _of_activations(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
+    """A standby replaces the volumes of these names on its node, which a reader may have mounted there.
+
+    The lock begins before a failover does, so that the reader stops while the lease expires.
+    """
+    for name in names:
+        for standby in state.standbys_by_volume.of(name):
+            groups = (group for group in _open_groups(state) if group.standby_id == standby.id)
+            if standby.outlook is FailoverOutlook.IMMINENT or name in _from_standbys(groups):
+                host = name_of_node(state, standby.source_id)
+                reason = f"volume {name} is being replaced by the standby of node {host}"
+                yield VolumeLock(name, standby.target_id, reason)
+
+
+def _open_groups(state: State) -> Iterator[RecoveredGroup]:
+    active = (recovery for recovery in state.recoveries.values() if recovery.is_active)
+    return (group for recovery in active for group in recovery.groups if group.is_open)
+
+
+def _from_standbys(groups: Iterable[RecoveredGroup]) -> list[str]:
+    return [one.name for each in groups for one in each.volumes if one.source is SourceKind.STANDBY]
 
 
 def locked_for_recovery(state: State, recovery: Recovery, volume: RecoveredVolume) -> list[str]:
@@ -177,7 +208,8 @@ def why_locked_out(state: State, task: Task) -> str:
         return ""
     others = [*_of_recoveries(state), *_of_parts(_stopping(state, task.service_id))]
     for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
-        for lock in (*_of_restores(state, state.restore.named(volume.name)), *others):
+        restores = _of_restores(state, state.restore.named(volume.name))
+        for lock in (*restores, *others, *_of_activations(state, (volume.name,))):
             if lock.name == volume.name and _awaits(state, task, volume, lock):
                 return lock.reason
     return _why_locked_out_by_template(state, task)
@@ -204,11 +236,13 @@ def changes_locks(old: object, new: object) -> bool:
             return before.stops_users != part.stops_users
         case VolumeRestore() as earlier, VolumeRestore() as volume:
             return earlier.progress == volume.progress or earlier.phase is not volume.phase
+        case Standby() as former, Standby() as standby:
+            return former.outlook is not standby.outlook
         case _:
             return True
 
 
-def locked_services(state: State, changed: Changed) -> Iterable[str]:
+def locked_services(state: State, changed: Changed) -> Iterable[str]:  # noqa: PLR0911 - one per kind
     """The ids of the services whose tasks a change of an object of ``LOCK_KINDS`` may stop or release."""
     if not changes_locks(changed.old, changed.new):
         return ()
@@ -221,9 +255,20 @@ def locked_services(state: State, changed: Changed) -> Iterable[str]:
             return list(_service_ids(state, (volume,)))
         case Recovery(groups=groups):
             names = {user.service for one in groups for each in one.volumes for user in each.users}
-            return [service.id for service in filter(None, map(state.service_named, sorted(names)))]
+            users = (
+                service.id for service in filter(None, map(state.service_named, sorted(names)))
+            )
+            return [*users, *_mounting(state, _from_standbys(groups))]
+        case Standby() as standby:
+            both = (one for one in (changed.old, standby) if isinstance(one, Standby))
+            locking = (one for one in both if one.outlook is FailoverOutlook.IMMINENT)
+            return _mounting(state, (name for one in locking for name in one.names))
         case _:
             return ()
+
+
+def _mounting(state: State, names: Iterable[str]) -> list[str]:
+    return [service.id for name in names for service in state.volumes.services_mounting(name)]
 
 
 def _stopping(state: State, service_id: str) -> list[BackupPart]:

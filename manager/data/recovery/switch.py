@@ -76,6 +76,8 @@ def writers(state: State, recovery: Recovery, group: RecoveredGroup) -> Iterator
             else:
                 tasks = running_users(state, node_id, (volume.name,))
             yield from (task for task in tasks if task.service_name in services)
+        if volume.source is SourceKind.STANDBY:  # its node replaces no volume that is in use
+            yield from running_users(state, volume.source_id, (volume.name,))
 
 
 def switched(

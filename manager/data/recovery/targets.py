@@ -26,8 +26,9 @@ from manager.volumes.claims import (
     live_users,
     suits,
 )
+from manager.volumes.failovers import arriving_groups, essential
 from manager.volumes.groups import VolumeGroup
-from manager.volumes.inventory import InBackup, OnNode, Source
+from manager.volumes.inventory import InBackup, InStandby, OnNode, Source
 from manager.volumes.losses import Loss, slots_of
 from manager.volumes.move_checks import occupied_text, why_cannot_take_volumes
 from manager.volumes.needs import needs_of_copy
@@ -41,6 +42,8 @@ class Targets:
         self._state, self._free = state, free_bytes
         self._bytes = Counter[str]()
         self._users = defaultdict[str, tuple[LiveUser, ...]](tuple)
+        for target_id, group in arriving_groups(state):
+            self._users[target_id] += essential(group).users
 
     def place(
         self, losses: Sequence[Loss], sources: Sources, only: Node | None, preferred: str
@@ -54,8 +57,11 @@ class Targets:
         nodes = [only] if only else [n for n in state.nodes.values() if n.id != group.node_id]
         nodes.sort(key=lambda node: (node.id != preferred, self._rank(node, group, sources)))
         refusals, has_own_copy = [], False
+        standby = standby_among(sources)
         for node in nodes:
-            arriving = replace(group, users=(*self._users[node.id], *group.users))
+            # A move from the standby's node to another one takes all users along.
+            needed = essential(group) if standby and standby.target_id == node.id else group
+            arriving = replace(group, users=(*self._users[node.id], *needed.users))
             unsuitable = why_not_ready(node) or why_cannot_take_tasks(state, arriving, node)
             if not (why := unsuitable or self._why_data_cannot_arrive(losses, sources, node)):
                 self._users[node.id] = arriving.users
@@ -103,7 +109,7 @@ def why_cannot_activate(state: State, group: VolumeGroup, node: Node) -> str:
     for source in group.copies:
         if (copy := state.volumes.copy(source.name, node.id)) is None:
             continue
-        if why := _used_by_others(state, copy, slots_of(state, source)):
+        if why := _used_by_others(state, copy, slots_of(state, source), counts_readers=False):
             return why
         if has_options(copy):
             return occupied_text(state, copy)
@@ -154,7 +160,9 @@ def _why_cannot_restore(state: State, loss: Loss, source: Source | None, node: N
     copy = state.volumes.copy(name, node.id)
     if copy is None or isinstance(source, OnNode):
         return ""
-    if why := _used_by_others(state, copy, loss.users):
+    if why := _used_by_others(
+        state, copy, loss.users, counts_readers=not isinstance(source, InStandby)
+    ):
         return why
     if _can_give_way(copy, source, node):
         return ""
@@ -169,11 +177,21 @@ def _can_give_way(copy: VolumeCopy, source: Source | None, node: Node) -> bool:
     return supports(node, RECOVERY) or not (has_data(copy) or copy.users)  # it is set aside
 
 
-def _used_by_others(state: State, copy: VolumeCopy | None, users: Sequence[VolumeUser]) -> str:
-    """Names the services whose own data would be replaced for these slots; "" if there are none."""
+def _used_by_others(
+    state: State,
+    copy: VolumeCopy | None,
+    users: Sequence[VolumeUser],
+    *,
+    counts_readers: bool = True,
+) -> str:
+    """Names the services whose own data would be replaced for these slots; "" if there are none.
+
+    Readers give way to a standby, which has no other node to go to. Their data is kept under another name.
+    """
     if copy is None:
         return ""
-    claiming = {one.claim.service for one in live_users(state, copy) if one.claim not in users}
+    counted = (one for one in live_users(state, copy) if counts_readers or one.volume.writes)
+    claiming = {one.claim.service for one in counted if one.claim not in users}
     needs = needs_of_copy(state, copy) if has_data(copy) else ()
     writing = (one.service.spec.name for one in needs if one.mount.writes and not one.follows)
     others = sorted(claiming.union(writing))

@@ -16,6 +16,7 @@ from common.model.service import Outcome, Service
 from common.model.task import Task, may_run
 from common.services.disconnect import silence_seconds_until_stopped
 from common.services.jobs import last_run, pending_run
+from common.services.service_volumes import volumes_of_service
 from common.text.wording import named
 from manager.data.recovery import switch
 from manager.data.recovery.activation import activate
@@ -23,7 +24,7 @@ from manager.data.recovery.plan import services_of
 from manager.data.restores.transitions import KEPT_SECONDS, stop_deadline
 from manager.orchestrator import runs
 from manager.orchestrator.convergence import PENDING, SUCCEEDED, Convergence, Goal, judge, worst
-from manager.orchestrator.slots import is_wanted
+from manager.orchestrator.slots import is_unschedulable, is_wanted
 from manager.store.changes import Change, Delete, Update
 from manager.store.decision import NEVER, Decision, NewId, soonest
 from manager.store.state import State
@@ -88,12 +89,22 @@ def awaited_services(state: State, recovery: Recovery) -> list[Service]:
         service
         for service in with_dependents(state, (*names, *migrations))
         if service.id not in waiting
+        and not _is_left_waiting(state, recovery, service)
         and (
             service.job_status is None
             or is_undone(service)
             or service.spec.name in recovery.migrations
         )
     ]
+
+
+def _is_left_waiting(state: State, recovery: Recovery, service: Service) -> bool:
+    """Whether it only reads, and the standby's node cannot run it. It then holds up neither a migration nor the end."""
+    names = {one.name for group in recovery.groups if group.standby_id for one in group.volumes}
+    own = [one for one in volumes_of_service(service, 1) if one.name in names]
+    if not own or service.job_status is not None or any(one.writes for one in own):
+        return False
+    return any(map(is_unschedulable, filter(is_wanted, state.tasks_of_service(service.id))))
 
 
 def _switched_services(state: State, recovery: Recovery) -> set[str]:

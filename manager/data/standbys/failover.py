@@ -11,13 +11,17 @@ from typing import Final
 from common.errors import ConflictError
 from common.features import PROTECTION, is_enabled
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
-from common.model.node import is_down, is_shutting_down
+from common.model.node import is_down
 from common.model.service import Service
-from common.model.standby import Standby
+from common.model.standby import FailoverOutlook, Standby
 from common.model.task import Task, TaskState, may_run
 from common.model.volume import Failover
-from common.services.disconnect import fence_seconds, is_leased, lease_wait
-from common.services.scaling import wanted_replicas
+from common.services.disconnect import (
+    fence_seconds,
+    is_leased,
+    lease_wait,
+    silence_seconds_until_stopped,
+)
 from common.services.standby_labels import accepted_loss_of, failover_seconds, lease_of
 from common.text.spans import exact_span
 from common.text.wording import named
@@ -27,17 +31,29 @@ from manager.data.standbys import stops
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.volumes.claims import DRAINED, LiveUser, has_data, name_of_node, suits, why_unusable
+from manager.volumes.claims import LiveUser, has_data, name_of_node, suits, tasks_mounting
+from manager.volumes.failovers import essential
 from manager.volumes.groups import VolumeGroup, groups_on
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.locks import running_writers
 from manager.volumes.losses import waiting_users
-from manager.volumes.standbys import complete_standby, is_available, unprepared_writer
+from manager.volumes.standbys import (
+    complete_standby,
+    is_available,
+    is_used_by_recovery,
+    unprepared_writer,
+)
 
 RECHECK_SECONDS: Final = 2.0
 """How often a failover that waits is planned again."""
 RETRY_SECONDS: Final = 15.0
 """The pause after a recovery that has failed."""
+PASSING_SECONDS: Final = 5.0
+"""An obstacle may pass this soon after the node was marked down, such as a move that has yet to fail."""
+IMMINENT_SECONDS: Final = 30.0
+"""How long before a failover the readers on the standby's node are stopped."""
+RETRYING_SECONDS: Final = 120.0
+"""How long after the fence a failover that keeps failing holds its room."""
 
 
 def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
@@ -52,7 +68,10 @@ def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     for group in groups:
         if isinstance(planned := failover_plan(state, group, now), Plan):
             return Decision(changes=tuple(start(state, planned, None, now, new_id)))
-    return Decision(look_again_at=now + RECHECK_SECONDS if groups or successors else None)
+    return Decision(
+        changes=tuple(_outlook_marks(state, node_id, groups, now)),
+        look_again_at=now + RECHECK_SECONDS if groups or successors else None,
+    )
 
 
 def _unclaimed_successors(state: State, node_id: str) -> Iterator[LiveUser]:
@@ -128,44 +147,53 @@ def _without_lease(tasks: Iterable[Task]) -> str:
     return name and f"a task of service {name} has no --{flag}, so it is not certain to stop"
 
 
-def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
-    """The plan for a group on a lost node, or why there is no failover now."""
+def failover_plan(
+    state: State, group: VolumeGroup, now: float, *, waits: bool = True
+) -> Plan | str:
+    """The plan for a group on a lost node, or why there is no failover now.
+
+    Without ``waits`` the answer is as if the leases and pauses had just expired: such a plan must not be started.
+    """
     # Not for a removed node: its tasks are orphaned at once, without waiting for their leases.
     if not is_down(state.nodes.get(group.node_id)):
         return "its node was removed"
-    standby = complete_standby(state, group.copies[0])
-    if standby is None or not set(group.names) <= set(standby.names):
+    if (standby := _standby_of(state, group)) is None:
         return "it has no complete standby"
-    standby = _without_replaced_services(state, group, stops.noted(state, standby, now))
+    standby = stops.without_accidents(state, group, stops.noted(state, standby, now))
     why = _why_writers_prevent_it(state, group) or _awaited_node(state, standby)
-    why = why or _why_no_failover(state, group, standby)
-    if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
+    why = why or _without_lease(running_writers(state, group.node_id, group.names))
+    if waits:
+        why = why or _old_writers(state, group, standby) or _why_unusable(state, group, standby)
+        why = why or _idle_writer(state, group, standby, now) or _other_recovery(state, group, now)
+    else:
+        standby = replace(standby, fenced_at=standby.fenced_at or now)
+        why = why or _why_unusable(state, group, standby)
+    if why:
         return why
     try:
         planned = plan(state, Wanted(node_id=group.node_id, standby=standby), {})
     except ConflictError as error:
         return error.message
     opened = [one for one in planned.groups if one.is_open and one.standby_id]
-    if {volume.name for one in opened for volume in one.volumes} != set(group.names):
+    names = {volume.name for one in opened for volume in one.volumes}
+    if not names or not _needed_names(group) <= names <= set(group.names):
         return "its standby is of other volumes than its services use now"
     failover = Failover(data_at=standby.data_at, fenced_at=_written_until(standby))
     groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
     return replace(planned, groups=tuple(groups))
 
 
-def _without_replaced_services(state: State, group: VolumeGroup, standby: Standby) -> Standby:
-    """A removal is no planned stop if the host died before the tasks ended, and a new service takes their place."""
-    node, interrupted = state.nodes[group.node_id], standby.interrupted
-    removed = {name for name, key in interrupted.items() if key not in state.services}
-    successors = [
-        one
-        for one in _writing_services(group)
-        if one.id not in interrupted.values() and one.job_status is None and wanted_replicas(one)
-    ]
-    if len(successors) < len(removed) or is_shutting_down(node) or why_unusable(node) == DRAINED:
-        return standby
-    left = {name: stop for name, stop in standby.stops.items() if name not in removed}
-    return replace(standby, stops=left)
+def _needed_names(group: VolumeGroup) -> set[str]:
+    """Not a volume that a deploy has added while the host was already dead, nor one that no slot will use again."""
+    used = {user.volume.name for user in group.users if not user.is_scaled_away}
+    return {copy.name for copy in group.copies if copy.is_created and copy.name in used}
+
+
+def _standby_of(state: State, group: VolumeGroup) -> Standby | None:
+    names = _needed_names(group)
+    first = next((copy for copy in group.copies if copy.name in names), None)
+    standby = first and complete_standby(state, first)
+    return standby if standby and names <= set(standby.names) else None
 
 
 def _unsynced_stop(standby: Standby) -> str:
@@ -186,12 +214,13 @@ def _written_until(standby: Standby) -> float:
     return standby.data_at if standby.has_last_writes else standby.fenced_at
 
 
-def _why_no_failover(state: State, group: VolumeGroup, standby: Standby) -> str:
+def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> str:
     writers = running_writers(state, group.node_id, group.names)
-    if writers or not standby.fenced_at:
-        return (
-            _without_lease(writers) or f"the failover waits for the old task{lease_wait(writers)}"
-        )
+    is_fenced = standby.fenced_at and not writers
+    return "" if is_fenced else f"the failover waits for the old task{lease_wait(writers)}"
+
+
+def _why_unusable(state: State, group: VolumeGroup, standby: Standby) -> str:
     if standby.data_at <= rolled_back_at(state):
         return "the swarm's state was rolled back, so the node may run tasks that it does not show"
     if standby.fenced_at < standby.data_at:
@@ -201,17 +230,37 @@ def _why_no_failover(state: State, group: VolumeGroup, standby: Standby) -> str:
     return _excessive_loss(group, _written_until(standby) - standby.data_at)
 
 
-def _idle_writer(state: State, group: VolumeGroup, now: float) -> str:
-    """A service without a task waits as long as a lease would last: if the node only reboots, nothing is lost."""
-    down_at = max(copy.lost_at or now for copy in group.copies)
-    for service in _writing_services(group):
-        spec, tasks = service.spec, state.tasks_of_service(service.id)
-        lease = lease_of(service)
-        if lease is None or any(may_run(one) and one.node_id == group.node_id for one in tasks):
-            continue
-        seconds = fence_seconds(lease, spec.task_template.container_spec)
-        if now < down_at + seconds:
-            return f"service {spec.name} waits {exact_span(seconds)} for its node to return"
+def _down_at(group: VolumeGroup, now: float) -> float:
+    return max((copy.lost_at for copy in group.copies if copy.lost_at), default=now)
+
+
+def _idle_waits(state: State, group: VolumeGroup, standby: Standby) -> dict[str, float]:
+    """If nothing ran, services wait as long as their leases would last: if the node only reboots, nothing is lost."""
+    tasks = tasks_mounting(state, group.node_id, group.names)
+    writers = (one for one in tasks if stops.is_writer(one, standby))
+    if standby.interrupted or any(
+        may_run(one) or one.status.state is TaskState.ORPHANED for one in writers
+    ):
+        return {}
+    return {
+        service.spec.name: fence_seconds(lease, service.spec.task_template.container_spec)
+        for service in _writing_services(essential(group))
+        if (lease := lease_of(service))
+    }
+
+
+def _idle_writer(state: State, group: VolumeGroup, standby: Standby, now: float) -> str:
+    for name, seconds in _idle_waits(state, group, standby).items():
+        if now < _down_at(group, now) + seconds:
+            return f"service {name} waits {exact_span(seconds)} for its node to return"
+    return ""
+
+
+def _last_error(state: State, group: VolumeGroup) -> str:
+    last = recovery_of(state, group.node_id)
+    for tried in last.groups if last else ():
+        if tried.error and any(volume.name in group.names for volume in tried.volumes):
+            return tried.error
     return ""
 
 
@@ -219,10 +268,41 @@ def _other_recovery(state: State, group: VolumeGroup, now: float) -> str:
     last = recovery_of(state, group.node_id)
     if last is None or (not last.is_active and now >= last.ended_at + RETRY_SECONDS):
         return ""
-    for tried in last.groups:
-        if tried.error and any(volume.name in group.names for volume in tried.volumes):
-            return f"it has failed and will be retried: {tried.error}"
-    return ""
+    error = _last_error(state, group)
+    return error and f"it has failed and will be retried: {error}"
+
+
+def _outlook_marks(
+    state: State, node_id: str, groups: Iterable[VolumeGroup], now: float
+) -> Iterator[Change]:
+    """Tells the scheduler and the orchestrator what to expect. ``groups`` are those that wait for a failover."""
+    if not is_enabled(state.cluster(), PROTECTION):
+        return
+    waiting = {one.id: group for group in groups if (one := _standby_of(state, group))}
+    for standby in state.standbys_by_source.of(node_id):
+        if standby.id in waiting:
+            outlook = _outlook(state, waiting[standby.id], standby, now)
+        elif is_down(state.nodes.get(node_id)):
+            outlook = FailoverOutlook.REFUSED
+        else:
+            outlook = FailoverOutlook.POSSIBLE
+        if outlook is not standby.outlook:
+            yield Update(object=replace(standby, outlook=outlook))
+
+
+def _outlook(state: State, group: VolumeGroup, standby: Standby, now: float) -> FailoverOutlook:
+    if is_used_by_recovery(state, standby):
+        return standby.outlook
+    if _last_error(state, group) and 0 < standby.fenced_at < now - RETRYING_SECONDS:
+        return FailoverOutlook.REFUSED
+    down_seconds = now - _down_at(group, now)
+    if not isinstance(failover_plan(state, group, now, waits=False), Plan):
+        is_lasting = not 0 <= down_seconds < PASSING_SECONDS
+        return FailoverOutlook.REFUSED if is_lasting else FailoverOutlook.POSSIBLE
+    leases = map(silence_seconds_until_stopped, running_writers(state, group.node_id, group.names))
+    wait = max((0.0, *filter(None, leases), *_idle_waits(state, group, standby).values()))
+    is_near = wait - down_seconds <= IMMINENT_SECONDS
+    return FailoverOutlook.IMMINENT if is_near else FailoverOutlook.POSSIBLE
 
 
 def _fence_marks(state: State, node_id: str, now: float) -> Iterator[Change]:

@@ -54,6 +54,32 @@ def noted(state: State, standby: Standby, now: float) -> Standby:
     return replace(standby, stops=stops, idle=None if idle is _STOPPING else idle)
 
 
+def without_accidents(state: State, group: VolumeGroup, standby: Standby) -> Standby:
+    """For a source that is down: the standby without the stops that need not wait for that node.
+
+    A removal is no planned stop if the host died before the tasks ended, and a new service takes their place. And the
+    stop of one service does not keep the rest of a protected stack down: the command has not confirmed its last sync.
+    """
+    node, interrupted = state.nodes[group.node_id], standby.interrupted
+    if is_shutting_down(node) or why_unusable(node) == DRAINED:
+        return standby
+    services = {one.service.id: one.service for one in group.users if one.volume.writes}
+    servers = list(filter(_is_server, services.values()))
+    known = [one for one in servers if one.id in interrupted.values()]
+    if any(one.protection and one.spec.name not in standby.stops for one in known):
+        return replace(standby, stops={})
+    removed = {name for name, key in interrupted.items() if key not in state.services}
+    if len(servers) - len(known) < len(removed):
+        return standby
+    left = {name: stop for name, stop in standby.stops.items() if name not in removed}
+    return replace(standby, stops=left)
+
+
+def _is_server(service: Service) -> bool:
+    """Whether the service is to run all the time, and so can take the place of a removed one."""
+    return service.job_status is None and bool(wanted_replicas(service))
+
+
 def is_writer(task: Task, standby: Standby) -> bool:
     """Whether the task mounts one of the volumes for writing."""
     return any(one.writes and one.name in standby.names for one in volumes_of_task(task))
