@@ -10,7 +10,7 @@ from common.network.host_ports import ports_at_of
 from common.services.scaling import awake_replicas
 from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
-from manager.scheduler.requirements import Requirement, requirement_from
+from manager.scheduler.requirements import requirement_from, requirement_of_service
 from manager.store.state import State
 from manager.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.volumes.move_checks import unsuitable_target
@@ -47,7 +47,7 @@ def _lack_of_room(state: State, group: VolumeGroup, target: Node, staying: Colle
         if task.desired_state <= TaskState.RUNNING:
             counts[task.service_id] = counts.get(task.service_id, 0) + 1
     for service, is_ours in _arriving(state, group, target, staying):
-        requirement = _requirement(service)
+        requirement = requirement_of_service(service)
         for check in all_filters(requirement, {load: counts.get(service.id, 0)}) if is_ours else ():
             if not check.room(load):
                 return f"service {service.spec.name} does not fit ({check.details([load])})"
@@ -85,9 +85,3 @@ def _with_tasks(group: VolumeGroup, staying: Collection[str]) -> Iterator[Servic
         left[service.id] = count - 1
         if count > 0 and service.spec.name not in staying:
             yield service
-
-
-def _requirement(service: Service) -> Requirement:
-    spec = service.spec.task_template
-    ports = (*service.endpoint.ports, *ports_at_of(spec))
-    return requirement_from(spec, ports, joins=bool(service.endpoint.virtual_ips))

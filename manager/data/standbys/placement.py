@@ -13,6 +13,7 @@ from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import is_missing, is_node_lost, is_node_ready
+from manager.volumes.failovers import essential
 from manager.volumes.groups import VolumeGroup, groups_on, suits_all
 from manager.volumes.histories import history_id, history_of
 from manager.volumes.standby_settings import recorded, records_settings
@@ -126,7 +127,8 @@ def _wanted(state: State, group: VolumeGroup, now: float, new_id: NewId) -> list
     known = _known(state, group)
     if any(copy.move_id or is_missing(copy) for copy in group.copies):
         return known
-    known = [one for one in known if suits_all(group.services, state.nodes[one.target_id])]
+    services = essential(group).services
+    known = [one for one in known if suits_all(services, state.nodes[one.target_id])]
     current = [one for one in known if copied_group(state, one)]
     best = _best(state, group, current, now, new_id)
     if best is None:

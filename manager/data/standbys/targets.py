@@ -15,6 +15,7 @@ from manager.data.recovery.targets import why_cannot_activate
 from manager.scheduler.requirements import requirement_from
 from manager.store.state import State
 from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_left_by_move
+from manager.volumes.failovers import essential
 from manager.volumes.groups import VolumeGroup
 
 STANDBYS_PER_NODE_MAX: Final = 100
@@ -51,7 +52,8 @@ def why_cannot_take_over(state: State, group: VolumeGroup, node: Node) -> str:
         return why_not_ready(node)
     if not supports(node, STANDBY):
         return "it runs a release without standbys"
-    return why_cannot_take_tasks(state, group, node) or why_cannot_activate(state, group, node)
+    why = why_cannot_take_tasks(state, essential(group), node)
+    return why or why_cannot_activate(state, group, node)
 
 
 def is_failing(standby: Standby) -> bool:
@@ -106,10 +108,11 @@ def _why_unsuitable(state: State, group: VolumeGroup, node: Node) -> str:
     return why_not_ready(node) or why_cannot_take_over(state, group, node)
 
 
-def _rank(state: State, group: VolumeGroup, node: Node) -> tuple[int, bool, int, int, str]:
+def _rank(state: State, group: VolumeGroup, node: Node) -> tuple[bool, int, bool, int, int, str]:
     """Other data under the same name would be set aside by a recovery, and would block a move."""
     copies = filter(None, (state.volumes.copy(name, node.id) for name in group.names))
     return (
+        bool(why_cannot_take_tasks(state, group, node)),  # readers or jobs could not follow
         shared_zones(state, group, node),
         not all(map(is_left_by_move, copies)),
         len(state.standbys_by_target.of(node.id)),
