@@ -5,9 +5,9 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from common.model.standby import Standby
-from common.model.volume import VolumeCopy
 from manager.data.moves.checks import why_cannot_take_tasks
 from manager.store.state import State
+from manager.volumes.failovers import essential
 from manager.volumes.groups import VolumeGroup, joined, parts_of
 from manager.volumes.standbys import created_empty_at, is_available, standbys_of
 
@@ -46,35 +46,31 @@ def covers(state: State, group: VolumeGroup) -> Iterator[Cover]:
         key=lambda one: (is_available(state, one), len(holding[one.id]), one.data_at, one.id),
         reverse=True,
     )
-    parts = list(filter(None, map(_created, parts_of(state, group)))) if ranked else []
+    parts = list(parts_of(state, group)) if ranked else []
     for standby in ranked:
         held = holding[standby.id]
-        known = [
-            part
-            for part in parts
-            if all(one.name in held or _is_newer(one, standby) for one in part.copies)
-        ]
-        synced = [part for part in known if not held.isdisjoint(part.names)]
+        known = [part for part in parts if _is_known(part, standby, held)]
+        synced = [part for part in known if not held.isdisjoint(needed_names(part))]
         if not synced:
             continue
-        # A new service for which the standby's node has no room must not hold up the others.
-        is_extended = len(known) > len(synced)
-        target = state.nodes[standby.target_id]
-        taken = (
-            synced if is_extended and why_cannot_take_tasks(state, joined(known), target) else known
-        )
-        whole = joined(taken)
-        yield Cover(
-            group=whole, standby=standby, empty=tuple(one for one in whole.names if one not in held)
-        )
-        parts = [part for part in parts if not any(part is one for one in taken)]
+        whole, target = joined(known), state.nodes[standby.target_id]
+        if len(known) > len(synced) and why_cannot_take_tasks(state, essential(whole), target):
+            whole = joined(
+                synced
+            )  # a new service that cannot run there must not hold up the others
+        yield Cover(group=whole, standby=standby, empty=tuple(sorted(needed_names(whole) - held)))
+        parts = [part for part in parts if part.names[0] not in whole.names]
 
 
-def _created(part: VolumeGroup) -> VolumeGroup | None:
-    """A claim of a volume that was never created binds no slot."""
-    copies = tuple(copy for copy in part.copies if copy.is_created)
-    return replace(part, copies=copies) if copies else None
+def needed_names(group: VolumeGroup) -> set[str]:
+    """Not a volume that a deploy has added while the host was already dead, nor one that no slot will use again."""
+    used = {user.volume.name for user in group.users if not user.is_scaled_away}
+    return {copy.name for copy in group.copies if copy.is_created and copy.name in used}
 
 
-def _is_newer(copy: VolumeCopy, standby: Standby) -> bool:
-    return created_empty_at(copy) + NOTING_SECONDS > standby.data_at
+def _is_known(part: VolumeGroup, standby: Standby, held: set[str]) -> bool:
+    """Whether each of its volumes is in the standby, or did not exist at its instant."""
+    needed = needed_names(part)
+    others = (copy for copy in part.copies if copy.name in needed and copy.name not in held)
+    are_newer = all(created_empty_at(one) + NOTING_SECONDS > standby.data_at for one in others)
+    return bool(needed) and are_newer

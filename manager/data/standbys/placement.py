@@ -14,6 +14,7 @@ from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import is_missing, is_node_lost, is_node_ready
+from manager.volumes.failovers import essential
 from manager.volumes.groups import VolumeGroup, groups_on, suits_all
 from manager.volumes.histories import history_id
 from manager.volumes.standby_settings import recorded, records_settings
@@ -146,7 +147,8 @@ def _wanted(state: State, group: VolumeGroup, now: float, new_id: NewId) -> list
 def _may_read(state: State, group: VolumeGroup, standby: Standby) -> bool:
     """Whether its node satisfies the constraints of the services whose volumes it gets."""
     names = {one.name for one in (*standby.volumes, *standby.joining)}
-    services = {one.service.id: one.service for one in group.users if one.volume.name in names}
+    users = essential(group).users
+    services = {one.service.id: one.service for one in users if one.volume.name in names}
     return suits_all(services.values(), state.nodes[standby.target_id])
 
 
