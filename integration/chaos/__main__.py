@@ -23,6 +23,7 @@ from pathlib import Path
 
 from integration.chaos.addresses import change_addresses
 from integration.chaos.backups import run_backups
+from integration.chaos.elections import run_elections
 from integration.chaos.heartbeats import keep_busy
 from integration.chaos.managers import kill_managers_for_real
 from integration.chaos.networks import hunt_stale_networks
@@ -255,6 +256,7 @@ PARTS = {
     "host": kill_for_real,
     "managers": kill_managers_for_real,
     "heartbeats": keep_busy,
+    "elections": run_elections,
     "overload": run_overload,
     "starts": sweep_all,
     "networks": hunt_stale_networks,

@@ -56,8 +56,11 @@ def time_to_fence(
     """Until the managers know that a task with this lease has stopped, and a failover begins."""
     down = time_to_down(cluster, leader_died=leader_died)
     fence = fence_seconds(lease, container, protected=protected)
-    left = max(0.0, fence - silence_until_down(cluster, leader_died=leader_died))
-    return Estimate(expected=down.expected + left, worst=down.worst + left)
+    left = fence - silence_until_down(cluster, leader_died=leader_died)
+    return Estimate(
+        expected=down.expected + max(0.0, left),
+        worst=down.worst + max(0.0, left - EXPIRE_SECONDS_MAX),  # a late check is silence, too
+    )
 
 
 def _contact_age(cluster: Cluster | None) -> float:

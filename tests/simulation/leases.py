@@ -18,8 +18,10 @@ from typing_extensions import override
 from common.aio.doorbell import Doorbell
 from common.aio.isolated_task import run_isolated
 from common.errors import NoLeaderError, UnavailableError
+from common.features import PROTECTION, ROLLOUTS
 from common.model.cluster import Cluster, ClusterSpec, DispatcherConfig
 from common.model.node import Node, NodeDescription
+from common.model.task import Task, TaskState
 from common.protocol.channel import Channel, ChannelClosedError, LocalChannel, local_channel
 from common.protocol.messages import Message
 from manager.dispatcher.dispatcher import Dispatcher
@@ -185,6 +187,7 @@ class SlowContainers(FakeContainers):
     async def start(self, container_id: str, files: Sequence[ContainerFile] = ()) -> Container:
         container = await super().start(container_id, files)
         self._cluster.check_copies()
+        self._cluster.check_fences()
         self._cluster.check_writers(self._name, self.running())
         return container
 
@@ -215,7 +218,9 @@ class Worker:
             containers=self.containers,
             images=FakeImages(),
             ports=FakePorts([]),
-            describe=lambda: NodeDescription(hostname=name),
+            describe=lambda: NodeDescription(
+                hostname=name, features=(PROTECTION,), is_exiting=self._is_exiting
+            ),
             description_changed=Doorbell(self.clock),
             state_path=directory / name / "assignments",
             clock=self.clock,
@@ -224,13 +229,18 @@ class Worker:
         )
         self._agent: asyncio.Task[Any] | None = None
         self._channels: list[SlowChannel] = []
-        self.is_cut = False
+        self.is_cut = self._is_exiting = False
         self.old_manager: Reign | None = None
         """The only manager that it reaches: one that does not lead any more."""
 
     def start(self, group: asyncio.TaskGroup) -> None:
         if self._agent is None:
+            self._is_exiting = False
             self._agent = group.create_task(Agent(self.name, self._connect, self._machine).run())
+
+    def announce_exit(self) -> None:
+        self._is_exiting = True
+        self._machine.description_changed.ring()
 
     async def supervise(self) -> None:
         while True:
@@ -288,12 +298,14 @@ class LeasedCluster:
         """Services of which two copies of one slot must never run."""
         self.worst = ""
 
-    async def begin(self) -> None:
-        spec = ClusterSpec(dispatcher=DispatcherConfig(heartbeat_period_seconds=HEARTBEAT_SECONDS))
-        await self.store.propose([Create(object=Cluster(id="cluster", spec=spec))])
+    async def begin(self, heartbeat_seconds: float) -> None:
+        spec = ClusterSpec(dispatcher=DispatcherConfig(heartbeat_period_seconds=heartbeat_seconds))
+        cluster = Cluster(id="cluster", spec=spec, features=(ROLLOUTS, PROTECTION))
+        await self.store.propose([Create(object=cluster)])
         await self.store.propose([Create(object=Node(id=name)) for name in self.workers])
         await self.lead()
         assert self.group is not None
+        self.group.create_task(self._watch_fences())
         for worker in self.workers.values():
             worker.start(self.group)
             self.group.create_task(worker.supervise())
@@ -333,6 +345,20 @@ class LeasedCluster:
             if service in self.checked and len(names) > 1:
                 self.worst = f"{self.clock.now():.2f}: {service}.{slot} runs on {names}"
 
+    async def _watch_fences(self) -> None:
+        async with self.store.watch(Task) as watch:
+            while True:
+                await watch.take()
+                self.check_fences()
+
+    def check_fences(self) -> None:
+        """A failover relies on this: a task that the managers have orphaned does not run."""
+        for name, worker in self.workers.items():
+            for container in worker.containers.running():
+                task = self.store.state.tasks.get(container.config.task_id)
+                if task is not None and task.status.state is TaskState.ORPHANED:
+                    self.worst = f"{self.clock.now():.2f}: {container.config.name} runs on {name} after its fence"
+
     def check_writers(self, name: str, running: Iterable[Container]) -> None:
         """No two tasks of a slot have one volume of a node, whatever service it is."""
         writers = Counter(
@@ -356,11 +382,14 @@ class LeasedCluster:
 
 @asynccontextmanager
 async def leased_cluster(
-    seed: int, directory: Path, names: tuple[str, ...] = ("w1", "w2", "w3")
+    seed: int,
+    directory: Path,
+    names: tuple[str, ...] = ("w1", "w2", "w3"),
+    heartbeat_seconds: float = HEARTBEAT_SECONDS,
 ) -> AsyncIterator[LeasedCluster]:
     cluster = LeasedCluster(seed, directory, names)
     async with asyncio.TaskGroup() as cluster.group:
-        await cluster.begin()
+        await cluster.begin(heartbeat_seconds)
         await cluster.clock.advance(2)
         yield cluster
         await cluster.end()
