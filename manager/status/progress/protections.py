@@ -20,10 +20,10 @@ from manager.data.standbys import targets
 from manager.status.progress.kind import OperationKind, Query
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.claims import active_move, is_node_lost, name_of_node
+from manager.volumes.claims import active_move, is_node_lost, name_of_node, pinned_volumes
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.protected_services import protection_of
-from manager.volumes.standbys import copied_group, is_available, standbys_of
+from manager.volumes.standbys import copied_group, is_available, lacking_volumes, standbys_of
 
 STALLED_SECONDS: Final = 120.0
 """How long it may wait while nothing is being copied; after that the wait fails, and the leader keeps trying."""
@@ -75,25 +75,29 @@ def _of_standby(state: State, group: VolumeGroup, name: str) -> Row:
     standbys = _standbys(state, group)
     if not standbys:
         return Row(name, "waiting for a standby", error=targets.why_unplaced(state, group))
-    best, host = standbys[0], name_of_node(state, standbys[0].target_id)
-    if is_available(state, best):
-        return Row(name, f"on {name_of_node(state, group.node_id)}, standby on {host}", _DONE)
-    return Row(name, f"copying to {host}", error=best.error)
+    whole = (one for one in standbys if is_available(state, one) and _is_whole(group, one))
+    if best := next(whole, None):
+        source, target = (name_of_node(state, one) for one in (group.node_id, best.target_id))
+        return Row(name, f"on {source}, standby on {target}", _DONE)
+    first = standbys[0]
+    return Row(name, f"copying to {name_of_node(state, first.target_id)}", error=first.error)
 
 
 def _standbys(state: State, group: VolumeGroup) -> list[Standby]:
-    found = standbys_of(state, group.copies[0])
+    found = {one.id: one for copy in group.copies for one in standbys_of(state, copy)}.values()
     return [one for one in found if one.source_id == group.node_id and copied_group(state, one)]
 
 
+def _is_whole(group: VolumeGroup, standby: Standby) -> bool:
+    return standby.is_complete and not lacking_volumes(group, standby)
+
+
 def _progress(state: State, group: VolumeGroup, now: float) -> Iterator[float]:
-    """When data was last copied for the first time. A copy that has not failed may take as long as it needs."""
+    """When it last got further. A move or a first copy that has not failed may take as long as it needs."""
     yield from (copy.chosen_at for copy in group.copies)
     for standby in _standbys(state, group):
-        is_first = not (standby.is_complete or standby.failures or standby.avoided)
-        if is_first and not any(
-            is_node_lost(state, one) for one in (group.node_id, standby.target_id)
-        ):
+        is_lost = any(is_node_lost(state, one) for one in (group.node_id, standby.target_id))
+        if not (_is_whole(group, standby) or standby.failures or standby.avoided or is_lost):
             yield now
     if active_move(state, group.copies[0]):
         yield now
@@ -104,10 +108,21 @@ def _of_service(preview: Preview, service: Service) -> Iterator[Row]:
     tasks = [one for one in preview.tasks_of_service(service.id) if may_run(one)]
     if stored is None or stored.protection is None:
         yield Row(name, "waiting for the leader")
-    elif lease_of(service) and any(one.node_id and not is_leased(one) for one in tasks):
+    elif pending := _first_task(preview, service):
+        yield Row(name, "waiting for its first task", error=pending.status.err)
+    elif lease_of(service) and any(not is_leased(one) for one in tasks):
         yield Row(name, "waiting for its lease")
     elif lease_of(service) and any(one.status.state is TaskState.RUNNING for one in tasks):
         yield Row(name, "has its lease", _DONE)
+
+
+def _first_task(state: State, service: Service) -> Task | None:
+    """One that will create the service's volumes, once it has a node."""
+    if state.volumes.of_service(service.spec.name):
+        return None
+    tasks = state.tasks_of_service(service.id)
+    wanted = (one for one in tasks if one.desired_state <= TaskState.RUNNING and not one.node_id)
+    return next((one for one in wanted if pinned_volumes(service, one)), None)
 
 
 def _is_affected(state: State, _query: Query, changed: Changed) -> bool:

@@ -96,7 +96,11 @@ async def test_it_plans_the_moves_and_succeeds_with_one_standby_for_all_volumes(
         await protect(found.world)
         assert status(found).state is OperationState.RUNNING
         await found.advance(90)
-        assert status(found).state is OperationState.SUCCEEDED, status(found)
+        assert "waiting for its lease" in [one.text for one in status(found).rows]
+        for task in [one for one in found.state.tasks.values() if one.lease]:
+            held = replace(task, status=replace(task.status, held_lease=task.lease.number))
+            await found.world.store.propose([Update(object=held)])
+        assert status(found).state is OperationState.SUCCEEDED
         assert [one.names for one in found.state.standbys.values()] == [("data", "uploads", "wal")]
         assert planned(found)["Moves"] == []
 
@@ -105,6 +109,8 @@ async def test_the_wait_fails_if_no_standby_can_be_placed():
     async with site(SHOP) as found:
         await found.change_node("w2", availability=Availability.PAUSE)
         await protect(found.world)
+        await found.made.create("web", "uploads", labels=SHOP, on="node.hostname==none")
+        assert "waiting for its first task" in [one.text for one in status(found).rows]
         since = found.made.clock.now()
         await found.advance(121)
         assert status(found, since).state is OperationState.FAILED
