@@ -65,7 +65,7 @@ class Protections:
         def decide() -> list[Change]:
             state = unfiltered(store.state)
             wanted = wanted_protection(state, name, request.query.get("max-loss", ""))
-            if not (is_deploy or services_of(state, name) or protection_of(state, name)):
+            if wanted and not (is_deploy or services_of(state, name) or protection_of(state, name)):
                 raise NotFoundError(f"nothing found in stack: {name}")
             if wanted and is_deploy:
                 checks.check_swarm(state, name)

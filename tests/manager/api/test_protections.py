@@ -31,4 +31,7 @@ async def test_invalid_requests_change_nothing(swarm):
         for value in ("0s", "13h", "5", "nan"):
             assert (await upgraded.call("POST", f"{SHOP}?max-loss={value}"))[0] == 400
         assert (await upgraded.root.call("POST", "/swarmd/stacks/typo/protect"))[0] == 404
+        assert (await upgraded.root.call("POST", "/swarmd/stacks/gone/protect?max-loss=off"))[
+            0
+        ] == 200
         assert await upgraded.root.get("/swarmd/protections") == []
