@@ -1,0 +1,19 @@
+"""How often a protected service is synced."""
+
+from itertools import pairwise
+
+import pytest
+
+from tests.support.protected import SHOP, protect
+from tests.support.standby_site import site
+
+
+@pytest.mark.parametrize(("frozen_seconds", "interval"), [(0.5, 10), (1.0, 20)])
+async def test_freezes_may_take_five_percent_of_the_time(frozen_seconds, interval):
+    async with site(SHOP) as one:
+        one.agents.frozen_seconds = frozen_seconds
+        await protect(one.world)
+        await one.advance(220)
+        intervals = [round(b - a) for a, b in pairwise(one.agents.freezes)]
+        assert intervals[-2:] == [interval, interval]
+        assert ("standby-slow" in one.reasons()) == (interval > 10)
