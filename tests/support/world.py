@@ -366,7 +366,13 @@ class Agents:
         if own is None or own.status.state != NodeState.READY:
             return Decision()
         seen, again = self._behaviour(task, now)
-        if seen is None:
+        number = task.lease.number if task.lease else 0
+        if seen is not None:
+            status = TaskStatus(
+                state=seen, timestamp=now, err=_error(task, seen), acknowledged_lease=number
+            )
+        elif task.status.state is S.RUNNING and number != task.status.acknowledged_lease:
+            status = replace(task.status, acknowledged_lease=number)
+        else:
             return Decision(look_again_at=again)
-        status = TaskStatus(state=seen, timestamp=now, err=_error(task, seen))
         return Decision(changes=(ObserveTask(task_id=key, node_id=own.id, status=status),))
