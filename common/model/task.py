@@ -175,7 +175,7 @@ class TaskStatus:
     """Only in reports: the leader moves it to the service's failure history."""
     cut_off_in: TaskState | None = field(default=None, metadata=NOT_IN_JSON)
     """The state that it had reached when its lease expired. Stored with the feature ``protection``."""
-    held_lease: int = field(default=0, metadata=NOT_IN_JSON)
+    acknowledged_lease: int = field(default=0, metadata=NOT_IN_JSON)
     """The highest ``TaskLease.number`` that the agent and the supervisor of its node have enforced."""
 
 

@@ -125,7 +125,7 @@ def certain_lease(task: Task) -> float | None:
 
 def is_acknowledged(task: Task) -> bool:
     """Whether the node has reported that it enforces the present ``Task.lease``."""
-    return task.lease is not None and task.status.held_lease == task.lease.number
+    return task.lease is not None and task.status.acknowledged_lease == task.lease.number
 
 
 def is_leased(task: Task) -> bool:

@@ -7,7 +7,7 @@ from common.encoding.codec import encode
 from common.features import PROTECTION, is_enabled
 from common.model import task_errors
 from common.model.copy import changed
-from common.model.node import Node, NodeDescription, NodeState, NodeStatus, is_down
+from common.model.node import Node, NodeDescription, NodeState, NodeStatus
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, may_run
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
@@ -64,7 +64,7 @@ def node_state(
         elif state is NodeState.DOWN and not routed and is_router(seen, node_id):
             routed = routed_addresses(seen)
         silent = silent_seconds if is_enabled(seen.cluster(), PROTECTION) else 0.0
-        if state is NodeState.DOWN and is_down(node):  # the time since then is counted already
+        if state is node.status.state:  # the time since it went down is counted already
             silent = node.status.silent_seconds
         status = NodeStatus(
             state=state,
@@ -159,7 +159,7 @@ def _observation(
         task = seen.tasks.get(task_id)
         if task is None or task.node_id != node_id:
             return None
-        status = whole = _with_lease_expiry(seen, task, _with_held_lease(task, reported))
+        status = whole = _with_lease_expiry(seen, task, _with_acknowledgement(task, reported))
         if status.state < task.status.state:
             return None
         if status.output is not None or status.is_out_of_memory:
@@ -172,11 +172,18 @@ def _observation(
     return change
 
 
-def _with_held_lease(task: Task, status: TaskStatus) -> TaskStatus:
+def _with_acknowledgement(task: Task, status: TaskStatus) -> TaskStatus:
     """An acknowledgement outlasts a restart of the agent. One of a lease that was not given is ignored."""
     given = task.lease.number if task.lease else 0
-    held = max(task.status.held_lease, status.held_lease if status.held_lease <= given else 0)
-    return status if held == status.held_lease else changed(status, held_lease=held)
+    number = max(
+        task.status.acknowledged_lease,
+        status.acknowledged_lease if status.acknowledged_lease <= given else 0,
+    )
+    return (
+        status
+        if number == status.acknowledged_lease
+        else changed(status, acknowledged_lease=number)
+    )
 
 
 def _with_lease_expiry(seen: State, task: Task, status: TaskStatus) -> TaskStatus:

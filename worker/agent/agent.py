@@ -287,7 +287,9 @@ class Agent:
         """Whether a protected task has yet to get the longer lease for a restart of swarmd."""
         return any(
             lease.seconds
-            and not (lease.is_extended and runner.reported_status.held_lease == lease.number)
+            and not (
+                lease.is_extended and runner.reported_status.acknowledged_lease == lease.number
+            )
             for runner in self._runners.values()
             if runner.is_leased and runner.task is not None and (lease := runner.task.lease)
         )

@@ -113,7 +113,7 @@ class TaskRunner:
         self.status = status
         self._deps = deps
         self.is_lost_with_host = self.is_shutting_down = False
-        self._held_lease = 0
+        self._acknowledged_lease = 0
         self._has_reported = status.state >= TaskState.ACCEPTED
         """Whether ``status`` may be reported: it is not while it waits for the task's ports."""
         self._container_id = ""
@@ -159,14 +159,14 @@ class TaskRunner:
     @property
     def reported_status(self) -> TaskStatus:
         """The status as managers get it."""
-        if self.status.held_lease == self._held_lease:
+        if self.status.acknowledged_lease == self._acknowledged_lease:
             return self.status
-        return replace(self.status, held_lease=self._held_lease)
+        return replace(self.status, acknowledged_lease=self._acknowledged_lease)
 
     def acknowledge_lease(self, number: int) -> None:
         """Reports that the lease with this number is enforced, whatever happens to the agent."""
-        if number != self._held_lease:
-            self._held_lease = number
+        if number != self._acknowledged_lease:
+            self._acknowledged_lease = number
             if self._has_reported:
                 self._report()
 

@@ -103,7 +103,7 @@ def without_kept_back(value: Any) -> Any:
                 is_out_of_memory=False,
                 output=None,
                 cut_off_in=None,
-                held_lease=0,
+                acknowledged_lease=0,
             )
             spec = with_registry_auth(value.spec, "")
             return replace(

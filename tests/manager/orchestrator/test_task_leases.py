@@ -70,7 +70,7 @@ async def reconcile(store):
 
 
 async def acknowledge(store, number):
-    status = TaskStatus(state=TaskState.RUNNING, held_lease=number)
+    status = TaskStatus(state=TaskState.RUNNING, acknowledged_lease=number)
     (update,) = observations("w1", [TaskReport(task_id="t", status=status)])
     await store.propose(list(filter(None, [update.change(store.state)])))
     return store.state.tasks["t"]

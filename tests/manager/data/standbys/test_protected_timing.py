@@ -1,4 +1,4 @@
-"""How often a protected service is synced."""
+"""How often a protected service is synced, and how soon it fails over."""
 
 from itertools import pairwise
 
@@ -17,3 +17,16 @@ async def test_freezes_may_take_five_percent_of_the_time(frozen_seconds, interva
         intervals = [round(b - a) for a, b in pairwise(one.agents.freezes)]
         assert intervals[-2:] == [interval, interval]
         assert ("standby-slow" in one.reasons()) == (interval > 10)
+
+
+async def test_a_database_that_was_protected_while_it_ran_fails_over_after_the_short_fence():
+    async with site(SHOP) as one:
+        tasks = set(one.state.tasks)
+        await protect(one.world)
+        await one.advance(15)
+        assert set(one.state.tasks) == tasks
+        await one.lose()
+        await one.advance(25)
+        assert one.rows() == {}
+        await one.advance(5)
+        assert list(one.rows()) == ["1@w2"], one.reasons()
