@@ -34,7 +34,7 @@ from manager.cluster.role_manager import keep_members
 from manager.data.backups import interfaces as backups
 from manager.data.backups.driver import Work, drive_backups
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
-from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.moves.loops import ColocationLoop, EvacuationLoop, GatheringLoop, MoveLoop
 from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
@@ -342,6 +342,7 @@ async def run_loops(
         ReadCheckLoop(),
         EvacuationLoop(),
         GatheringLoop(),
+        ColocationLoop(),
         MoveLoop(),
         BackupScheduleLoop(),
         BackupPartLoop(),
