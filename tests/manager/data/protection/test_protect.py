@@ -98,7 +98,7 @@ async def test_it_plans_the_moves_and_succeeds_with_one_standby_for_all_volumes(
         await found.advance(90)
         assert "waiting for its lease" in [one.text for one in status(found).rows]
         for task in [one for one in found.state.tasks.values() if one.lease]:
-            held = replace(task, status=replace(task.status, held_lease=task.lease.number))
+            held = replace(task, status=replace(task.status, acknowledged_lease=task.lease.number))
             await found.world.store.propose([Update(object=held)])
         assert status(found).state is OperationState.SUCCEEDED
         assert [one.names for one in found.state.standbys.values()] == [("data", "uploads", "wal")]
