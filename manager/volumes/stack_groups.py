@@ -11,8 +11,8 @@ from typing import Final
 
 from common.model.service import Service
 from manager.store.state import State
-from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_node_lost, suits
-from manager.volumes.groups import colocated_volumes
+from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_node_lost
+from manager.volumes.groups import colocated_volumes, suits_all
 
 FAILOVER_NODES_MIN: Final = 2
 """One for the volumes, and one for their standby."""
@@ -24,6 +24,8 @@ class _Members:
 
     services: list[Service]
     nodes: frozenset[str]
+    failover_nodes: frozenset[str]
+    """Those that suit the services that a standby's node must be able to run."""
     volumes: frozenset[str]
     is_fixed: bool = False
     """They are a group already, and a node with their data is lost."""
@@ -31,14 +33,18 @@ class _Members:
     def add(self, other: "_Members") -> None:
         self.services += other.services
         self.nodes &= other.nodes
+        self.failover_nodes &= other.failover_nodes
         self.volumes |= other.volumes
         self.is_fixed |= other.is_fixed
 
     def can_take(self, other: "_Members") -> bool:
         """Services that cannot fail over anyway may join, if that takes no node from any."""
-        common = self.nodes & other.nodes
-        can_meet = len(common) >= FAILOVER_NODES_MIN or (bool(common) and self.nodes == other.nodes)
-        return can_meet and len(self.volumes | other.volumes) <= CLAIMS_PER_TASK_MAX
+        own, others = self.failover_nodes, other.failover_nodes
+        return (
+            bool(self.nodes & other.nodes)
+            and (len(own & others) >= FAILOVER_NODES_MIN or own == others)
+            and len(self.volumes | other.volumes) <= CLAIMS_PER_TASK_MAX
+        )
 
 
 def stack_groups(state: State, stack: str, services: Iterable[Service]) -> dict[str, str]:
@@ -75,10 +81,9 @@ def _sharing(state: State, services: Iterable[Service]) -> list[_Members]:
     found: dict[str, _Members] = {}
     by_volume: dict[str, list[str]] = {}
     for service in services:
-        spec = service.spec.task_template
-        nodes = frozenset(node.id for node in state.nodes.values() if suits(spec, node))
+        nodes = _nodes(state, (service,))
         names = frozenset(volume.name for volume in colocated_volumes(service))
-        found[service.id] = own = _Members([service], nodes, names)
+        found[service.id] = own = _Members([service], nodes, nodes, names)
         for name in sorted(names):
             for key in by_volume.setdefault(name, []):
                 if (other := found[key]) is not own and other.nodes & own.nodes:
@@ -86,7 +91,20 @@ def _sharing(state: State, services: Iterable[Service]) -> list[_Members]:
                     other.add(own)
                     own = other
             by_volume[name].append(service.id)
-    return list({id(one): one for one in found.values()}.values())
+    parts = list({id(one): one for one in found.values()}.values())
+    for part in parts:
+        if writers := list(filter(_is_lasting_writer, part.services)):
+            part.failover_nodes = _nodes(state, writers)
+    return parts
+
+
+def _nodes(state: State, services: Sequence[Service]) -> frozenset[str]:
+    return frozenset(node.id for node in state.nodes.values() if suits_all(services, node))
+
+
+def _is_lasting_writer(service: Service) -> bool:
+    """Readers and jobs follow the writers of their volumes if they can, so their constraints prevent no failover."""
+    return service.job_status is None and any(one.writes for one in colocated_volumes(service))
 
 
 def _names(stack: str, members: _Members) -> Iterator[str]:
@@ -104,6 +122,7 @@ def _joined(state: State, parts: Sequence[_Members]) -> _Members:
     return _Members(
         services,
         frozenset.intersection(*(part.nodes for part in parts)),
+        frozenset.intersection(*(part.failover_nodes for part in parts)),
         frozenset[str]().union(*(part.volumes for part in parts)),
         is_fixed=any(is_node_lost(state, copy.node_id) for copy in copies),
     )
@@ -113,7 +132,7 @@ def _must_split(state: State, stack: str, group: _Members) -> bool:
     """A group that is left with one node by a removal gets its standby when another one joins."""
     if not group.nodes or len(group.volumes) > CLAIMS_PER_TASK_MAX:
         return True
-    if len(group.nodes) >= FAILOVER_NODES_MIN:
+    if len(group.failover_nodes) >= FAILOVER_NODES_MIN:
         return False
     return any(
         not _present_group(stack, one) or _has_new_placement(state, one) for one in group.services
