@@ -289,6 +289,31 @@ async def test_a_move_sends_the_difference_and_returns_the_standby_if_it_fails(
         assert list(map(b.read, NAMES)) == ["final", "final"]
 
 
+async def test_volumes_join_and_leave_a_standby_without_another_copy(tmp_path, sent):
+    async with swarm(tmp_path) as leader:
+        a, b = leader.a, leader.b
+        await a.volumes.create("cache")
+        a.write("cache", "new")
+        volumes = {name: a.volumes.get(name).created_at for name in ("cache", *NAMES)}
+        sent.clear()
+        a.freezer.before = lambda: shutil.rmtree(tmp_path / "none")
+        failed = await leader.run_sync(volumes=volumes, joining=("cache",))
+        assert (bool(failed.error), failed.has_data) == (True, True)
+
+        a.freezer.before = lambda: None
+        assert (await leader.run_sync()).error == ""
+        del volumes["wal"]
+        assert (await leader.run_sync(volumes=dict(volumes), joining=())).error == ""
+        assert sum(sent) < LARGE_BYTES / 20
+        [kept] = b.volumes.all()
+        assert (kept.name.startswith("wal-standby-"), b.read(kept.name)) == (True, "one")
+
+        activation = AssignedActivation(id="r", keeps_as=dict.fromkeys(volumes, ""))
+        leader.assign(sync_id="", activation=activation)
+        assert (await leader.ended("r")).error == ""
+        assert (b.read("cache"), b.read("db")) == ("new", "one")
+
+
 async def test_a_move_copies_in_full_if_the_standby_is_damaged(tmp_path):
     async with swarm(tmp_path) as leader:
         shutil.rmtree(leader.directory.tree("db"))
