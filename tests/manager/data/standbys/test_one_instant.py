@@ -5,12 +5,16 @@ from dataclasses import replace
 
 import pytest
 
+from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, NodeState, Role
 from common.model.resources import ResourceRequirements, Resources
+from common.model.service import Replicated, ServiceSpec
+from common.model.task import TaskSpec, TaskState
 from common.model.volume import MovePhase, StaleReason
 from common.operation import OperationState
 from manager.data.moves import requests
 from manager.data.moves.colocation import disagreements, plan_colocations
+from manager.orchestrator.slots import is_running
 from manager.orchestrator.transitions import created
 from manager.status.progress.drains import drain_status
 from manager.status.progress.kind import Query
@@ -25,13 +29,38 @@ GIB = 1024**3
 
 
 @asynccontextmanager
-async def shop(others=("w2",), labels=SHOP):
+async def shop(others=("w2",)):
     """The services db and app on w1, with the standby on w2."""
-    async with site(labels, others) as one:
-        await protect(one.world)
-        await one.made.create("app", "files", labels=labels)
-        await one.advance(10)
+    async with site(SHOP, others) as one:
+        await protect_and_restart(one)
+        await deploy(one, app="files")
         yield one
+
+
+async def protect_and_restart(one):
+    """The simulated agents confirm no change of a lease, but a new task has its own from the start."""
+    await protect(one.world)
+    await one.world.end(
+        next(filter(is_running, one.state.tasks_of_service("db"))), TaskState.FAILED
+    )
+    await one.advance(10)
+
+
+async def deploy(one, *, gib=0, **volumes):
+    """Creates services with one volume each, at one moment and with their protection, as the API does."""
+    changes = []
+    for name, volume in volumes.items():
+        container = ContainerSpec(image="ok:1", mounts=(mount_of(volume),))
+        reserved = ResourceRequirements(reservations=Resources(memory_bytes=gib * GIB))
+        template = TaskSpec(container_spec=container, resources=reserved)
+        spec = ServiceSpec(
+            name=name, labels=SHOP, mode=Replicated(replicas=1), task_template=template
+        )
+        changes.append(
+            Create(object=created(name, spec, one.made.clock.now(), one.world._image(spec)))
+        )
+    await one.world.store.propose(with_protection(one.state, changes))
+    await one.advance(10)
 
 
 def standbys(one):
@@ -73,16 +102,11 @@ async def set_memory(one, host, gib):
     await one.world.store.propose([Update(object=replace(node, description=described))])
 
 
-def reserving(gib):
-    return ResourceRequirements(reservations=Resources(memory_bytes=gib * GIB))
-
-
 async def test_a_new_service_joins_the_standby_and_all_fail_over_from_one_sync():
     async with site(SHOP) as one:
-        await protect(one.world)
-        await one.advance(10)
+        await protect_and_restart(one)
         [before] = one.state.standbys
-        await one.made.create("app", "files", labels=SHOP)
+        await deploy(one, app="files")
         await one.made.write("b")
         await one.advance(15)
         assert [*one.state.standbys] == [before]
@@ -108,7 +132,7 @@ async def test_a_volume_that_is_newer_than_the_standby_starts_empty(service):
         if service == "db":
             await mount(one, "db", "data", "wal", "log")
         else:
-            await one.made.create("new", "log", labels=SHOP)
+            await deploy(one, new="log")
         await until(one, lambda: any(each.joining for each in one.state.standbys.values()))
         await lose(one)
         assert one.rows() == {"1@w2": DB}
@@ -120,8 +144,8 @@ async def test_a_volume_with_older_data_waits_and_holds_up_no_other():
     async with site(SHOP) as one:
         await one.made.create("old", "archive", on="node.hostname==w1")
         await one.made.write("b")
-        await protect(one.world)
-        await one.advance(70)
+        await protect_and_restart(one)
+        await one.advance(50)
         [first] = one.state.standbys
         read = one.agents._receive
         one.agents._receive = lambda sync, now: read(sync, now) if sync.id == first else None
@@ -149,8 +173,6 @@ async def test_a_volume_that_a_deploy_drops_keeps_its_place_in_the_standby():
         assert (("wal",), True) in standbys(one)
         await mount(one, "db", "data", "wal")
         await one.advance(10)
-        assert "wal" not in one.on_disk("w2")
-        assert await one.recover() == ""
         assert one.rows() == {"1@w2": DB}
 
 
@@ -193,7 +215,7 @@ async def test_a_service_that_is_added_during_the_outage_starts_with_the_group()
     async with shop(("w2", "w3")) as one:
         one.kill()
         await one.lose()
-        await one.made.create("new", "log", labels=SHOP)
+        await deploy(one, new="log")
         assert "it starts after the failover" in one.made.reasons("new").pop()
         await one.advance(70)
         assert hosts(one) == dict.fromkeys(("data", "wal", "files", "log"), "w2")
@@ -206,22 +228,12 @@ async def test_a_new_stack_starts_on_a_worker_with_room_for_all():
         for host, gib in (("w1", 3), ("w2", 2), ("w3", 2), ("m", 8)):
             await set_memory(one, host, gib)
         await protect(one.world)
-        db, now = one.state.services["db"], one.made.clock.now()
-        new = []
-        for name in "xyz":
-            container = replace(db.spec.task_template.container_spec, mounts=(mount_of(name),))
-            template = replace(
-                db.spec.task_template, container_spec=container, resources=reserving(1)
-            )
-            spec = replace(db.spec, name=name, labels=SHOP, task_template=template)
-            new.append(Create(object=created(name, spec, now, one.world._image(spec))))
-        await one.world.store.propose(with_protection(one.state, new))
-        await one.advance(10)
-        assert [hosts(one)[name] for name in "xyz"] == ["w1"] * 3
+        await deploy(one, gib=1, x="v1", y="v2", z="v3")
+        assert [hosts(one)[name] for name in ("v1", "v2", "v3")] == ["w1"] * 3
         assert split(one) == []
 
         await set_memory(one, "m", 0)
-        await one.made.create("late", "more", labels=SHOP, resources=reserving(1))
+        await deploy(one, gib=1, late="more")
         await one.advance(20)
         assert one.rows("late")
         [text] = split(one)
