@@ -18,6 +18,7 @@ from manager.store.changes import Delete, Update
 from manager.volumes.protected_services import Services
 from manager.volumes.warnings import service_warnings
 from tests.support.protected import DEFAULT, SHOP, protect
+from tests.support.restoring import is_running
 from tests.support.standby_site import FAILOVER, STANDBY, site
 
 
@@ -96,13 +97,19 @@ async def test_it_plans_the_moves_and_succeeds_with_one_standby_for_all_volumes(
         await protect(found.world)
         assert status(found).state is OperationState.RUNNING
         await found.advance(90)
-        assert "waiting for its lease" in [one.text for one in status(found).rows]
-        for task in [one for one in found.state.tasks.values() if one.lease]:
-            held = replace(task, status=replace(task.status, acknowledged_lease=task.lease.number))
-            await found.world.store.propose([Update(object=held)])
         assert status(found).state is OperationState.SUCCEEDED
         assert [one.names for one in found.state.standbys.values()] == [("data", "uploads", "wal")]
         assert planned(found)["Moves"] == []
+
+        task = next(
+            one
+            for one in found.state.tasks.values()
+            if one.lease and one.lease.number > 1 and is_running(one)
+        )
+        silent = replace(task, status=replace(task.status, acknowledged_lease=0))
+        await found.world.abdicate()
+        await found.world.store.propose([Update(object=silent)])
+        assert "waiting for its lease" in [one.text for one in status(found).rows]
 
 
 async def test_the_wait_fails_if_no_standby_can_be_placed():
