@@ -63,6 +63,8 @@ class Staleness:
     failover: Failover | None = None
     is_damaged: bool = False
     """It was a standby that was damaged or incomplete."""
+    given_up_at: Timestamp = 0.0
+    """When ``node forget`` decided to delete it, once the current copy is confirmed. Needs ``protection``."""
 
     @property
     def awaits_decision(self) -> bool:
