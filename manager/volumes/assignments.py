@@ -79,6 +79,8 @@ def stale_text(stale: Staleness) -> str:  # noqa: PLR0911 - one for each reason
             return (
                 f"its node was abandoned, and its service started without it on {stale.successor}"
             )
+        case StaleReason.REPLACED if stale.given_up_at:
+            return "it was given up, and is deleted once its node is up and the current copy is confirmed"
         case StaleReason.REPLACED:
             return f"the copy on {stale.successor} was chosen instead"
         case StaleReason.INHERITED:

@@ -30,6 +30,8 @@ from manager.volumes.claims import (
 from manager.volumes.histories import history_id, stale_data_at
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import InBackup, Inventory
+from manager.volumes.old_copies import current_copies, is_given_up, is_unavailable, unpinned_users
+from manager.volumes.set_aside import original_name
 
 CHECK_SECONDS: Final = 60.0
 """How long a check can be answered and acted on."""
@@ -50,7 +52,7 @@ class Replacement:
 
 
 Subject = Standby | VolumeCopy | VolumeMove
-"""A standby, the source of a move, or what a failed move has installed on its target."""
+"""A standby, the source of a move, a copy that the user has given up, or what a failed move has installed."""
 
 
 class Outcome(Enum):
@@ -89,6 +91,8 @@ def judge(state: State, subject: Subject | Replacement) -> Confirmation:
     """Permits a deletion only if, for each volume, a holder of newer data has read that since the decision."""
     if isinstance(subject, Replacement):
         return _judge_replacement(state, subject)
+    if isinstance(subject, VolumeCopy) and _is_reprieved(state, subject):
+        return Confirmation(Outcome.LAST_COPY)
     if isinstance(subject, VolumeCopy) and not has_data(subject):
         return Confirmation(Outcome.CONFIRMED)  # there is nothing to lose
     holders = _holders(state, subject)
@@ -104,6 +108,13 @@ def judge(state: State, subject: Subject | Replacement) -> Confirmation:
     worst = min(confirmations, key=lambda one: one.outcome.value)
     empty = tuple(name for one in confirmations for name in one.empty)
     return Confirmation(worst.outcome, worst.reason, empty)
+
+
+def _is_reprieved(state: State, copy: VolumeCopy) -> bool:
+    """Whether a copy that the user has given up may be in use after all."""
+    if copy.stale is None or not copy.stale.given_up_at:
+        return False
+    return not is_given_up(state, copy) or bool(unpinned_users(state, copy))
 
 
 def _judge_holder(state: State, subject: Subject, holder: VolumeCopy) -> Confirmation:
@@ -160,6 +171,11 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
                 one.name: inventory.of(one.name).holders(one.history.id, until)
                 for one in subject.volumes or subject.deleting
             }
+        case VolumeCopy() if is_given_up(state, subject):
+            # The user has accepted the loss of the writes that only it has, but not of the whole volume.
+            current = current_copies(state, subject)
+            is_whole = not any(is_unavailable(state, one) for one in current)
+            found = {original_name(subject.name): current if is_whole else []}
         case VolumeCopy():
             found = {subject.name: inventory.of(subject.name).successors(subject)}
         case _:
@@ -253,7 +269,8 @@ def is_due(subject: Subject) -> bool:
         case Standby():
             return subject.is_deleting
         case VolumeCopy():
-            return subject.stale is not None and subject.stale.is_expired
+            stale = subject.stale
+            return stale is not None and (stale.is_expired or bool(stale.given_up_at))
         case VolumeMove():
             return subject.phase is MovePhase.FAILED and subject.has_leftovers
 

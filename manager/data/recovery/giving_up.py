@@ -59,8 +59,13 @@ def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list
         )
     if data.last_backup is not None:
         warnings.append(f"its last backup, {data.last_backup.backup.id[:12]}, can now expire")
-    changes += (_marked(one) for one in reversed(data.backups) if not one.volume.is_given_up)
+    changes += backup_marks(data)
     return changes, [*warnings, *islice(_still_kept(state, name, data), WARNINGS_MAX)]
+
+
+def backup_marks(data: HistoryData) -> list[Change]:
+    """Leaves the backups of a history to the retention policy; the newest comes last."""
+    return [_marked(one) for one in reversed(data.backups) if not one.volume.is_given_up]
 
 
 def check_not_awaited(state: State, copies: Iterable[VolumeCopy]) -> None:
