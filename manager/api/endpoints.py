@@ -124,7 +124,7 @@ def endpoint_table(
     recoveries = lazily(
         lambda: manager.api.recoveries.Recoveries(node, monitoring.node_reports, clock, rng)
     )
-    histories = lazily(lambda: manager.api.histories.Histories(node))
+    histories = lazily(lambda: manager.api.histories.Histories(node, clock))
     route_list = lazily(lambda: manager.api.routes_list.RouteList(node))
     route_settings = lazily(lambda: manager.api.routes_settings.RouteSettings(node))
     certificates = lazily(lambda: manager.api.routes_certificates.RouteCertificates(node, clock))
@@ -233,6 +233,7 @@ def endpoint_table(
         Endpoint("GET /swarmd/volumes/{name}/histories", histories.list, VIEW, quiet("volume history"), CURRENT),
         Endpoint("POST /swarmd/volumes/{name}/forget", histories.forget, ADMIN_ONLY, change("volume forget"), CURRENT),
         Endpoint("GET /swarmd/nodes/{id}/empty-starts", nodes.empty_starts, ADMIN_ONLY, quiet("node inspect"), CURRENT),
+        Endpoint("POST /swarmd/nodes/{id}/forget", histories.forget_node, ADMIN_ONLY, change("node forget"), CURRENT),
         Endpoint("POST /swarmd/nodes/{id}/recover", recoveries.recover, ADMIN_ONLY, change("node recover"), CURRENT),
         Endpoint("GET /swarmd/volume-moves/{id}", volumes.inspect_move,
                  ANY_ROLE, quiet("volume-move inspect"), CURRENT),
