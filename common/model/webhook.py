@@ -92,7 +92,7 @@ class Webhook(Stored):
     delay_seconds: float = DEFAULT_DELAY_SECONDS
     """How long a problem must last, or be gone, before it is announced."""
     announced: tuple[Alert, ...] = ()
-    """The open problems that the receiver knows once ``pending`` is delivered; without their texts."""
+    """The open problems that the receiver knows once ``pending`` is delivered. Only an incident keeps its state."""
     pending: Notification | None = None
     """Stored before it is sent, so that the next leader neither loses it nor creates another."""
     delivered_at: Timestamp = 0.0

@@ -551,6 +551,30 @@ def test_without_a_quorum_nothing_is_shown_as_ready(
         )
 
 
+def test_a_lost_host_is_one_problem_and_its_names_stay_text(
+    cluster: Cluster, browser: Browser, served: Dashboard
+):
+    overview, node = cluster["m1"].engine.get("/swarmd/overview"), "removed"
+    down = {"Type": "node", "ID": node, "Name": HOSTILE, "Kind": "down", "State": "down"}
+    folded = down | {"Reasons": ["folded"], "Incident": node}
+    incident = down | {"Reasons": [f"run `swarmctl node forget {HOSTILE}`"]}
+    event = {"Node": node, "Name": HOSTILE, "Kind": "failover", "At": 2e9, "Detail": HOSTILE}
+    overview["Swarm"]["Status"] |= {
+        "Problems": [folded, folded | {"Type": "volume", "Kind": "volume-failover"}],
+        "ProblemCount": 2,
+        "Incidents": [incident],
+        "NodeEvents": [event],
+    }
+    with opened(browser, served.new_link()) as page:
+        expect(page.locator(".overall")).to_be_visible()
+        replace_overview(page, overview)
+        page.reload()
+        expect(page.get_by_role("heading", level=1)).to_have_text("The swarm has 1 problem")
+        expect(page.locator(".problems li p code")).to_contain_text(["swarmctl node forget <"])
+        expect(page.locator(".activity li").first).to_contain_text(f"{HOSTILE} failed over")
+        assert page.locator("main img, main script, main a:not([href^='#/'])").count() == 0
+
+
 def test_a_recovery_is_planned_confirmed_and_followed(
     cluster: Cluster, browser: Browser, served: Dashboard
 ):

@@ -12,7 +12,7 @@ from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, takes_stale
-from manager.api.render.problems import render_problem
+from manager.api.render.problems import render_incident, render_problems
 from manager.raft.log import LogPausedError
 from manager.status.problems.problem import Problem, swarmctl
 from manager.status.problems.survey import Survey
@@ -40,9 +40,15 @@ class Problems:
         for count, _ in enumerate(survey.steps([*only.values()] if only else None), 1):
             if count % STEPS_PER_TURN == 0:
                 await asyncio.sleep(0)
-        problems = [render_problem(_explained(problem, error)) for problem in survey.problems()]
-        notes = [*map(render_problem, survey.notes)]
-        return json_response({"Problems": problems, "Notes": notes, "Summary": _summary(survey)})
+        problems = (_explained(problem, error) for problem in survey.problems())
+        answer = {
+            "Problems": render_problems(problems, survey.incidents),
+            "Notes": render_problems(survey.notes, survey.incidents),
+            "Summary": _summary(survey),
+        }
+        if survey.incidents:
+            answer["Incidents"] = [*map(render_incident, survey.incidents)]
+        return json_response(answer)
 
 
 async def _catch_up(manager: RunningManager) -> NoLeaderError | None:

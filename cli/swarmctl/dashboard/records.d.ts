@@ -10,6 +10,16 @@ interface Problem {
   /** An older manager sends neither. */
   Severity?: string;
   Command?: string;
+  /** The ID of the incident that it belongs to. An incident has the fields of a problem. */
+  Incident?: string;
+}
+
+interface NodeEvent {
+  Node: string;
+  Name: string;
+  Kind: string;
+  At: number;
+  Detail: string;
 }
 
 /** A release of a stack, or a revision of a service. */
@@ -33,6 +43,9 @@ interface SwarmStatus {
   RunningTasks: number;
   OmittedTasks: number;
   Releases?: Deploy[];
+  Incidents?: Problem[];
+  NodeEvents?: NodeEvent[];
+  ProtectedStacks?: { Name: string; MaxLossSeconds: number }[];
 }
 
 interface SwarmNode {
@@ -89,6 +102,7 @@ interface Service {
   /** HOST[/PATH]; older managers send none. */
   Routes?: string[];
   Revisions: Deploy[];
+  HasVolumes?: boolean;
   Scaling?: {
     Min?: number;
     Max?: number;

@@ -20,6 +20,7 @@ from common.routes.labels import plain_routes
 from common.services import revisions
 from common.services.jobs import is_per_node, is_suspended, pending_run
 from common.services.scaling import autoscale_of, is_asleep, wants_no_tasks
+from common.services.service_volumes import mounts_volumes
 from manager.api.render.jobs import render_job
 from manager.api.render.scaling import render_scaling
 from manager.api.services import service_status
@@ -144,6 +145,8 @@ def service_record(
         "RollbackTo": target.number if target is not None else 0,
         "Actions": [*_actions(service, can_roll_back=target is not None)],
     }
+    if mounts_volumes(spec.task_template):
+        record["HasVolumes"] = True
     if scaling := render_scaling(service, float):
         record["Scaling"] = scaling
     if service.job_status is not None:

@@ -12,7 +12,8 @@ from typing import Final
 from common.model.node import is_down
 from common.model.task import Task, is_serving, shown_slot
 from manager.api.overview import records
-from manager.api.render.problems import render_problem
+from manager.api.overview.node_events import node_events
+from manager.api.render.problems import render_incident, render_problems
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.slots import age
 from manager.security.policy.ownership import stack_of
@@ -71,11 +72,18 @@ class Summarizer:
         swarm = {
             "HasQuorum": has_quorum,
             "Managers": len(managers),
-            "Problems": [render_problem(problem) for problem in problems],
+            "Problems": render_problems(problems, survey.incidents),
+            "Incidents": [render_incident(one) for one in survey.incidents if not one.is_note],
             "ProblemCount": survey.counts.total(),
             "RunningTasks": survey.running_tasks,
             "OmittedTasks": sum(one.omitted for one in self._rendered.values()),
             "Releases": _recent_releases(state),
+            "NodeEvents": node_events(state),
+            "ProtectedStacks": [
+                {"Name": name, "MaxLossSeconds": stack.protection.max_loss_seconds}
+                for name, stack in state.stacks.items()
+                if stack.protection is not None
+            ],
         }
         tasks: dict[str, str] = {}
         for one in self._rendered.values():

@@ -52,12 +52,48 @@ class Problem:
     """For people. The tasks of a service can have different reasons."""
     is_note: bool = False
     """Nothing is wrong: ``status`` mentions it, but it is not counted, and causes no alert or exit code."""
+    lost_node_id: str = ""
+    """Of a service: the lost node on which its affected slots ran, if that holds for all of them."""
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        """What identifies it."""
+        return self.type.value, self.id, self.kind
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Incident:
+    """The loss of one node, which people are shown in place of the problems that follow from it."""
+
+    node_id: str
+    name: str
+    is_down: bool
+    """Otherwise the node has returned or was removed, or only its data was lost."""
+    state: str
+    """That of the node, and after a comma what has become of its volumes."""
+    severity: Severity
+    """The highest of its problems."""
+    command: str
+    reasons: tuple[str, ...]
+    advice: tuple[str, ...]
+    """How to save what was given up, and how to end the incident."""
+    problems: tuple[Problem, ...]
+
+    @property
+    def kind(self) -> str:
+        """While the node is down it is that problem's, so a receiver of the webhook can keep matching it."""
+        return "down" if self.is_down else "lost"
+
+    @property
+    def is_note(self) -> bool:
+        """Whether it has only notes."""
+        return all(one.is_note for one in self.problems)
 
 
 def swarmctl(words: str, *names: str) -> str:
     """A command line that is safe to paste into a shell: fixed ``words``, then quoted ``names``.
 
-    Pass a node's ID: the node chooses its hostname, which need not be unique.
+    Pass a node's ID, or ``NodeNames.reference``: the node chooses its hostname, which need not be unique.
     """
     separator = ["--"] if any(name.startswith("-") for name in names) else []
     line = shlex.join(["swarmctl", *words.split(), *separator, *names])

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Final
 
-from common.model.node import Availability, node_name
+from common.model.node import Availability, is_down_or_removed, node_name
 from common.model.service import Replicated, Service, UpdateState
-from common.model.task import Task, TaskState, is_known_to_run, is_serving
+from common.model.task import Task, TaskState, is_known_to_run, is_serving, may_run
 from common.services.revisions import awaits_promotion, current_revision
 from common.services.scaling import autoscale_of, is_asleep, wanted_replicas
 from manager.orchestrator.dependencies import waits_for
@@ -39,6 +39,8 @@ _PAUSED: Final = {
 }
 STARTING_KINDS: Final = ("starting", "no-tasks")
 """The kinds of problem that a service has before anything has gone wrong."""
+_AFTER_NODE_LOSS: Final = ("node-down", "pending", "starting")
+"""The kinds of problem that the loss of its node explains for a slot."""
 _COMMANDS: Final = {
     "crash-loop": "service ps --failed",
     "failed": "service ps --failed",
@@ -65,6 +67,10 @@ class ServiceCheck:
         self._waits_for = cache(lambda: waits_for(service, state, now=now))
         self._affected: dict[str, dict[str, _Affected]] = {}
         """By kind and reason."""
+        self._lost_nodes: dict[str, str] = {}
+        """By kind, one of the lost nodes of its slots; "" if a slot has the problem for another reason."""
+        self.restarts: dict[str, set[str]] = {}
+        """By lost node, the names of the nodes on which its slots run now."""
         self._slots = 0
         self._stable = 0
         """Slots that serve, and are not in a restart loop."""
@@ -165,10 +171,26 @@ class ServiceCheck:
         """Returns the kind of the slot's problem, or ""."""
         tasks.sort(key=age, reverse=True)
         slot_problem = check_slot(tasks, self._state.nodes, loops, self._waits_for, self._now)
+        lost = self._lost_node(tasks)
         if slot_problem is None:
+            node = self._state.nodes.get(tasks[0].node_id)
+            if lost and node is not None and node.id != lost:
+                self.restarts.setdefault(lost, set()).add(node_name(node))
             return ""
+        kind = slot_problem.kind
+        cause = lost if kind in _AFTER_NODE_LOSS else ""
+        self._lost_nodes[kind] = min(cause, self._lost_nodes.get(kind, cause))
         self._note(slot_problem, tasks[0])
-        return slot_problem.kind
+        return kind
+
+    def _lost_node(self, tasks: list[Task]) -> str:
+        """The lost node of the slot's newest task, or the one from which that task has taken over; or ""."""
+        nodes = self._state.nodes
+        for index, task in enumerate(one for one in tasks[:2] if one.node_id):
+            was_interrupted = may_run(task) or task.status.state is TaskState.ORPHANED
+            if is_down_or_removed(nodes.get(task.node_id)) and (was_interrupted or not index):
+                return task.node_id
+        return ""
 
     def _note(self, slot_problem: SlotProblem, task: Task) -> None:
         reasons = self._affected.setdefault(slot_problem.kind, {})
@@ -196,4 +218,5 @@ class ServiceCheck:
             severity=Severity.CRITICAL if is_out else Severity.WARNING,
             command=swarmctl(words, self._service.spec.name),
             reasons=reasons,
+            lost_node_id=self._lost_nodes.get(kind, ""),
         )

@@ -18,7 +18,7 @@ from manager.status.problems.nodes import (
     quorum_problems,
     upgrade_problems,
 )
-from manager.status.problems.problem import ObjectType, Problem, natural
+from manager.status.problems.problem import Incident, ObjectType, Problem, natural
 from manager.status.problems.services import ServiceCheck
 from manager.status.problems.stacks import stack_problems
 from manager.status.problems.volumes import copy_problems, failover_problems, last_copy_problems
@@ -40,6 +40,9 @@ class Survey:
         self.counts: Counter[tuple[ObjectType, str]] = Counter()
         """All problems by type and kind."""
         self.notes: list[Problem] = []
+        self.incidents: list[Incident] = []
+        """The lost nodes, each with the listed problems and notes that follow from it. None for some services only."""
+        self._restarts: dict[str, dict[str, set[str]]] = {}
         self.nodes = self.services = self.running_tasks = 0
         """What was checked."""
         self.replicas: dict[str, tuple[int, int]] = {}
@@ -69,6 +72,8 @@ class Survey:
             self._add(stack_problems(state, name))
             yield
         yield from self._check_volumes(None if only is None else {one.spec.name for one in only})
+        if only is None:
+            yield from self._find_incidents()
 
     def problems(self) -> list[Problem]:
         """The listed problems, by type and name."""
@@ -77,6 +82,16 @@ class Survey:
             for of_type in self._listed.values()
             for problem in sorted(of_type, key=lambda one: natural(one.name))
         ]
+
+    def _find_incidents(self) -> Iterator[None]:
+        problems = [*self.problems(), *self.notes]
+        if not any(one.kind == "down" or one.type is ObjectType.VOLUME for one in problems):
+            return
+        from manager.status.problems.incidents import IncidentCheck  # noqa: PLC0415 - rarely needed
+
+        check = IncidentCheck(self._state, self._managers, problems)
+        yield from check.steps(self._restarts)
+        self.incidents = sorted(check.incidents, key=lambda one: natural(one.name))
 
     def _check_nodes(self) -> Iterator[None]:
         state, managers = self._state, self._managers
@@ -149,6 +164,8 @@ class Survey:
         check = ServiceCheck(service, self._state, self._now)
         yield from check.steps()
         self._add(check.problems())
+        for node_id, hosts in check.restarts.items():
+            self._restarts.setdefault(node_id, {})[service.spec.name] = hosts
         self.services += 1
         self.replicas[service.id] = check.running, check.desired
         self.running_tasks += check.running

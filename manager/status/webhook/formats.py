@@ -13,7 +13,7 @@ from urllib.parse import parse_qs, urlsplit
 from common.model.engine_json import rfc3339
 from common.model.webhook import Alert, Format, Notification, ReleaseSummary
 from manager.status.problems.problem import Severity
-from manager.status.webhook.alerts import TEXT_CHARACTERS_MAX, by_urgency, key_of
+from manager.status.webhook.alerts import TEXT_CHARACTERS_MAX, by_urgency, is_incident, key_of
 
 LINES_MAX: Final = 15
 TEXT_BYTES_MAX: Final = 4000
@@ -91,11 +91,13 @@ def message_of(
 
 def _lines(notification: Notification, still_open: Iterable[Alert]) -> list[str]:
     failing = {key_of(alert)[:2] for alert in still_open}
+    continued = {alert.id for alert in notification.appeared if is_incident(alert)}
     lines = [
         *map(_describe_appeared, by_urgency(notification.appeared)),
         *(
             _describe_cleared(alert, is_failing=key_of(alert)[:2] in failing)
             for alert in notification.cleared
+            if not (is_incident(alert) and alert.id in continued)
         ),
         *map(_describe_release, notification.releases),
     ] or ["Test: problems of this swarm will be reported here."]
@@ -161,6 +163,9 @@ def _fields(notification: Notification, swarm_id: str) -> dict[str, Any]:
 def _describe(alert: Alert) -> str:
     subject = f"{alert.type} {alert.name}".strip()
     state = "" if alert.state in ("", alert.kind) else f" ({alert.state})"
+    if is_incident(alert):
+        shown = alert.state if alert.state.startswith(alert.kind) else f"{alert.kind}{state}"
+        return " - ".join([f"{subject}: {shown}", *alert.reasons])
     return " - ".join([f"{subject}: {alert.kind}{state}", *alert.reasons[:1]])
 
 

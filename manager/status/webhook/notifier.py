@@ -17,7 +17,7 @@ from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import ObjectType, Severity, swarmctl
 from manager.status.problems.survey import LISTED_PER_TYPE_MAX, Survey
 from manager.status.problems.webhook import WEBHOOK_FAILING
-from manager.status.webhook.alerts import Debouncer, alert_of, smaller, with_pending
+from manager.status.webhook.alerts import Debouncer, folded_alerts, smaller, with_pending
 from manager.status.webhook.delivery import StatusError
 from manager.status.webhook.formats import Message, message_of
 from manager.status.webhook.releases import cursor_of, ended_since
@@ -152,7 +152,9 @@ class Notifier:
             or sum(count for key, count in survey.counts.items() if key[0] is kind)
             > LISTED_PER_TYPE_MAX
         }
-        return [alert_of(one) for one in survey.problems() if one.kind != WEBHOOK_FAILING], unsure
+        problems = (one for one in survey.problems() if one.kind != WEBHOOK_FAILING)
+        announced = webhook.announced if (webhook := self._stored()) else ()
+        return folded_alerts(problems, survey.incidents, announced), unsure
 
     async def _send_pending(self) -> bool:
         """Returns whether a part of the notification was delivered, and the rest is due."""

@@ -1,8 +1,8 @@
-// Recent releases, runs and failures, newest first.
+// Recent releases, runs, failures, lost hosts, failovers and drains, newest first.
 
 import { h } from "../dom.js";
 import { secondsOf, sentence } from "../format.js";
-import { nodeName, taskName, tasksOf } from "../swarm.js";
+import { nodeName, swarm, taskName, tasksOf } from "../swarm.js";
 import { href, serviceHref } from "../urls.js";
 import { icon } from "./icons.js";
 import { dotted, empty, toneOf, when } from "./ui.js";
@@ -11,6 +11,13 @@ const SHOWN_MAX = 8;
 const OUTCOME_WORDS = new Map([
   ["pending", "deploying"],
   ["rolled-back", "(rollback) succeeded"],
+]);
+/** The words for each kind, and a state with its tone. */
+const NODE_EVENTS = new Map([
+  ["lost", ["was lost", "down"]],
+  ["failover", ["failed over", "rolled-back"]],
+  ["recovery", ["was recovered", "succeeded"]],
+  ["drain", ["was drained", "drained"]],
 ]);
 /** @typedef {{at: number, outcome: string, link: string, name: string, what: string, detail: string, by?: string, images?: string[]}} Entry */
 
@@ -67,16 +74,29 @@ function* entriesOf(service) {
   };
 }
 
-/** @param {Service[]} services @param {Deploy[]} releases of stacks */
-export function activity(services, releases) {
-  const entries = [...releases.map(releaseEntry), ...services.flatMap((service) => [...entriesOf(service)])].sort(
-    (a, b) => b.at - a.at,
-  );
+/** @param {NodeEvent} event @returns {Entry} */
+function nodeEntry({ Node, Name, Kind, At, Detail }) {
+  const [what = Kind, outcome = Kind] = NODE_EVENTS.get(Kind) ?? [];
+  const link = swarm.nodes.has(Node) ? href("nodes", Node) : href("nodes");
+  return { at: At, outcome, link, name: Name, what, detail: Detail };
+}
+
+/** @param {SwarmNode} node */
+const drainEntry = ({ ID, Name, DrainedAt }) => nodeEntry({ Node: ID, Name, Kind: "drain", At: DrainedAt, Detail: "" });
+
+/** @param {Service[]} services @param {SwarmStatus} status */
+export function activity(services, { Releases = [], NodeEvents = [] }) {
+  const entries = [
+    ...Releases.map(releaseEntry),
+    ...NodeEvents.map(nodeEntry),
+    ...[...swarm.nodes.values()].filter((node) => node.DrainedAt > 0).map(drainEntry),
+    ...services.flatMap((service) => [...entriesOf(service)]),
+  ].sort((a, b) => b.at - a.at);
   if (!entries.length) return empty("Nothing has happened yet", h("p", {}, "Deploys and failures appear here."));
   const rows = entries.slice(0, SHOWN_MAX).map(({ at, outcome, link, name, what, detail, by, images = [] }) =>
     h(
       "li",
-      { key: `${name} ${at}`, class: toneOf(outcome) },
+      { key: `${name} ${at} ${what}`, class: toneOf(outcome) },
       icon(toneOf(outcome)),
       h(
         "div",

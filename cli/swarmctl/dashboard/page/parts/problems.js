@@ -18,13 +18,25 @@ export const isCritical = ({ Severity }) => Severity === "critical";
 /** @param {Problem[]} problems */
 export const problemTone = (...problems) => (problems.some(isCritical) ? "bad" : "warn");
 
+/** The incidents that these problems belong to, and then the other problems. @param {Problem[]} problems */
+export function folded(problems) {
+  const wanted = new Set(problems.map((one) => one.Incident));
+  const incidents = (swarm.status?.Incidents ?? []).filter((one) => wanted.has(one.ID));
+  const ids = new Set(incidents.map((one) => one.ID));
+  return [...incidents, ...problems.filter((one) => !ids.has(one.Incident ?? ""))];
+}
+
+/** The manager puts commands between backticks. @param {string} reason */
+const withCode = (reason) =>
+  reason.split(/`(swarmctl [^`]*)`/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
 /** @param {Problem} problem */
 function target(problem) {
   const { Type, ID, Name } = problem;
   if (Type === "stack") return href("stacks", Name);
   const service = swarm.services.get(ID);
   if (service) return serviceHref(service);
-  if (Type === "node") return href("nodes", ID);
+  if (Type === "node") return swarm.nodes.has(ID) ? href("nodes", ID) : href("data");
   if (Type === "volume") return `${href("data")}?${new URLSearchParams({ q: Name })}`;
   return href(isAboutData(problem) ? "data" : "nodes");
 }
@@ -61,7 +73,7 @@ export function problemList(problems) {
         " ",
         muted(problem.State),
         problem.Severity && h("span.severity", {}, sentence(problem.Severity)),
-        problem.Reasons.map((reason) => h("p", {}, reason)),
+        problem.Reasons.map((reason) => h("p", {}, withCode(reason))),
       ),
       problem.Command && nextStep(problem.Command.replace(/^swarmctl /, "")),
     ),

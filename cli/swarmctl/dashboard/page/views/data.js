@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { secondsOf } from "../format.js";
-import { isAboutData, problemCard } from "../parts/problems.js";
+import { folded, isAboutData, problemCard } from "../parts/problems.js";
 import { empty, heading, loaded, matching, noMatch, notice, search, when } from "../parts/ui.js";
 import { backupStatus, volumeList, volumeTable, withStandbys } from "../parts/volumes.js";
 import { swarm } from "../swarm.js";
@@ -36,7 +36,7 @@ export function data() {
       found.length ? volumeTable(found) : noMatch(),
     ];
   });
-  const problems = swarm.status?.Problems.filter(isAboutData) ?? [];
+  const problems = folded(swarm.status?.Problems.filter(isAboutData) ?? []);
   return {
     title: "Data",
     content: [heading({ title: "Data", facts, actions: search("Filter volumes") }), problemCard(problems), list],

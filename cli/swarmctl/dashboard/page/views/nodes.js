@@ -6,7 +6,7 @@ import { bytes, count, sentence } from "../format.js";
 import { subscribe } from "../live.js";
 import { charts, usageHistory } from "../parts/charts.js";
 import { meters, nodeBadge, nodeUsage } from "../parts/nodes.js";
-import { isAboutData, problemCard, recoverButton } from "../parts/problems.js";
+import { folded, isAboutData, problemCard, recoverButton } from "../parts/problems.js";
 import { cell, taskTable } from "../parts/tasks.js";
 import {
   bar,
@@ -45,7 +45,7 @@ export function nodes() {
     title: "Nodes",
     content: [
       heading({ title: "Nodes", actions: search("Filter nodes") }),
-      problemCard(problems),
+      problemCard(folded(problems)),
       found.length ? list : noMatch(),
     ],
   };
@@ -86,6 +86,7 @@ export function node(place) {
   const one = swarm.nodes.get(place.name) ?? allNodes().find(({ Name }) => Name === place.name);
   if (!one) return notFound("node", place.name, "nodes");
   const [usage, volumes, tasks] = [usageHistory("nodes", one.ID), volumeList(one.ID), currentTasksOf(one.ID)];
+  const problems = swarm.status?.Problems.filter(({ ID, Incident }) => ID === one.ID || Incident === one.ID) ?? [];
   const content = [
     heading({
       title: one.Name,
@@ -100,7 +101,7 @@ export function node(place) {
       ],
       actions: [one.State === "down" && recoverButton(one.ID), nodeButtons(one)],
     }),
-    problemCard(problemsOf(one.ID).filter(({ Kind }) => Kind !== "draining")),
+    problemCard(folded(problems.filter(({ Kind }) => Kind !== "draining"))),
     drainProgress(one, volumes.data?.Volumes),
     h("div.card.capacity", {}, meters(nodeUsage()(one.ID))),
     charts(usage),

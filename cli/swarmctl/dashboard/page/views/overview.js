@@ -6,7 +6,7 @@ import { redraw, subscribe } from "../live.js";
 import { activity } from "../parts/activity.js";
 import { icon } from "../parts/icons.js";
 import { nodeColumn, nodeUsage, taskCells } from "../parts/nodes.js";
-import { isCritical, problemList, problemTone } from "../parts/problems.js";
+import { folded, isCritical, problemList, problemTone } from "../parts/problems.js";
 import { legend } from "../parts/tasks.js";
 import { dotted, notice, paged, section } from "../parts/ui.js";
 import { allNodes, currentTasksOf, swarm, tasksOf } from "../swarm.js";
@@ -37,13 +37,13 @@ const seenColumns = () =>
     return { state: { seen, watch }, stop: () => observer.disconnect() };
   });
 
-/** @param {SwarmStatus} status @returns {[string, string]} the tone and the headline */
-function overall({ ProblemCount, Problems }) {
+/** @param {Problem[]} problems @param {number} total @returns {[string, string]} the tone and the headline */
+function overall(problems, total) {
   if (swarm.error) return ["idle", "The state of the swarm is unknown"];
-  if (!ProblemCount) return ["good", "The swarm is healthy"];
-  const critical = Problems.filter(isCritical).length;
+  if (!total) return ["good", "The swarm is healthy"];
+  const critical = problems.filter(isCritical).length;
   const urgent = critical ? `, ${critical} critical` : "";
-  return [problemTone(...Problems), `The swarm has ${count(ProblemCount, "problem")}${urgent}`];
+  return [problemTone(...problems), `The swarm has ${count(total, "problem")}${urgent}`];
 }
 
 function unplaced() {
@@ -55,7 +55,9 @@ function unplaced() {
 /** @returns {View} */
 export function overview() {
   const status = /** @type {SwarmStatus} */ (swarm.status);
-  const [tone, headline] = overall(status);
+  const problems = folded(status.Problems);
+  const total = status.ProblemCount - status.Problems.length + problems.length;
+  const [tone, headline] = overall(problems, total);
   const [nodes, more] = paged(allNodes(), COLUMNS_PER_PAGE);
   const usage = nodeUsage();
   const { seen, watch } = seenColumns();
@@ -78,7 +80,7 @@ export function overview() {
         icon(tone),
         h("div", {}, h("h1", { "aria-live": "polite" }, headline), h("p.facts", {}, totals)),
       ),
-      problemList(status.Problems),
+      problemList(problems),
     ),
     status.OmittedTasks > 0 && notice("idle", "This swarm is large", omitted),
     h(
@@ -97,8 +99,8 @@ export function overview() {
         ],
         legend(swarm.tasks.values()),
       ),
-      section("Recent activity", activity([...swarm.services.values()], status.Releases ?? [])),
+      section("Recent activity", activity([...swarm.services.values()], status)),
     ),
   ];
-  return { title: status.ProblemCount && !swarm.error ? `(${status.ProblemCount}) Overview` : "Overview", content };
+  return { title: total && !swarm.error ? `(${total}) Overview` : "Overview", content };
 }

@@ -11,7 +11,8 @@ import { problemCard } from "../parts/problems.js";
 import { replicasText, scalingDecisions } from "../parts/scaling.js";
 import { ports, rollout, routeLinks, serviceBadge, serviceTable, stackLink } from "../parts/services.js";
 import { taskTable } from "../parts/tasks.js";
-import { command, empty, heading, matching, noMatch, notFound, search, section, tabs } from "../parts/ui.js";
+import { command, empty, heading, loaded, matching, noMatch, notFound, search, section, tabs } from "../parts/ui.js";
+import { volumeList, volumeTable, withStandbys } from "../parts/volumes.js";
 import { allServices, currentTasksOf, findService, problemsOf, tasksOf } from "../swarm.js";
 import { href } from "../urls.js";
 import { jobFacts, runs } from "./jobs.js";
@@ -57,6 +58,16 @@ export function services() {
   return { title: "Services", content };
 }
 
+/** Its copies, stale ones included, and their standbys. @param {Service} one */
+function volumes(one) {
+  if (!one.HasVolumes) return null;
+  const list = loaded(volumeList(), "the volumes", (listed) => {
+    const own = withStandbys(listed).filter((volume) => volume.Services.includes(one.Name));
+    return own.length ? volumeTable(own) : empty("No task has created a named volume yet");
+  });
+  return section("Volumes", list);
+}
+
 /** @param {Service} one */
 function status(one) {
   const usage = usageHistory("services", one.ID);
@@ -70,6 +81,7 @@ function status(one) {
     rollout(one),
     charts(usage),
     section("Tasks", tasks.length ? taskTable(tasks, { usage: usage.data }) : none),
+    volumes(one),
     scalingDecisions(one),
     ended.length > 0 && section("Recently ended", taskTable(ended)),
   ];

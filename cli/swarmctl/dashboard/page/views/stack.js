@@ -2,14 +2,14 @@
 
 import { serviceButtons } from "../actions.js";
 import { h } from "../dom.js";
-import { count } from "../format.js";
+import { count, duration } from "../format.js";
 import { charts, usageHistory } from "../parts/charts.js";
 import { stackHistory } from "../parts/history.js";
 import { serviceLogs } from "../parts/logs.js";
 import { problemCard } from "../parts/problems.js";
 import { rollout, serviceTable } from "../parts/services.js";
 import { badge, heading, notFound, section, tabs } from "../parts/ui.js";
-import { allServices, problemsOf } from "../swarm.js";
+import { allServices, problemsOf, swarm } from "../swarm.js";
 import { href } from "../urls.js";
 
 /** The manager's conditions of services, most urgent first. */
@@ -34,6 +34,13 @@ function tab({ name, tab }, services) {
   return [rollouts, section("Services", serviceTable(services, false)), charts(usageHistory("stacks", name))];
 }
 
+/** @param {string} name @param {Service[]} services */
+function protection(name, services) {
+  const found = swarm.status?.ProtectedStacks?.find((one) => one.Name === name);
+  if (found) return `protected: a failover may lose up to ${duration(found.MaxLossSeconds)} of writes`;
+  return services.some((one) => one.HasVolumes) && ["not protected by ", h("code", {}, "stack protect")];
+}
+
 /** @param {Place} place @returns {View} */
 export function stack(place) {
   const services = allServices().filter((one) => one.Stack && one.Stack === place.name);
@@ -44,7 +51,12 @@ export function stack(place) {
       title: place.name,
       parent: h("a", { href: href("services") }, "Services"),
       state: stackBadge(services),
-      facts: ["Stack", count(services.length, "service"), count(running, "running task")],
+      facts: [
+        "Stack",
+        count(services.length, "service"),
+        count(running, "running task"),
+        protection(place.name, services),
+      ],
     }),
     problemCard(problemsOf(place.name, ...services.map((one) => one.ID))),
     tabs(place, ["Status", "Logs", "History"]),

@@ -1,0 +1,59 @@
+"""The lost hosts, failovers and recoveries of the dashboard's activity list. Pure."""
+
+import heapq
+from collections.abc import Iterator
+from typing import Final
+
+from common.model.node import is_down, node_name
+from common.model.recovery import RecoveredGroup, Recovery
+from common.text.spans import exact_span
+from common.text.wording import and_more, named
+from manager.api.overview.records import Json
+from manager.store.filtered import FilteredState
+from manager.store.state import State
+from manager.volumes.claims import name_of_node
+
+EVENTS_MAX: Final = 8
+
+
+def node_events(state: State) -> list[Json]:
+    """The latest ones. No history is stored: a host that has returned is listed while its recovery's record lasts."""
+    # A view of the state does not hide the recoveries of other stacks.
+    recoveries = [] if isinstance(state, FilteredState) else list(state.recoveries.values())
+    lost = {
+        node.id: _event(node.id, node_name(node), "lost", _lost_at(state, node.id, node.updated_at))
+        for node in filter(is_down, state.nodes.values())
+    }
+    for one in (one for one in recoveries if one.node_id not in lost):
+        at = _lost_at(state, one.node_id, one.created_at)
+        lost[one.node_id] = _event(one.node_id, one.node_name, "lost", min(at, one.created_at))
+    switches = (event for one in recoveries for event in _switches(state, one))
+    return heapq.nlargest(EVENTS_MAX, [*lost.values(), *switches], lambda one: one["At"])
+
+
+def _lost_at(state: State, node_id: str, otherwise: float) -> float:
+    """Only copies record when their node went down. Those that an earlier loss has set aside have older times."""
+    return max((one.lost_at for one in state.volumes.on_node(node_id)), default=0.0) or otherwise
+
+
+def _switches(state: State, recovery: Recovery) -> Iterator[Json]:
+    for group in (one for one in recovery.groups if one.switched_at):
+        kind = "failover" if group.failover else "recovery"
+        event = _event(recovery.node_id, recovery.node_name, kind, group.switched_at)
+        yield event | {"Detail": _detail(state, group)}
+
+
+def _detail(state: State, group: RecoveredGroup) -> str:
+    services = and_more(sorted({user.service for one in group.volumes for user in one.users}))
+    volumes = named("volume", [one.name for one in group.volumes])
+    text = (
+        f"{volumes} of {services} went to {name_of_node(state, group.target_id) or 'other nodes'}"
+    )
+    if group.failover is None:
+        return text
+    seconds = group.failover.fenced_at - group.failover.data_at
+    return f"{text}, losing {f'at most {exact_span(seconds)} of' if seconds else 'no'} writes"
+
+
+def _event(node_id: str, name: str, kind: str, at: float) -> Json:
+    return {"Node": node_id, "Name": name, "Kind": kind, "At": at, "Detail": ""}

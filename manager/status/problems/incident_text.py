@@ -1,0 +1,184 @@
+"""Describes the loss of a node: what stays down, what has failed over, what was given up, and what to do."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from common.model.engine_json import rfc3339_seconds
+from common.model.volume import Failover, VolumeCopy
+from common.text.spans import exact_span
+from common.text.wording import and_more, named
+from manager.status.problems.problem import (
+    Incident,
+    ObjectType,
+    Problem,
+    Severity,
+    natural,
+    swarmctl,
+)
+from manager.store.filtered import FilteredState
+from manager.store.state import State
+from manager.volumes.claims import has_data, is_decided_against, is_missing, is_node_ready
+from manager.volumes.old_copies import old_copies
+from manager.volumes.problems import services_of
+
+REASONS_MAX: Final = 20
+"""Without the advice."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Facts:
+    """What is known about one lost node."""
+
+    node_id: str
+    name: str
+    reference: str
+    """Its name, or its id if the name is not safe in a command."""
+    problems: Sequence[Problem]
+    left_behind: Sequence[VolumeCopy]
+    restarts: Mapping[str, set[str]]
+
+
+def incident_of(state: State, facts: Facts) -> Incident:
+    """The most urgent reasons come first."""
+    problems, old = facts.problems, old_copies(state, facts.node_id)
+    of_type = {kind: [one for one in problems if one.type is kind] for kind in ObjectType}
+    is_critical = any(one.severity is Severity.CRITICAL for one in problems)
+    switched = {name for copy in old for name in services_of(state, copy)}
+    waiting = [one for one in of_type[ObjectType.VOLUME] if one.kind == "failover-waiting"]
+    others = [
+        one
+        for one in of_type[ObjectType.VOLUME]
+        if one.kind not in ("failover-waiting", "volume-failover", "volume-last-copy")
+    ]
+    reasons = [
+        *_waiting_failovers(state, waiting),
+        *_services(of_type[ObjectType.SERVICE]),
+        *_switches(state, facts.name, old),
+        *_volumes(others),
+        *_restarts({key: hosts for key, hosts in facts.restarts.items() if key not in switched}),
+        *_kept(facts, old),
+        *_node(of_type[ObjectType.NODE], of_type[ObjectType.SWARM]),
+    ]
+    if (more := len(reasons) - REASONS_MAX) > 0:
+        reasons[REASONS_MAX:] = [f"and {more} more: `swarmctl status --format json` lists them"]
+    return Incident(
+        node_id=facts.node_id,
+        name=facts.name,
+        is_down=any(one.kind == "down" for one in problems),
+        state=_state_text(state, facts, old),
+        severity=Severity.CRITICAL if is_critical else Severity.WARNING,
+        command=_command(state, facts),
+        reasons=tuple(reasons),
+        advice=tuple(_advice(state, facts, old)),
+        problems=tuple(problems),
+    )
+
+
+def _state_text(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> str:
+    node = state.nodes.get(facts.node_id)
+    text = "removed" if node is None else node.status.state.value
+    if not old:
+        return text
+    outcome = "failed over" if any(one.stale and one.stale.failover for one in old) else "recovered"
+    is_partial = any(one.kind in ("volume-lost", "failover-waiting") for one in facts.problems)
+    return f"{text}, {'partly ' * is_partial}{outcome}"
+
+
+def _command(state: State, facts: Facts) -> str:
+    kinds, is_confined = {one.kind for one in facts.problems}, isinstance(state, FilteredState)
+    if not is_confined and any(" node recover " in one.command for one in facts.problems):
+        return swarmctl("node recover", facts.reference)
+    if not is_confined and facts.left_behind and kinds & {"volume-failover", "volume-last-copy"}:
+        return swarmctl("node forget --dry-run", facts.reference)
+    if "down" in kinds:
+        return swarmctl("node ps", facts.reference)
+    return facts.problems[0].command
+
+
+def _waiting_failovers(state: State, problems: Sequence[Problem]) -> Iterator[str]:
+    for problem in problems:
+        copy = state.copies.get(problem.id)
+        subject = and_more(services_of(state, copy) if copy else ()) or f"volume {problem.name}"
+        yield f"{subject} not failed over: {'; '.join(problem.reasons)}"
+
+
+def _services(problems: Sequence[Problem]) -> Iterator[str]:
+    for problem in sorted(problems, key=lambda one: one.severity is not Severity.CRITICAL):
+        condition = "is down" if problem.severity is Severity.CRITICAL else "is degraded"
+        yield f"{problem.name} {condition} ({problem.state}): {'; '.join(problem.reasons)}"
+
+
+def _switches(state: State, host: str, old: Sequence[VolumeCopy]) -> Iterator[str]:
+    """One for the volumes that went to one node from one moment."""
+    groups = defaultdict[tuple[str, Failover | None], list[VolumeCopy]](list)
+    for copy in sorted(old, key=lambda one: one.name):
+        if copy.stale is not None:
+            groups[copy.stale.successor, copy.stale.failover].append(copy)
+    for (target, failover), copies in groups.items():
+        volumes = named("volume", [one.name for one in copies])
+        services = and_more(sorted({name for one in copies for name in services_of(state, one)}))
+        subject = f"{services} with {volumes}" if services else volumes
+        if failover is None:
+            yield f"{subject} recovered on {target}, without the latest writes"
+        elif seconds := failover.fenced_at - failover.data_at:
+            yield (
+                f"{subject} failed over to {target}; it gave up at most {exact_span(seconds)} of "
+                f"writes: those on {host} after {rfc3339_seconds(failover.data_at)}"
+            )
+        else:
+            yield f"{subject} failed over to {target}; it lost no writes"
+
+
+def _volumes(problems: Sequence[Problem]) -> Iterator[str]:
+    """Volumes whose reasons differ only in their own name share a line."""
+    groups = defaultdict[tuple[str, str], list[Problem]](list)
+    for problem in problems:
+        reason = "; ".join(problem.reasons).replace(f"--empty {problem.name}", "--empty VOLUME")
+        groups[problem.state, reason].append(problem)
+    for (shown, reason), alike in groups.items():
+        text = reason if alike[1:] else "; ".join(alike[0].reasons)
+        yield f"{named('volume', [one.name for one in alike])} ({shown}): {text}"
+
+
+def _restarts(restarts: Mapping[str, set[str]]) -> Iterator[str]:
+    groups = defaultdict[str, list[str]](list)
+    for service, hosts in sorted(restarts.items()):
+        groups[and_more(sorted(hosts, key=natural))].append(service)
+    for targets, services in groups.items():
+        yield f"{and_more(services)} restarted on {targets}"
+
+
+def _kept(facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[str]:
+    named_already = {one.id for one in old}
+    names = {one.name for one in facts.left_behind if one.id not in named_already}
+    if names:
+        yield f"earlier data is also kept as {named('volume', sorted(names))}"
+
+
+def _node(of_node: Sequence[Problem], of_swarm: Sequence[Problem]) -> Iterator[str]:
+    yield from (text for one in of_node for text in one.reasons)
+    for quorum in of_swarm:
+        yield f"{quorum.state} are reachable: {'; '.join(quorum.reasons)}"
+    yield from (one.state for one in of_node if one.kind == "unreachable" and not of_swarm)
+
+
+def _advice(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[str]:
+    """How to save the writes that were given up, and how to end the incident."""
+    names = sorted(one.name for one in old if _may_have_lost_writes(one))
+    if names and facts.node_id in state.nodes:
+        volume = "VOLUME" if names[1:] else names[0]
+        export = swarmctl("volume export --node", facts.reference, volume)
+        when = "" if is_node_ready(state, facts.node_id) else f"if {facts.name} returns, "
+        yield f"{when}`{export} >FILE` saves an old copy with those writes"
+    if not all(map(is_decided_against, facts.left_behind)):
+        who = "an administrator can run" if isinstance(state, FilteredState) else "run"
+        forget = swarmctl("node forget", facts.reference)
+        yield f"once you no longer need the old copies, {who} `{forget}`"
+
+
+def _may_have_lost_writes(copy: VolumeCopy) -> bool:
+    failover = copy.stale.failover if copy.stale else None
+    is_readable = has_data(copy) and not is_missing(copy)
+    return is_readable and (failover is None or failover.fenced_at > failover.data_at)
