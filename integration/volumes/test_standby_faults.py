@@ -33,8 +33,8 @@ def test_a_failover_after_an_interrupted_sync_loses_only_what_it_reports() -> No
                 moment = swarm.wait_for("a standby", partial(with_standby, moments, database))
                 print(moment, inject(Scene.at(moment, swarm, rng), database, title, loss))
             swarm.wait_for(
-                "the webhook", lambda: "pgdata volume-failover" in receiver.changes("appeared")
+                "the webhook",
+                lambda: any(LOSS_REPORT.search(call["text"]) for call in receiver.calls),
             )
 
-        assert any(LOSS_REPORT.search(call["text"]) for call in receiver.calls)
         assert all(swarm.losses.values())
