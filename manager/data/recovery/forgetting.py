@@ -34,8 +34,8 @@ from manager.volumes.set_aside import original_name
 from manager.volumes.standbys import source_copies
 from manager.volumes.warnings import WARNINGS_MAX
 
-COPIES_MAX: Final = 256
-"""In one plan. They are marked in one entry."""
+COPIES_MAX: Final = 100
+"""In one plan. One entry marks them, and ends at most as many standbys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +115,8 @@ def plan(state: State, node_id: str) -> Plan:
         if why := _why_still_needed(state, copy, ended):
             warnings.append(f"volume {copy.name} on {host_of(state, copy)} is not given up: {why}")
             continue
-        together = [copy, *(one.copy for data in ended for one in data.copies if one.copy.stale)]
+        others = (one.copy for data in ended for one in data.copies if one.copy.id != copy.id)
+        together = [copy, *(one for one in others if one.stale)]
         if copies and len(copies) + len(together) > COPIES_MAX:
             warnings.insert(0, "there are more copies than one run gives up: run the command again")
             break
@@ -159,7 +160,7 @@ def next_entry(state: State, confirmed: Plan, now: float) -> Sequence[Change]:
         return marks[:1]
     return [
         *(Update(object=_marked(one, now)) for one in current.copies),
-        *map(detach, _standbys(current.histories)),
+        *map(detach, _standbys(current.histories)[:COPIES_MAX]),
     ]
 
 

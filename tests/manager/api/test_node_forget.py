@@ -65,3 +65,14 @@ async def test_it_waits_until_every_manager_can_read_the_mark(swarm):
     await enable(swarm, (one for one in SUPPORTED if one != "protection"))
     status, message = await swarm.call("POST", FORGET, json={"DryRun": True})
     assert (status >= 400, "node forget" in message) == (True, True)
+
+
+async def test_more_copies_than_one_entry_holds_take_several_runs(swarm):
+    for number in range(210):
+        await swarm.add(replace(copy("n1", stale=OLD), id=f"v{number}@n1", name=f"v{number}"))
+    counts = []
+    for _ in range(4):
+        _, shown = await swarm.call("POST", FORGET, json={"DryRun": True})
+        assert (await swarm.call("POST", FORGET, json={"Confirm": shown["Confirm"]}))[0] == 200
+        counts.append((len(shown["Copies"]), "run the command again" in str(shown["Warnings"])))
+    assert counts == [(100, True), (100, True), (11, False), (0, False)]
