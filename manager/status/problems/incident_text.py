@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from common.features import PROTECTION, is_enabled
 from common.model.engine_json import rfc3339_seconds
 from common.model.volume import Failover, VolumeCopy
 from common.text.spans import exact_span
@@ -54,8 +55,9 @@ def incident_of(state: State, facts: Facts) -> Incident:
     ]
     reasons = [
         *_waiting_failovers(state, waiting),
-        *_services(of_type[ObjectType.SERVICE]),
+        *_services(of_type[ObjectType.SERVICE], Severity.CRITICAL, "is down"),
         *_switches(state, facts.name, old),
+        *_services(of_type[ObjectType.SERVICE], Severity.WARNING, "is degraded"),
         *_volumes(others),
         *_restarts({key: hosts for key, hosts in facts.restarts.items() if key not in switched}),
         *_kept(facts, old),
@@ -90,7 +92,8 @@ def _command(state: State, facts: Facts) -> str:
     kinds, is_confined = {one.kind for one in facts.problems}, isinstance(state, FilteredState)
     if not is_confined and any(" node recover " in one.command for one in facts.problems):
         return swarmctl("node recover", facts.reference)
-    if not is_confined and facts.left_behind and kinds & {"volume-failover", "volume-last-copy"}:
+    can_forget = not is_confined and is_enabled(state.cluster(), PROTECTION)
+    if can_forget and kinds & {"volume-failover", "volume-last-copy"}:
         return swarmctl("node forget --dry-run", facts.reference)
     if "down" in kinds:
         return swarmctl("node ps", facts.reference)
@@ -104,9 +107,8 @@ def _waiting_failovers(state: State, problems: Sequence[Problem]) -> Iterator[st
         yield f"{subject} not failed over: {'; '.join(problem.reasons)}"
 
 
-def _services(problems: Sequence[Problem]) -> Iterator[str]:
-    for problem in sorted(problems, key=lambda one: one.severity is not Severity.CRITICAL):
-        condition = "is down" if problem.severity is Severity.CRITICAL else "is degraded"
+def _services(problems: Sequence[Problem], severity: Severity, condition: str) -> Iterator[str]:
+    for problem in (one for one in problems if one.severity is severity):
         yield f"{problem.name} {condition} ({problem.state}): {'; '.join(problem.reasons)}"
 
 
@@ -175,6 +177,8 @@ def _advice(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[s
     if not all(map(is_decided_against, facts.left_behind)):
         who = "an administrator can run" if isinstance(state, FilteredState) else "run"
         forget = swarmctl("node forget", facts.reference)
+        if not is_enabled(state.cluster(), PROTECTION):
+            forget = swarmctl("volume forget", "VOLUME", "HISTORY")
         yield f"once you no longer need the old copies, {who} `{forget}`"
 
 

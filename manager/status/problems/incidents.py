@@ -3,18 +3,18 @@
 The problems themselves stay as they are, for programs. Nothing is stored: an incident lasts while it has a problem.
 """
 
-import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from common.model.node import Reachability, is_down_or_disconnected, node_name
+from common.model.node import Reachability, is_down_or_disconnected
 from common.model.volume import VolumeCopy
 from manager.status.problems.incident_text import Facts, incident_of
+from manager.status.problems.node_names import NodeNames
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import Incident, ObjectType, Problem
 from manager.store.state import State
-from manager.volumes.claims import has_disappeared, host_of, is_node_lost
+from manager.volumes.claims import has_disappeared, is_node_lost
 from manager.volumes.histories import history_id
 from manager.volumes.old_copies import left_behind, old_copies, stale_by_name
 from manager.volumes.standbys import standbys_of
@@ -22,7 +22,6 @@ from manager.volumes.standbys import standbys_of
 _OF_LOST_COPY: Final = ("volume-lost", "volume-abandoned", "volume-rejoined", "failover-waiting")
 _OF_PROTECTION: Final = ("standby-missing", "standby-late", "failover-impossible")
 _OF_WAITING_SERVICE: Final = ("pending", "starting", "run-stalled", "runs-skipped")
-_PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 Restarts = Mapping[str, Mapping[str, set[str]]]
 """By lost node and service, the names of the nodes on which its tasks run instead."""
@@ -62,6 +61,8 @@ class IncidentCheck:
             if (node_id := self._cause(problem)) in self._left:
                 folded[node_id].append(problem)
             yield
+        if not folded:
+            return
         names = NodeNames(state)
         for node_id, problems in folded.items():
             facts = Facts(
@@ -141,23 +142,3 @@ class IncidentCheck:
             if is_predecessor and (is_recovering or is_node_lost(state, old.node_id)):
                 return old.node_id
         return self._lost_manager() if kind == "failover-impossible" else ""
-
-
-class NodeNames:
-    """What to call the nodes, including removed ones that still have copies."""
-
-    def __init__(self, state: State) -> None:
-        self._names = {one.node_id: host_of(state, one) for one in state.copies.values()}
-        self._names.update((one.id, node_name(one)) for one in state.nodes.values())
-        hostnames = ((one.id, one.description.hostname) for one in state.nodes.values())
-        self._counts = Counter(name for _, name in {*self._names.items(), *hostnames})
-
-    def name(self, node_id: str) -> str:
-        """For a sentence."""
-        return self._names.get(node_id, node_id)
-
-    def reference(self, node_id: str) -> str:
-        """For a command. A node chooses its hostname, so this is the id unless the name is plain and unique."""
-        name = self.name(node_id)
-        is_clear = self._counts[name] == 1 and name not in self._names
-        return name if is_clear and _PLAIN_NAME.fullmatch(name) else node_id

@@ -1,9 +1,10 @@
 """Problems of volumes, and the last copies of histories that have ended."""
 
 from collections.abc import Collection, Iterator
-from functools import partial
+from functools import cache, partial
 from typing import Final
 
+from common.features import PROTECTION, is_enabled
 from common.model.engine_json import rfc3339_seconds
 from common.model.history import Origin
 from common.model.standby import Standby
@@ -11,6 +12,7 @@ from common.model.volume import StaleReason, VolumeCopy, copy_id
 from common.text.spans import exact_span
 from common.text.wording import named
 from manager.data.restores.problems import restore_problems
+from manager.status.problems.node_names import NodeNames
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.filtered import FilteredState
 from manager.store.state import State
@@ -97,6 +99,7 @@ def _is_unwanted(state: State, standby: Standby) -> bool:
 
 def failover_problems(state: State, services: set[str] | None) -> Iterator[Problem]:
     """What each failover has given up, until the user has decided about the old copy."""
+    names = cache(lambda: NodeNames(state))
     for copy in state.copies.values():
         stale = copy.stale
         if stale is None or stale.failover is None or stale.reason is not StaleReason.RECOVERED:
@@ -107,7 +110,10 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
         loss = exact_span(stale.failover.fenced_at - data_at)
         since = rfc3339_seconds(data_at)
         forget = swarmctl("volume forget", copy.name, history_id(copy))
-        export = swarmctl("volume export --node", copy.node_id, copy.name)
+        node = names().reference(copy.node_id)
+        if is_enabled(state.cluster(), PROTECTION):
+            forget = swarmctl("node forget", node)
+        export = swarmctl("volume export --node", node, copy.name)
         reasons: tuple[str, ...] = (
             f"it gave up at most {loss} of writes: those on {host} after {since}",
             f"the old copy on {host} has them: while that node is up, `{export} >FILE` saves it",

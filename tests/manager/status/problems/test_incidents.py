@@ -9,8 +9,8 @@ from common.model.node import ManagerStatus, NodeState, Reachability
 from common.model.service import Global
 from common.model.webhook import Alert, Format, Notification, Webhook
 from manager.api.overview.node_events import node_events
-from manager.status.problems.incidents import NodeNames
-from manager.status.problems.survey import Survey
+from manager.status.problems.node_names import NodeNames
+from manager.status.problems.survey import LISTED_PER_TYPE_MAX, Survey
 from manager.status.webhook.alerts import Debouncer, folded_alerts, with_pending
 from manager.status.webhook.formats import message_of
 from manager.store.changes import Create
@@ -72,7 +72,7 @@ async def test_a_lost_host_is_one_incident_and_one_alert_until_its_copies_are_gi
         incident, others = shown(one)
         assert (incident.state, incident.severity, others) == ("down, failed over", "warning", [])
         assert {"standby-missing", "volume-failover"} < {each.kind for each in incident.problems}
-        assert incident.reasons[1].startswith(
+        assert incident.reasons[0].startswith(
             "db with volumes data and wal failed over to w2; it gave up at most 1m8s of writes"
         )
         assert incident.advice == (
@@ -169,3 +169,13 @@ async def test_a_name_that_is_ambiguous_or_odd_is_in_no_command(name):
         await one.world.store.propose([Create(object=each) for each in new])
         assert NodeNames(one.state).reference("odd") == "odd"
         assert NodeNames(one.state).reference(one.ids["w1"]) == "w1"
+
+
+async def test_many_lost_nodes_are_bounded():
+    async with site() as one:
+        down = [node(f"n{number}", state=NodeState.DOWN) for number in range(600)]
+        await one.world.abdicate()
+        for start in range(0, len(down), 200):
+            await one.world.store.propose([Create(object=each) for each in down[start:][:200]])
+        survey = survey_of(one)
+        assert (len(survey.incidents), survey.counts.total()) == (LISTED_PER_TYPE_MAX, 600)
