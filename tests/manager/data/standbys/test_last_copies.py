@@ -226,7 +226,7 @@ async def test_a_failover_names_only_the_copy_with_the_lost_writes():
         await one.advance(70)
         assert one.rows() == {"1@w3": OLD}
         assert "the old copy on w2 has them" in one.reasons()["volume-failover"]
-        assert f"export --node {one.ids['w2']} wal >FILE`" in one.reasons()["volume-failover"]
+        assert "export --node w2 wal >FILE`" in one.reasons()["volume-failover"]
         assert "volume-last-copy" not in one.reasons()
 
 
