@@ -118,6 +118,7 @@ class Operator:
         self._release: File | None = None
         """The file of the last deploy, unless a rollback has followed."""
         self._lost = ""
+        self._outages = 0
         self._expects_failover = False
         self._has_removed = False
         """A rollback may then return to a stack without the database."""
@@ -228,6 +229,9 @@ class Operator:
             self._operate(rng.choice((0, 0, 1)), pauses=(1, 20))
         else:
             site.wait(FAILOVER_SECONDS)
+        self._outages += 1
+        if self._outages % 3 == 0:  # not always: later incidents must meet old copies too
+            self._forget_everything()
         oracle.check_survivors(site.disks())
         if self._expects_failover and not self._until(lambda: oracle.writer != node):
             self._run("status")
@@ -239,6 +243,11 @@ class Operator:
             oracle.note(f"  {node} is back")
         oracle.host_returned()
         self._lost = ""
+
+    def _forget_everything(self) -> None:
+        """It may delete only writes that are lost already, so the oracle makes no allowance for it."""
+        for node in self._site.workers:
+            self._run("node", "forget", "--yes", node)
 
     def loss_for_good(self) -> None:
         """The manual says to recover the node before removing it."""
