@@ -90,7 +90,8 @@ def _state_text(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> str:
 
 def _command(state: State, facts: Facts) -> str:
     kinds, is_confined = {one.kind for one in facts.problems}, isinstance(state, FilteredState)
-    if not is_confined and any(" node recover " in one.command for one in facts.problems):
+    is_recoverable = any(" node recover " in one.command for one in facts.problems)
+    if not is_confined and (is_recoverable or "failover-waiting" in kinds):
         return swarmctl("node recover", facts.reference)
     can_forget = not is_confined and is_enabled(state.cluster(), PROTECTION)
     if can_forget and kinds & {"volume-failover", "volume-last-copy"}:
