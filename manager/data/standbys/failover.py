@@ -28,6 +28,7 @@ from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
 from manager.data.standbys import stops
+from manager.data.standbys.covers import Cover, covers
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -147,18 +148,23 @@ def _without_lease(tasks: Iterable[Task]) -> str:
     return name and f"a task of service {name} has no --{flag}, so it is not certain to stop"
 
 
-def failover_plan(
-    state: State, group: VolumeGroup, now: float, *, waits: bool = True
-) -> Plan | str:
-    """The plan for a group on a lost node, or why there is no failover now.
-
-    Without ``waits`` the answer is as if the leases and pauses had just expired: such a plan must not be started.
-    """
+def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
+    """The plan for a group on a lost node, or why there is no failover now."""
     # Not for a removed node: its tasks are orphaned at once, without waiting for their leases.
     if not is_down(state.nodes.get(group.node_id)):
         return "its node was removed"
-    if (standby := _standby_of(state, group)) is None:
-        return "it has no complete standby"
+    reason = ""
+    for cover in covers(state, group):
+        planned = _plan_from(state, cover, now, waits=True) if wants_failover(cover.group) else ""
+        if isinstance(planned, Plan):
+            return planned
+        reason = reason or planned
+    return reason or "it has no complete standby"
+
+
+def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan | str:
+    """Without ``waits`` it is as if the leases and pauses had just expired: such a plan must not be started."""
+    group, standby = cover.group, cover.standby
     standby = stops.without_accidents(state, group, stops.noted(state, standby, now))
     why = _why_writers_prevent_it(state, group) or _awaited_node(state, standby)
     why = why or _without_lease(running_writers(state, group.node_id, group.names))
@@ -171,29 +177,16 @@ def failover_plan(
     if why:
         return why
     try:
-        planned = plan(state, Wanted(node_id=group.node_id, standby=standby), {})
+        wanted = Wanted(node_id=group.node_id, standby=cover.source, empty=cover.empty)
+        planned = plan(state, wanted, {})
     except ConflictError as error:
         return error.message
     opened = [one for one in planned.groups if one.is_open and one.standby_id]
-    names = {volume.name for one in opened for volume in one.volumes}
-    if not names or not _needed_names(group) <= names <= set(group.names):
+    if {volume.name for one in opened for volume in one.volumes} != set(group.names):
         return "its standby is of other volumes than its services use now"
     failover = Failover(data_at=standby.data_at, fenced_at=_written_until(standby))
     groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
     return replace(planned, groups=tuple(groups))
-
-
-def _needed_names(group: VolumeGroup) -> set[str]:
-    """Not a volume that a deploy has added while the host was already dead, nor one that no slot will use again."""
-    used = {user.volume.name for user in group.users if not user.is_scaled_away}
-    return {copy.name for copy in group.copies if copy.is_created and copy.name in used}
-
-
-def _standby_of(state: State, group: VolumeGroup) -> Standby | None:
-    names = _needed_names(group)
-    first = next((copy for copy in group.copies if copy.name in names), None)
-    standby = first and complete_standby(state, first)
-    return standby if standby and names <= set(standby.names) else None
 
 
 def _unsynced_stop(standby: Standby) -> str:
@@ -278,10 +271,11 @@ def _outlook_marks(
     """Tells the scheduler and the orchestrator what to expect. ``groups`` are those that wait for a failover."""
     if not is_enabled(state.cluster(), PROTECTION):
         return
-    waiting = {one.id: group for group in groups if (one := _standby_of(state, group))}
+    found = (cover for group in groups for cover in covers(state, group))
+    waiting = {one.standby.id: one for one in found if wants_failover(one.group)}
     for standby in state.standbys_by_source.of(node_id):
         if standby.id in waiting:
-            outlook = _outlook(state, waiting[standby.id], standby, now)
+            outlook = _outlook(state, waiting[standby.id], now)
         elif is_down(state.nodes.get(node_id)):
             outlook = FailoverOutlook.REFUSED
         else:
@@ -290,13 +284,14 @@ def _outlook_marks(
             yield Update(object=replace(standby, outlook=outlook))
 
 
-def _outlook(state: State, group: VolumeGroup, standby: Standby, now: float) -> FailoverOutlook:
+def _outlook(state: State, cover: Cover, now: float) -> FailoverOutlook:
+    group, standby = cover.group, cover.standby
     if is_used_by_recovery(state, standby):
         return standby.outlook
     if _last_error(state, group) and 0 < standby.fenced_at < now - RETRYING_SECONDS:
         return FailoverOutlook.REFUSED
     down_seconds = now - _down_at(group, now)
-    if not isinstance(failover_plan(state, group, now, waits=False), Plan):
+    if not isinstance(_plan_from(state, cover, now, waits=False), Plan):
         is_lasting = not 0 <= down_seconds < PASSING_SECONDS
         return FailoverOutlook.REFUSED if is_lasting else FailoverOutlook.POSSIBLE
     leases = map(silence_seconds_until_stopped, running_writers(state, group.node_id, group.names))
