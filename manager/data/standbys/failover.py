@@ -28,7 +28,7 @@ from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
 from manager.data.standbys import stops
-from manager.data.standbys.covers import Cover, covers
+from manager.data.standbys.covers import Cover, covers, needed_names
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -182,7 +182,8 @@ def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan |
     except ConflictError as error:
         return error.message
     opened = [one for one in planned.groups if one.is_open and one.standby_id]
-    if {volume.name for one in opened for volume in one.volumes} != set(group.names):
+    names = {volume.name for one in opened for volume in one.volumes}
+    if not names or not needed_names(group) <= names <= set(group.names):
         return "its standby is of other volumes than its services use now"
     failover = Failover(data_at=standby.data_at, fenced_at=_written_until(standby))
     groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
@@ -227,6 +228,11 @@ def _down_at(group: VolumeGroup, now: float) -> float:
     return max((copy.lost_at for copy in group.copies if copy.lost_at), default=now)
 
 
+def _silent_seconds(state: State, group: VolumeGroup, now: float) -> float:
+    """Only for waits that no fence depends on: it compares the clocks of leaders."""
+    return now - _down_at(group, now) + state.nodes[group.node_id].status.silent_seconds
+
+
 def _idle_waits(state: State, group: VolumeGroup, standby: Standby) -> dict[str, float]:
     """If nothing ran, services wait as long as their leases would last: if the node only reboots, nothing is lost."""
     tasks = tasks_mounting(state, group.node_id, group.names)
@@ -236,7 +242,9 @@ def _idle_waits(state: State, group: VolumeGroup, standby: Standby) -> dict[str,
     ):
         return {}
     return {
-        service.spec.name: fence_seconds(lease, service.spec.task_template.container_spec)
+        service.spec.name: fence_seconds(
+            lease, service.spec.task_template.container_spec, protected=bool(service.protection)
+        )
         for service in _writing_services(essential(group))
         if (lease := lease_of(service))
     }
@@ -244,7 +252,7 @@ def _idle_waits(state: State, group: VolumeGroup, standby: Standby) -> dict[str,
 
 def _idle_writer(state: State, group: VolumeGroup, standby: Standby, now: float) -> str:
     for name, seconds in _idle_waits(state, group, standby).items():
-        if now < _down_at(group, now) + seconds:
+        if _silent_seconds(state, group, now) < seconds:
             return f"service {name} waits {exact_span(seconds)} for its node to return"
     return ""
 
@@ -290,13 +298,12 @@ def _outlook(state: State, cover: Cover, now: float) -> FailoverOutlook:
         return standby.outlook
     if _last_error(state, group) and 0 < standby.fenced_at < now - RETRYING_SECONDS:
         return FailoverOutlook.REFUSED
-    down_seconds = now - _down_at(group, now)
     if not isinstance(_plan_from(state, cover, now, waits=False), Plan):
-        is_lasting = not 0 <= down_seconds < PASSING_SECONDS
+        is_lasting = not 0 <= now - _down_at(group, now) < PASSING_SECONDS
         return FailoverOutlook.REFUSED if is_lasting else FailoverOutlook.POSSIBLE
     leases = map(silence_seconds_until_stopped, running_writers(state, group.node_id, group.names))
     wait = max((0.0, *filter(None, leases), *_idle_waits(state, group, standby).values()))
-    is_near = wait - down_seconds <= IMMINENT_SECONDS
+    is_near = wait - _silent_seconds(state, group, now) <= IMMINENT_SECONDS
     return FailoverOutlook.IMMINENT if is_near else FailoverOutlook.POSSIBLE
 
 

@@ -14,7 +14,7 @@ from common.model.service import Replicated, Service
 from common.model.standby import Standby, Stop, StopStage
 from common.model.task import Task, TaskState, keeps_running, may_run
 from common.services.jobs import slot_count
-from common.services.scaling import autoscale_of, is_asleep, wanted_replicas
+from common.services.scaling import autoscale_of, is_asleep, wanted_replicas, wants_no_tasks
 from common.services.service_volumes import volumes_of_task
 from manager.store.state import State
 from manager.volumes.claims import DRAINED, LiveUser, live_users, why_unusable
@@ -64,20 +64,25 @@ def without_accidents(state: State, group: VolumeGroup, standby: Standby) -> Sta
     if is_shutting_down(node) or why_unusable(node) == DRAINED:
         return standby
     services = {one.service.id: one.service for one in group.users if one.volume.writes}
-    servers = list(filter(_is_server, services.values()))
-    known = [one for one in servers if one.id in interrupted.values()]
-    if any(one.protection and one.spec.name not in standby.stops for one in known):
+    cut_off = (one for one in services.values() if one.id in interrupted.values())
+    if any(
+        one.protection and _is_server(one) and one.spec.name not in standby.stops for one in cut_off
+    ):
         return replace(standby, stops={})
     removed = {name for name, key in interrupted.items() if key not in state.services}
-    if len(servers) - len(known) < len(removed):
+    if sum(_is_successor(one, standby) for one in services.values()) < len(removed):
         return standby
     left = {name: stop for name, stop in standby.stops.items() if name not in removed}
     return replace(standby, stops=left)
 
 
 def _is_server(service: Service) -> bool:
-    """Whether the service is to run all the time, and so can take the place of a removed one."""
-    return service.job_status is None and bool(wanted_replicas(service))
+    return service.job_status is None and not wants_no_tasks(service)
+
+
+def _is_successor(writer: Service, standby: Standby) -> bool:
+    """Whether it may take the place of a service whose removal no sync has followed, as after a rename."""
+    return _is_server(writer) and writer.created_at > standby.data_at
 
 
 def is_writer(task: Task, standby: Standby) -> bool:
@@ -167,10 +172,10 @@ def _has_successor(state: State, standby: Standby, stop: Stop, tasks: Sequence[T
     """Whether a new service has started on the source after the stop. As after an update, the stop is then over."""
     if stop.stage not in (StopStage.STOPPED, StopStage.REQUESTED) or not standby.is_complete:
         return False
-    running = (one for one in tasks if keeps_running(one) and one.job_iteration is None)
+    running = (one for one in tasks if keeps_running(one))
     later = (one for one in running if one.status.applied_at >= stop.at - NOTING_SECONDS)
     services = filter(None, (state.services.get(one.service_id) for one in later))
-    return any(one.created_at > standby.data_at for one in services)
+    return any(_is_successor(one, standby) for one in services)
 
 
 def _follows_load(service: Service) -> bool:

@@ -1,21 +1,23 @@
 """With a clean status a failover happens as soon as the old writers have stopped. All loops run in virtual time."""
 
+from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
 
 from common.model.endpoint import EndpointSpec, PortConfig, PublishMode
 from common.model.node import NodeState
-from common.model.protection import ServiceProtection
 from common.model.resources import ResourceRequirements, Resources
 from common.model.service import Global, Outcome, Replicated, ReplicatedJob
 from common.model.task import may_run
 from common.services.disconnect import silence_seconds_until_stopped
 from manager.data.moves import requests
 from manager.data.recovery.plan import recovery_of
-from manager.store.changes import Delete, Update
+from manager.services.one_off.job import Command, one_off_job
+from manager.store.changes import Create, Delete, Update
 from tests.manager.data.recovery.test_node_recovery import MIGRATION, OLD
 from tests.stories.volume_commands import mount_of
+from tests.support.protected import SHOP, protect
 from tests.support.standby_site import FAILOVER, site
 
 JOB = ReplicatedJob(max_concurrent=1, total_completions=1)
@@ -249,12 +251,6 @@ async def test_two_groups_do_not_count_on_the_same_room(share, queue):
 # --------------------------------------------------------------------------- what else was going on
 
 
-async def protect(one, *names):
-    protection = ServiceProtection(stack="shop", standby_seconds=10, max_loss_seconds=300)
-    services = (replace(one.state.services[name], protection=protection) for name in names)
-    await one.world.store.propose([Update(object=service) for service in services])
-
-
 async def update(one):
     await change_template(one, "db", force_update=1)
 
@@ -284,19 +280,69 @@ async def test_a_writer_without_a_task_adds_no_wait_to_the_lease_of_another():
         await fails_over(one, fence(one))
 
 
-@pytest.mark.parametrize("stopped", [["other"], ["other", "db"]])
+async def test_a_service_that_keeps_crashing():
+    async with site(FAILOVER) as one:
+        seconds = fence(one)
+        await one.made.create("other", "data", image="crash:1", labels=FAILOVER)
+        await fails_over(one, seconds)
+
+
+# ------------------------------------------------------------------------------- under protection
+
+PROTECTED_FENCE_SECONDS = 27.1
+
+
+@asynccontextmanager
+async def shop():
+    """A protected database, and a service with a volume of its own."""
+    async with site(SHOP) as one:
+        await protect(one.world)
+        await one.made.create("files", "uploads", labels=SHOP)
+        await one.advance(30)
+        assert [standby.names for standby in one.state.standbys.values()] == [
+            ("data", "uploads", "wal")
+        ]
+        yield one
+
+
+async def stop(one, name, *, removes):
+    if removes:
+        await one.world.store.propose([Delete(table="service", id=name)])
+    else:
+        await one.world.change_spec(name, mode=Replicated(replicas=0))
+
+
+@pytest.mark.parametrize("stopped", [["files"], ["files", "db"]])
 @pytest.mark.parametrize("removes", [False, True])
 async def test_the_stop_of_one_service_does_not_keep_a_protected_stack_down(stopped, removes):
-    async with site(FAILOVER) as one:
-        await one.made.create("other", "data", labels=FAILOVER)
-        await protect(one, "db", "other")
-        seconds = fence(one)
+    async with shop() as one:
         one.kill()
         for name in stopped:
-            if removes:
-                await one.world.store.propose([Delete(table="service", id=name)])
-            else:
-                await one.world.change_spec(name, mode=Replicated(replicas=0))
+            await stop(one, name, removes=removes)
         await one.lose()
-        await one.advance(seconds + SWITCH_SECONDS)
+        await one.advance(PROTECTED_FENCE_SECONDS + SWITCH_SECONDS + 1)
         assert bool(one.state.recoveries) == bool(one.rows()) == ("db" not in stopped)
+
+
+async def test_a_protected_service_that_is_renamed_after_the_loss_fails_over():
+    async with site(SHOP) as one:
+        await protect(one.world)
+        await one.advance(20)
+        await one.lose()
+        await stop(one, "db", removes=True)
+        await one.made.create("store", "data", "wal", labels=SHOP)
+        await one.advance(PROTECTED_FENCE_SECONDS - 10 + SWITCH_SECONDS)
+        assert one.rows("store") == {"1@w2": OLD}
+
+
+async def test_a_one_off_command_neither_holds_the_volumes_to_its_node_nor_hangs():
+    async with site(FAILOVER) as one:
+        now, seconds = one.made.clock.now(), fence(one)
+        job = one_off_job(one.state, one.state.services["db"], Command(), "job", now)
+        attached = replace(job.job_status.one_off, is_attached=True)
+        job = replace(job, job_status=replace(job.job_status, one_off=attached))
+        await one.world.store.propose([Create(object=job)])
+        await one.advance(15)
+        assert (hosts(one, "job"), one.reasons()) == (["w1"], {})
+        await fails_over(one, seconds)
+        assert one.state.services["job"].job_status.runs[-1].outcome is Outcome.FAILED
