@@ -308,6 +308,11 @@ class Agent:
         runners = (one for one in self._runners.values() if one.task is not None)
         return any(one.is_shutting_down and not is_final(one.status) for one in runners)
 
+    def stopping_tasks(self) -> list[Task]:
+        """The tasks that are to stop, and have not ended."""
+        runners = (one for one in self._runners.values() if not one.is_wanted())
+        return [one.task for one in runners if one.task is not None and not is_final(one.status)]
+
     def _writes_to_closed_volume(self, runner: TaskRunner) -> bool:
         volumes = volumes_of_task(runner.task) if self._closed_volumes and runner.task else ()
         return any(one.writes and one.name in self._closed_volumes for one in volumes)
