@@ -97,6 +97,7 @@ class WorkerNode:
             await stack.enter_async_context(engine.containers)
             await stack.enter_async_context(engine.builder)
             await stack.enter_async_context(self.description.disk.watched())
+            await stack.enter_async_context(run_alongside(self._watch_volume_disks()))
             await stack.enter_async_context(self.description.damage.watched())
             await stack.enter_async_context(run_alongside(engine.volumes.retry_writes()))
             await stack.enter_async_context(engine.sampler.sampling())
@@ -104,6 +105,24 @@ class WorkerNode:
             networks.events.begin()
             self._stack = stack.pop_all()
         return self
+
+    async def _watch_volume_disks(self) -> Never:
+        volumes, description = self._engine.volumes, self.description
+        await volumes.changed.until(lambda: bool(volumes.assigned.held))
+        from worker.agent import volume_disks  # noqa: PLC0415 - only with claimed volumes
+
+        standbys = self.standbys_of_own_volumes
+        deps = volume_disks.DiskDependencies(
+            root=description.disk,
+            volumes=volumes,
+            with_standby=lambda: {name for one in standbys() for name in one.volumes},
+            stopping_tasks=self.agent.stopping_tasks,
+            changed=description.changed.ring,
+            clock=self._clock,
+        )
+        description.volume_disks = disks = volume_disks.VolumeDisks(deps)
+        volumes.verify_disks = disks.verify
+        await disks.run()
 
     async def _start_local_networks(self) -> None:
         """After a reboot this has to record the host's sysctls, which the firewall's rules depend on."""

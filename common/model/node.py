@@ -152,6 +152,8 @@ class NodeDescription:
     """The host shuts down, and stops the writers of its volumes with a standby. It stays set until swarmd is back."""
     wants_sync: bool = field(default=False, metadata=NOT_IN_JSON)
     """swarmd is about to exit and cannot tell why, so it asks for one more sync of those volumes."""
+    disk_failure: str = field(default="", metadata=NOT_IN_JSON)
+    """Why the node can run no task. The leader then refuses its session and marks it as down; this is never stored."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -81,7 +81,7 @@ class VolumeFacts:
     options_digest: str = ""
     """``options_digest`` of its driver options; "" for a plain directory."""
     is_missing: bool = False
-    """A service's data was here, and its directory has disappeared without ``volume rm``."""
+    """A service's data was here, and its directory has disappeared without ``volume rm``, or its disk has failed."""
     move_id: str = ""
     """The move that installed it, until the agent knows the outcome of that move."""
     was_stale: bool = False
@@ -99,6 +99,8 @@ class VolumeFacts:
     """Stored only if it has something that the swarm's state has lost."""
     is_damaged: bool = False
     """It was a standby that was damaged or incomplete. This becomes part of its stale mark, and is not stored."""
+    failure: str = ""
+    """With ``is_missing``: the directory is there, but its file system has this error. Needs ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

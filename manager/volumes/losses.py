@@ -117,6 +117,11 @@ def awaited_text(state: State, copy: VolumeCopy) -> str:
     )
 
 
+def disk_failure_of(copy: VolumeCopy) -> str:
+    """The error of the file system with which the copy was lost; "" if there is none."""
+    return copy.facts.failure if copy.facts else ""
+
+
 def source_text(state: State, source: Source, now: float) -> str:
     """Where the data is, and its age."""
     age = f"data as of {span(max(now - source.data_at, 0.0)).lower()} ago"

@@ -6,6 +6,7 @@ from common.features import PROTECTION, is_enabled
 from common.model.copy import changed
 from common.model.node import Node, node_name
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
+from common.text.plain_text import one_line
 from manager.store.state import State
 from manager.volumes.claims import is_left_by_move
 from manager.volumes.histories import history_of, records_histories, reported_history
@@ -14,6 +15,7 @@ from manager.volumes.rejoined import ended_history
 from manager.volumes.set_aside import set_aside_at, set_aside_reason
 
 INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
+FAILURE_CHARS_MAX: Final = 512
 
 
 def reported_copy(
@@ -23,6 +25,7 @@ def reported_copy(
     copy = known or _new_record(state, node, facts)
     # The record of a missing volume is gone with its directory.
     described = copy.facts if facts.is_missing and copy.facts else facts
+    has_failed = facts.is_missing and is_enabled(state.cluster(), PROTECTION)
     stored = changed(
         facts,
         created_at=described.created_at,
@@ -32,6 +35,7 @@ def reported_copy(
         is_imported=False,
         is_damaged=False,
         history_note=believed_history_note(state, facts),
+        failure=failure_text(facts.failure) if has_failed else "",
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
     if copy.facts is not None and copy.facts.created_at != stored.created_at:
@@ -49,6 +53,11 @@ def reported_copy(
     if history != history_of(after):
         after = changed(after, history=history)
     return with_outdated_mark(state, after)
+
+
+def failure_text(reported: str) -> str:
+    """A node's description of a disk failure, as it is stored and shown."""
+    return one_line(reported[:FAILURE_CHARS_MAX])
 
 
 def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:

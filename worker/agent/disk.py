@@ -1,30 +1,53 @@
-"""Checks again and again whether the disk of images, containers and volumes is almost full or fails."""
+"""Probes a file system again and again: is it almost full, slow, or has it failed?"""
 
 import asyncio
+import errno
+import logging
 import os
+import threading
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from concurrent.futures import Future
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Final, Never
+from typing import Final, Never, TypeVar
 
+from common.aio.broadcast import Broadcast
+from common.aio.doorbell import Doorbell
+from common.aio.gather import run_alongside
 from common.system.clock import Clock
+from common.system.descriptors import closing_fd
 from worker.kernel.fs.reserve import Reserve
 
+T = TypeVar("T")
+
 LOOK_SECONDS: Final = 20.0
+CONFIRMATIONS: Final = 4
+"""So many probes in a row, ``CONFIRM_SECONDS`` apart, begin or end a failure."""
+CONFIRM_SECONDS: Final = 1.0
 ANSWER_SECONDS_MAX: Final = 30.0
-"""A disk that takes longer to write a block fails."""
+"""A disk that takes longer to write a block is reported. It has not failed yet."""
+STALL_SECONDS_MAX: Final = 60.0
+"""It has failed once its device has completed no request for this long; without statistics, for twice as long."""
+STALL_STEP_SECONDS: Final = 10.0
 FREE_BYTES_MIN: Final = 1 << 30
 FREE_SHARE_MIN: Final = 0.05
 """A disk is almost full when less than both is free; and no more when twice that is, so that it does not flicker."""
 INODES_SHARE_MIN: Final = 0.01
 ALMOST_FULL: Final = "almost full"
 NO_ANSWER: Final = "the disk is not responding"
+EMPTIED: Final = "the file system is not mounted, or has lost its content"
+_FAILURES: Final = (errno.EIO, errno.EROFS, errno.EUCLEAN, errno.EBADMSG, errno.ENXIO, errno.ENODEV)
 _PROBE: Final = "disk-probe"
 _BLOCK: Final = bytes(4096)
+_log = logging.getLogger(__name__)
+
+
+class DiskError(Exception):
+    """The file system has refused a new file, and not for lack of space."""
 
 
 class Disk:
-    """The disk of a directory. ``fault`` describes its problem, or is ""."""
+    """The file system of a directory."""
 
     def __init__(
         self,
@@ -33,53 +56,159 @@ class Disk:
         changed: Callable[[], None],
         probe: "Callable[[Path, bool], str] | None" = None,
     ) -> None:
-        self._directory, self._clock, self._changed = directory, clock, changed
+        self.directory, self._clock, self._changed = directory, clock, changed
         self._probe = probe or probe_disk
         self.fault = ""
+        """What the last probe has found; "" if nothing."""
+        self.failure = ""
+        """Why its data counts as lost; "" if it does not."""
+        self.interval_seconds = LOOK_SECONDS
+        self._due, self._probed = Doorbell(clock), Broadcast(clock)
+        self._started = self._ended = self._streak = 0
+        self._device: int | None = None
+        self._is_suspect = False
 
     @asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
         """Checks the disk while the context is open."""
-        async with asyncio.TaskGroup() as group:
-            watching = group.create_task(self.watch())
+        async with run_alongside(self.watch()):
             yield
-            watching.cancel()
 
     async def watch(self) -> Never:
         """Checks the disk until cancelled. A probe that hangs is waited for: there is never more than one."""
         while True:
-            async with asyncio.TaskGroup() as group:
-                alarm = group.create_task(self._say_that_it_does_not_answer())
-                found = await asyncio.to_thread(self._probe, self._directory, bool(self.fault))
-                alarm.cancel()
-            self._note(found)
-            await self._clock.sleep(LOOK_SECONDS)
+            self._started += 1
+            async with run_alongside(self._await_answer()):
+                found, self._is_suspect = await in_own_thread(self._look)
+            self._ended = self._started
+            self._streak = self._streak + 1 if self._is_suspect != bool(self.failure) else 0
+            self._note(found, flips=self._streak >= CONFIRMATIONS)
+            if self._streak:
+                await self._clock.sleep(CONFIRM_SECONDS)
+            else:
+                await self._due.wait(self.interval_seconds)
 
-    async def _say_that_it_does_not_answer(self) -> None:
-        await self._clock.sleep(ANSWER_SECONDS_MAX)
-        self._note(NO_ANSWER)
+    async def check(self) -> str:
+        """The error of a probe that begins after this call, even an unconfirmed one; "" if it has none."""
+        wanted = self._started + 1
+        self._due.ring()
+        await self._probed.until(lambda: self._ended >= wanted or bool(self.failure))
+        return self.failure or (self.fault if self._is_suspect else "")
 
-    def _note(self, found: str) -> None:
-        fault = f"{self._directory}: {found}" if found else ""
-        if fault != self.fault:
+    def _look(self) -> tuple[str, bool]:
+        """Blocks. An unmounted or replaced file system takes writes, so it must show some content too."""
+        with suppress(OSError):  # the probe meets the same error
+            device = self.directory.stat().st_dev
+            may_be_other = self.failure or self._device not in (None, device)
+            if may_be_other and all(one.name == "lost+found" for one in self.directory.iterdir()):
+                return EMPTIED, True
+            self._device = device
+        try:
+            return self._probe(self.directory, bool(self.fault)), False
+        except DiskError as error:
+            return str(error), True
+
+    async def _await_answer(self) -> None:
+        """Counts steps, so that a suspension of this process counts as one at most."""
+        waited, stalled, before = 0.0, 0.0, completed_requests(self._device)
+        while not self.failure:
+            await self._clock.sleep(STALL_STEP_SECONDS)
+            count = completed_requests(self._device)
+            waited += STALL_STEP_SECONDS
+            stalled = stalled + STALL_STEP_SECONDS if count == before else 0.0
+            before = count
+            if waited >= ANSWER_SECONDS_MAX:
+                limit = STALL_SECONDS_MAX * (2 if count is None else 1)
+                self._note(NO_ANSWER, flips=stalled >= limit)
+
+    def _note(self, found: str, *, flips: bool) -> None:
+        fault = f"{self.directory}: {found}" if found else ""
+        if flips:
+            self.failure, self._streak = "" if self.failure else fault, 0
+            _log.warning("disk failure: %s", self.failure or f"{self.directory} works again")
+        if flips or fault != self.fault:
             self.fault = fault
             self._changed()
+        self._probed.notify()
+
+
+async def in_own_thread(work: Callable[[], T]) -> T:
+    """Runs blocking work outside of the shared pool, whose threads may all be waiting for a disk that hangs."""
+    future = Future[T]()
+    future.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except Exception as error:  # noqa: BLE001 - raised by the caller
+            future.set_exception(error)
+
+    threading.Thread(target=run, name="disk probe", daemon=True).start()
+    return await asyncio.wrap_future(future)
+
+
+def completed_requests(device: int | None) -> int | None:
+    """The reads and writes that a block device has completed; None for a file system without one."""
+    if device is None:
+        return None
+    try:
+        fields = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_bytes()
+    except OSError:
+        return None
+    return sum(map(int, fields.split()[0:5:4]))
+
+
+def write_block(directory: Path) -> bool:
+    """Syncs a block to a new file without a name; returns False if the file system has no such files.
+
+    Raises:
+        DiskError: the file system fails. No single damaged file can cause that.
+        OSError: for any other reason, such as a full disk.
+    """
+    try:
+        with closing_fd(os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600)) as descriptor:
+            os.write(descriptor, _BLOCK)
+            os.fsync(descriptor)
+    except OSError as error:
+        if error.errno == errno.EOPNOTSUPP:
+            return False
+        raise_if_failure(error)
+        raise
+    return True
+
+
+def raise_if_failure(error: OSError) -> None:
+    """Raises ``DiskError`` for the errors of a broken file system."""
+    if error.errno in _FAILURES:
+        raise DiskError(error.strerror) from error
 
 
 def probe_disk(directory: Path, had_fault: bool) -> str:  # noqa: FBT001 - a plain callable
-    """Writes a block, refills the reserve and reads the free space; returns the problem, or ""."""
-    probe = directory / _PROBE
+    """Writes a block, refills the reserve and reads the free space; returns the problem, or "".
+
+    Raises:
+        DiskError: as ``write_block``.
+    """
     try:
-        with probe.open("wb") as file:
-            file.write(_BLOCK)
-            file.flush()
-            os.fsync(file.fileno())
-        probe.unlink()
+        if not write_block(directory):
+            _write_named_block(directory / _PROBE)
         Reserve(directory).refill()
         space = os.statvfs(directory)
     except OSError as error:
         return error.strerror or str(error)
     return ALMOST_FULL if is_almost_full(space, had_fault=had_fault) else ""
+
+
+def _write_named_block(path: Path) -> None:
+    try:
+        with path.open("wb") as file:
+            file.write(_BLOCK)
+            file.flush()
+            os.fsync(file.fileno())
+        path.unlink()
+    except OSError as error:
+        raise_if_failure(error)
+        raise
 
 
 def is_almost_full(space: os.statvfs_result, *, had_fault: bool) -> bool:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Never
 
 from common.aio.gather import gather_all
 from common.errors import SwarmdError, SystemFailureError
+from common.model.task import Task
 from common.system.clock import Clock
 from worker.agent.agent import Agent, AgentDependencies
 from worker.agent.container_config import SERVICE_ID_LABEL
@@ -60,6 +61,10 @@ class AgentParts:
     def is_in_swarm(self) -> bool:
         """Also while the agent does not run yet: after a restart, or in a locked swarm."""
         return self._agent is not None or self.state_path.exists()
+
+    def stopping_tasks(self) -> Sequence[Task]:
+        """The tasks that are to stop, and have not ended."""
+        return self._agent.stopping_tasks() if self._agent else ()
 
     def _has_service(self, service_id: str) -> bool:
         return (self._agent is not None and self._agent.has_service(service_id)) or any(

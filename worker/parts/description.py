@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from common.aio.doorbell import Doorbell
 from common.model.node import NodeAddresses, NodeDescription, TlsInfo
@@ -18,6 +19,9 @@ from worker.network.bridge import is_ours
 from worker.parts.networks import NetworkParts
 from worker.parts.options import WorkerOptions
 
+if TYPE_CHECKING:
+    from worker.agent.volume_disks import VolumeDisks
+
 
 class Description:
     """Rings ``changed`` whenever the description may have changed."""
@@ -27,20 +31,28 @@ class Description:
     _data_path_address = _snapshot_fault = _audit_fault = ""
     _trust: TlsInfo | None = None
     _node_addresses = NodeAddresses()
+    volume_disks: "VolumeDisks | None" = None
+    """None until a volume of this node is claimed."""
 
     def __init__(self, options: WorkerOptions, networks: NetworkParts, clock: Clock) -> None:
         self._version, self._networks = options.version, networks
         self._labels, self._generic_resources = options.labels, options.generic_resources
         self.changed = Doorbell(clock)
         networks.routes.on_report = self.changed.ring
-        self.disk = Disk(options.data_root, clock, self.changed.ring)
+        self.disk = Disk(options.data_root, clock, self._disk_changed)
         self.damage = DamageWatch(Quarantine(options.data_root), clock, self.changed.ring)
         self._restic = ResticWatch(self.changed.ring)
+
+    def _disk_changed(self) -> None:
+        self.changed.ring()
+        if self.volume_disks is not None:
+            self.volume_disks.publish()
 
     def describe(self) -> NodeDescription:
         """The description of this node for the managers."""
         machine = describe(self._version, self._labels, self._generic_resources)
         has_restic, restic = self._restic.report()
+        disks = self.volume_disks
         return replace(
             machine,
             has_restic=has_restic,
@@ -51,7 +63,8 @@ class Description:
             overlay=self._networks.cluster.reachability,
             router=self._networks.routes.report,
             wireguard_key=self._networks.encryption.public_keys,
-            disk_fault=self.disk.fault,
+            disk_fault=(disks and disks.fault) or self.disk.fault,
+            disk_failure=self.disk.failure or (disks.failure if disks else ""),
             damage=self.damage.summary,
             image_port=self._image_port,
             snapshot_fault=self._snapshot_fault,

@@ -64,10 +64,9 @@ class Inventory:
 
     def _named(self) -> Iterator[Volume]:
         """A service may refer to an anonymous volume by its generated name."""
-        assigned = self._volumes.assigned
-        return (
-            one for one in self._volumes.all() if not one.is_anonymous or assigned.get(one.name)
-        )
+        assigned, failures = self._volumes.assigned, self._volumes.failures
+        readable = (one for one in self._volumes.all() if one.name not in failures)
+        return (one for one in readable if not one.is_anonymous or assigned.get(one.name))
 
     def _plain(self) -> Iterator[tuple[str, Volume | None]]:
         yield from ((volume.name, volume) for volume in self._named() if not volume.options)
@@ -94,10 +93,14 @@ class Inventory:
 
     def _missing(self) -> Iterator[VolumeFacts]:
         for name, created_at in self._volumes.assigned.held.items():
-            if self._volumes.is_missing(name):
-                history_note = self._volumes.assigned.history_note(name, created_at)
+            failure = self._volumes.failures.get(name, "")
+            if failure or self._volumes.is_missing(name):
                 yield VolumeFacts(
-                    name=name, created_at=created_at, is_missing=True, history_note=history_note
+                    name=name,
+                    created_at=created_at,
+                    is_missing=True,
+                    history_note=self._volumes.assigned.history_note(name, created_at),
+                    failure=failure,
                 )
 
     def _is_needed(self, name: str) -> bool:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Never
 
 from common.aio.broadcast import Broadcast
+from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_whole
 from common.errors import ConflictError, NotFoundError, SystemFailureError, UnavailableError
 from common.events import EventLog
@@ -68,6 +69,12 @@ class LocalVolumes:
         mounting: Mounting | None = None,
     ) -> None:
         self._clock, self._events, self._new_name = clock, events, new_name
+        self.root = Path(root)
+        self.failures: Mapping[str, str] = {}
+        """The claimed volumes whose file system has failed, with its error."""
+        self._reads = Broadcast(clock)  # one has ended, or may never end
+        self.verify_disks: Callable[[Collection[str]], Awaitable[None]] = _trust_disks
+        """Raises ``SystemFailureError`` unless the file systems of these volumes work now."""
         self._disk = VolumeDisk(root, fill=fill, mounting=mounting)
         self._records = VolumeRecords(self._disk, clock, events)
         self._held: dict[str, set[str]] = {}  # name -> container ids
@@ -78,7 +85,7 @@ class LocalVolumes:
         self._backed_up: set[str] = set()  # the volumes that a backup or a standby holds now
         self._holder_left = Broadcast(clock)
         self.staging = Staging(self._disk, self._records, self, clock)
-        self.standbys = StandbyStore(Path(root))
+        self.standbys = StandbyStore(self.root)
         self.membership = Membership(self._records, self.standbys, clock)
         self.assigned = self._records.assigned
         self.changed = self._records.changed
@@ -101,6 +108,13 @@ class LocalVolumes:
     async def retry_writes(self) -> Never:
         """Writes the assignments once a full disk has space again; runs until cancelled."""
         await self._records.retry.run(self.assigned.save)
+
+    def set_failures(self, failures: Mapping[str, str]) -> None:
+        """Replaces ``failures``."""
+        if failures != self.failures:
+            self.failures = failures
+            self._reads.notify()
+            self.changed.notify()
 
     # -------------------------------------------------------------------------------- looking
 
@@ -175,15 +189,31 @@ class LocalVolumes:
     async def contents(self, names: Collection[str]) -> Mapping[str, Content]:
         """What these volumes without options contain. Notices directories that have disappeared or returned.
 
+        Those in ``failures`` count as absent, and are not waited for: their disk may hang.
+
         Raises:
             SystemFailureError: the disk failed.
         """
+        found: dict[str, Content] = {}
+        while unread := [one for one in names if one not in found and one not in self.failures]:
+            await self._read_unless_failures_change(unread, found)
+        return dict.fromkeys(names, Content.ABSENT) | found
+
+    async def _read_unless_failures_change(
+        self, names: Sequence[str], into: dict[str, Content]
+    ) -> None:
+        failures = self.failures
+        async with run_alongside(self._read(names, into)):
+            await self._reads.until(lambda: names[0] in into or self.failures is not failures)
+
+    async def _read(self, names: Sequence[str], into: dict[str, Content]) -> None:
         found = await on_disk(self._disk.contents, names)
         for name, content in found.items():
             if (content is Content.ABSENT) == (name in self._records.by_name):
                 async with self._records.lock(name):
                     await self._records.reload(name)
-        return found
+        into.update(found)
+        self._reads.notify()
 
     async def read_check(self, volumes: Mapping[str, float]) -> ReadResult:
         """Reads a sample of these volumes, which must have these creation times."""
@@ -336,6 +366,8 @@ class LocalVolumes:
 
     async def _check_usable(self, name: str, container_id: str) -> None:
         """Refuses a volume that does not have the data that the container expects. The caller holds its lock."""
+        if failure := self.failures.get(name):
+            raise ConflictError(f"the disk of volume {name} has failed: {failure}")
         await self._records.reload(name)
         await self.membership.end_move(name, keeps_unlisted=self.is_task(container_id))
         if self.is_missing(name):
@@ -507,6 +539,10 @@ class LocalVolumes:
     def _announce_users(self, name: str) -> None:
         if self.assigned.move_of(name) or self.assigned.stale(name):
             self.changed.notify()
+
+
+async def _trust_disks(_names: Collection[str]) -> None:
+    """Until a volume is claimed, nothing watches the disks of volumes."""
 
 
 def _being_moved(name: str) -> UnavailableError:

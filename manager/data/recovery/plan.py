@@ -10,6 +10,7 @@ from common.model.engine_json import rfc3339_seconds
 from common.model.node import Node, is_down, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
+from common.model.volume import VolumeCopy
 from common.services.jobs import pending_run
 from common.text.wording import and_more, named
 from manager.data.recovery.activation import is_installed
@@ -39,7 +40,7 @@ from manager.volumes.histories import derived_id, stale_data_at
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.volumes.location import missing_text
 from manager.volumes.locks import refuse_during_recovery
-from manager.volumes.losses import Loss, loss_of, unavailable_standby, unrecovered
+from manager.volumes.losses import Loss, disk_failure_of, loss_of, unavailable_standby, unrecovered
 from manager.volumes.migrations import lacks_migration, migrations_of
 from manager.volumes.needs import needs_of_copy
 from manager.volumes.standbys import complete_standby
@@ -231,13 +232,18 @@ def _losses(state: State, inventory: Inventory, wanted: Wanted) -> list[Loss]:
 
 
 def _disappeared(state: State, node_id: str, losses: Sequence[Loss]) -> list[Loss]:
-    """On a node that is up: the groups that have lost a directory of which there is a standby."""
+    """On a node that is up: the groups that have lost a disk, or a directory of which there is a standby."""
     return [
         loss
         for together in (() if is_node_lost(state, node_id) else grouped(losses))
-        if any(has_disappeared(one.copy) and complete_standby(state, one.copy) for one in together)
+        if any(_is_recoverable(state, one.copy) for one in together)
         for loss in together
     ]
+
+
+def _is_recoverable(state: State, copy: VolumeCopy) -> bool:
+    """Without a standby, a directory that has disappeared is restored in place."""
+    return has_disappeared(copy) and bool(disk_failure_of(copy) or complete_standby(state, copy))
 
 
 def _check_is_lost(state: State, node_id: str, losses: Sequence[Loss]) -> None:

@@ -35,6 +35,8 @@ class Source(Protocol):
 
 def why_nothing_to_send(volumes: LocalVolumes, name: str) -> str:
     """Why this node has no data of the volume to send; "" if it has."""
+    if failure := volumes.failures.get(name):
+        return f"the disk of volume {name} has failed: {failure}"
     if volumes.find(name) is None:
         return f"volume {name} does not exist on the source node"
     if volumes.options(name):
