@@ -115,6 +115,7 @@ class StandbySource(StandbyAttempt):
         roots = await on_disk(_identities, paths.values())
         async with send_sync(stream, paths, self._indexes) as session:
             await self._read_instant(session, names)
+            await volumes.verify_disks(names)
             self._check_volumes()
             if roots != await on_disk(_identities, paths.values()):
                 raise ConflictError("a volume was replaced or populated during the sync")
