@@ -390,7 +390,14 @@ class Dispatcher:
         if register.node_id not in self._store.state.nodes:
             reason = f"node {register.node_id} is not part of this swarm"
             return SessionRefused(reason=reason, is_final=True)
-        return self._excess(register)
+        return self._excess(register) or await self._fence_failed(register)
+
+    async def _fence_failed(self, register: Register) -> SessionRefused | None:
+        """A node whose disk has failed gets no session, so its leases expire as those of any node that is down."""
+        if not (failure := register.description.disk_failure):
+            return None
+        await self._liveness.mark_failed(register.node_id, failure)
+        return SessionRefused(reason="the node counts as down until its disk works again")
 
     def _excess(self, register: Register) -> SessionRefused | None:
         """The reason to refuse an agent that exceeds a limit."""
@@ -485,6 +492,8 @@ class Dispatcher:
         """Returns once the description is committed."""
         if len(encode(description)) > DESCRIPTION_BYTES_MAX:
             raise ProtocolError("the node description is too large")
+        if description.disk_failure:  # it registers again at once
+            raise UnavailableError("its disk has failed")
         await self._writer.write([registration(session.node_id, description, "")])
 
     # ---------------------------------------------------------------------------------------- logs

@@ -21,6 +21,7 @@ from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
 from manager.store.changes import Change
 from manager.store.state import State
 from manager.store.store import Store
+from manager.volumes.reported import failure_text
 
 GRACE_PERIODS: Final = 3
 """Missed heartbeats after which a node is down."""
@@ -157,6 +158,22 @@ class Liveness:
             )
         except SwarmdError as error:
             _log.info("cannot mark node %s as disconnected: %s", node_id, error)
+
+    async def mark_failed(self, node_id: str, failure: str) -> None:
+        """Marks a node as down that has reported the failure of its disk. Its session ends first."""
+        self._on_down(node_id)
+        message = f"disk failure ({failure_text(failure)}): repair or replace the disk"
+        if not is_down(self._store.state.nodes.get(node_id)):
+            _log.warning("node %s is down: %s", node_id, message)
+            self._down.expect(node_id, self._clock.monotonic() + ORPHAN_SECONDS)
+        try:
+            await self._writer.write([node_state(node_id, NodeState.DOWN, message)])
+        except SwarmdError as error:
+            _log.info("cannot mark node %s as down yet: %s", node_id, error)
+            return
+        if node_id not in self._present:
+            self._heartbeats.forget(node_id)
+            self._clear(node_id)
 
     def forget(self, node_id: str) -> None:
         """Drops a removed node."""
