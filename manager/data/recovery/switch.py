@@ -85,11 +85,14 @@ def switched(
     node_id = node_of_switch(group)
     host = name_of_node(state, node_id)
     stale = Staleness(reason=StaleReason.RECOVERED, since=now, successor=host or "another node")
+    # On a node that is up, the writers have usually stopped long before the planned time.
+    failover = group.failover
+    failover = failover and replace(failover, fenced_at=min(failover.fenced_at, now))
     for volume in group.volumes:
         lost = state.volumes.copy(volume.name, recovery.node_id)
         if lost is not None:
             since = lost.stale.since if lost.stale else now
-            mark = replace(stale, since=since, failover=group.failover)
+            mark = replace(stale, since=since, failover=failover)
             yield Update(object=replace(lost, users=(), former_users=(), stale=mark, blocked=""))
         if not node_id:
             continue

@@ -23,7 +23,7 @@ from common.text.spans import exact_span
 from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
-from manager.data.standbys import stops
+from manager.data.standbys import lost_volumes, stops
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -32,7 +32,12 @@ from manager.volumes.groups import VolumeGroup, groups_on
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.locks import running_writers
 from manager.volumes.losses import waiting_users
-from manager.volumes.standbys import complete_standby, is_available, unprepared_writer
+from manager.volumes.standbys import (
+    complete_standby,
+    is_available,
+    source_copies,
+    unprepared_writer,
+)
 
 RECHECK_SECONDS: Final = 2.0
 """How often a failover that waits is planned again."""
@@ -48,7 +53,9 @@ def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     successors = list(_unclaimed_successors(state, node_id)) if is_due else []
     if claims := tuple(_claims(state, node_id, successors)):
         return Decision(changes=claims)
+    is_due = lost_volumes.is_unavailable(state, node_id, state.volumes.on_node(node_id))
     groups = list(filter(wants_failover, groups_on(state, node_id))) if is_due else []
+    groups = [one for one in groups if lost_volumes.is_unavailable(state, node_id, one.copies)]
     for group in groups:
         if isinstance(planned := failover_plan(state, group, now), Plan):
             return Decision(changes=tuple(start(state, planned, None, now, new_id)))
@@ -131,12 +138,13 @@ def _without_lease(tasks: Iterable[Task]) -> str:
 def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
     """The plan for a group on a lost node, or why there is no failover now."""
     # Not for a removed node: its tasks are orphaned at once, without waiting for their leases.
-    if not is_down(state.nodes.get(group.node_id)):
+    if not lost_volumes.is_unavailable(state, group.node_id, group.copies):
         return "its node was removed"
     standby = complete_standby(state, group.copies[0])
     if standby is None or not set(group.names) <= set(standby.names):
         return "it has no complete standby"
     standby = _without_replaced_services(state, group, stops.noted(state, standby, now))
+    standby = lost_volumes.with_expected_fence(state, standby, now)
     why = _why_writers_prevent_it(state, group) or _awaited_node(state, standby)
     why = why or _why_no_failover(state, group, standby)
     if why := why or _idle_writer(state, group, now) or _other_recovery(state, group, now):
@@ -187,7 +195,9 @@ def _written_until(standby: Standby) -> float:
 
 
 def _why_no_failover(state: State, group: VolumeGroup, standby: Standby) -> str:
-    writers = running_writers(state, group.node_id, group.names)
+    writers = lost_volumes.awaited_writers(state, group)
+    if writers and not is_down(state.nodes.get(group.node_id)):
+        return f"service {writers[0].service_name} still writes to it, and does not follow it"
     if writers or not standby.fenced_at:
         return (
             _without_lease(writers) or f"the failover waits for the old task{lease_wait(writers)}"
@@ -203,7 +213,7 @@ def _why_no_failover(state: State, group: VolumeGroup, standby: Standby) -> str:
 
 def _idle_writer(state: State, group: VolumeGroup, now: float) -> str:
     """A service without a task waits as long as a lease would last: if the node only reboots, nothing is lost."""
-    down_at = max(copy.lost_at or now for copy in group.copies)
+    down_at = lost_volumes.unavailable_since(state, group, now)
     for service in _writing_services(group):
         spec, tasks = service.spec, state.tasks_of_service(service.id)
         lease = lease_of(service)
@@ -233,7 +243,7 @@ def _fence_marks(state: State, node_id: str, now: float) -> Iterator[Change]:
 
 
 def _with_fence(state: State, standby: Standby, now: float) -> Standby:
-    if not is_down(state.nodes.get(standby.source_id)):
+    if not lost_volumes.is_unavailable(state, standby.source_id, source_copies(state, standby)):
         return replace(standby, fenced_at=0.0, interrupted={})
     writers = running_writers(state, standby.source_id, standby.names)
     running = {

@@ -83,7 +83,7 @@ class FailoverLoop:
     """Fails over to standbys; its key is the id of their source."""
 
     name = "failovers"
-    kinds = (Node, Service, Task, Recovery, Standby)
+    kinds = (Node, Service, Task, VolumeCopy, Recovery, Standby)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
