@@ -338,6 +338,11 @@ def missing_text(state: State, copy: VolumeCopy) -> str:
             f"volume {copy.name} on node {host} is outdated: it was moved or replaced before the swarm's "
             f"state was rolled back. Choose a copy with `swarmctl volume use {copy.name} NODE`{newer}"
         )
+    if copy.facts and copy.facts.failure:
+        return (
+            f"the disk of volume {copy.name} on node {host} has failed ({copy.facts.failure}): repair "
+            f"it, or continue from a standby or a backup with `swarmctl node recover {host}`"
+        )
     if complete_standby(state, copy):
         return (
             f"volume {copy.name} has disappeared from node {host}: restore its directory, or switch "

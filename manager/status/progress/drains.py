@@ -19,7 +19,10 @@ from manager.status.progress.volume_moves import progress_row, volumes_text
 from manager.store.decision import soonest
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.claims import name_of_node
+from manager.volumes.claims import is_evacuated, live_users, name_of_node
+from manager.volumes.location import missing_text
+from manager.volumes.locks import is_being_recovered
+from manager.volumes.losses import disk_failure_of
 from manager.volumes.problems import CopyState, copy_state, services_of
 
 EXPLAIN_SECONDS: Final = 3.0
@@ -49,6 +52,8 @@ def drain_status(state: State, query: Query, now: float) -> Status:
     status = Status("drain", node.id, OperationState.RUNNING, notes=notes)
     done = status._replace(state=OperationState.SUCCEEDED, reason=f"{name} has no tasks")
     standbys = state.standbys_by_source.of(node.id)
+    if lost := _on_failed_disk(state, node):
+        return status._replace(state=OperationState.FAILED, reason=missing_text(state, lost))
     if not tasks and not copies:
         return after_last_syncs(state, done, standbys, query.since, now)
     left = sorted({_name(task, node) for task in tasks}) + [f"volume {one.name}" for one in copies]
@@ -92,6 +97,13 @@ def _copies_to_move(state: State, node: Node) -> list[VolumeCopy]:
         and services_of(state, copy)
     )
     return sorted(in_use, key=lambda copy: copy.name)
+
+
+def _on_failed_disk(state: State, node: Node) -> VolumeCopy | None:
+    """A volume that was to move, and that only a recovery can take elsewhere."""
+    copies = state.volumes.on_node(node.id) if is_evacuated(node) else ()
+    failed = (one for one in copies if disk_failure_of(one) and not is_being_recovered(state, one))
+    return next((one for one in failed if any(live_users(state, one))), None)
 
 
 def _services(state: State, copies: Sequence[VolumeCopy]) -> set[str]:
