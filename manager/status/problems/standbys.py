@@ -12,6 +12,7 @@ from manager.data.standbys import failover, idle, placement, syncs, targets
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.state import State
 from manager.volumes.claims import (
+    has_disappeared,
     has_options,
     is_missing,
     is_node_lost,
@@ -52,7 +53,7 @@ class StandbyCheck:
             if all(user.is_scaled_away for user in group.users):
                 continue
             interval = wanted_interval(group)
-            if is_node_lost(state, group.node_id):
+            if is_node_lost(state, group.node_id) or any(map(has_disappeared, group.copies)):
                 yield from self._waiting_failover(group)
             elif interval is not None and not any(map(is_missing, group.copies)):
                 actual = max(interval, syncs.shortest_interval(state, group))
