@@ -50,6 +50,7 @@ class FakeVolume:
     restore_id: str = ""
     is_damaged: bool = False
     is_unreadable: bool = False
+    failure: str = ""
 
 
 class FakeDisks:
@@ -175,6 +176,7 @@ class FakeDisks:
                     move_id=volume.move_id,
                     restore_id=volume.restore_id,
                     is_damaged=volume.is_damaged,
+                    failure=volume.failure,
                     history_note=assigned.history_note(name, volume.created_at),
                 )
                 for name, volume in (self.of(node_id) | missing).items()
