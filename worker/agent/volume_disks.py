@@ -17,7 +17,7 @@ from typing import Final, Never
 from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError, SystemFailureError
 from common.model.task import Task
-from common.services.disconnect import silence_seconds_until_stopped
+from common.services.disconnect import silence_seconds_until_stopped, stop_grace_seconds
 from common.services.service_volumes import volumes_of_task
 from common.system.clock import Clock
 from worker.agent.disk import (
@@ -187,8 +187,9 @@ class VolumeDisks:
             }
             since = {key: since.get(key, now) for key in tasks}
             for task, why in tasks.values():
-                limit = silence_seconds_until_stopped(task)
-                if limit is not None and now >= since[task.id] + limit:
+                fence = silence_seconds_until_stopped(task)
+                grace = stop_grace_seconds(task.spec.container_spec)
+                if fence is not None and now >= since[task.id] + grace + fence:
                     failure = f"{why}; a task of service {task.service_name} cannot be stopped"
             if failure != self.failure:
                 self.failure = failure

@@ -12,7 +12,7 @@ from common.model.node import is_down, is_down_or_removed
 from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy
-from common.services.disconnect import silence_seconds_until_stopped
+from common.services.disconnect import silence_seconds_until_stopped, stop_grace_seconds
 from manager.store.state import State
 from manager.volumes.claims import has_disappeared
 from manager.volumes.groups import VolumeGroup
@@ -48,8 +48,13 @@ def with_expected_fence(state: State, standby: Standby, now: float) -> Standby:
     writers = running_writers(state, standby.source_id, standby.names)
     if is_down(state.nodes.get(standby.source_id)) or not writers:
         return standby
-    longest = max(silence_seconds_until_stopped(task) or 0.0 for task in writers)
-    return replace(standby, fenced_at=now + longest)
+    return replace(standby, fenced_at=now + max(map(_seconds_to_stop, writers)))
+
+
+def _seconds_to_stop(task: Task) -> float:
+    """It gets its whole grace period, and its node may be cut off just before the end."""
+    grace = stop_grace_seconds(task.spec.container_spec)
+    return grace + (silence_seconds_until_stopped(task) or 0.0)
 
 
 def awaited_writers(state: State, group: VolumeGroup) -> list[Task]:

@@ -197,14 +197,14 @@ async def test_a_writer_that_cannot_be_stopped_fences_the_node(watched):
     task = Task(
         id="t",
         service_name="pg",
-        spec=TaskSpec(container_spec=ContainerSpec(mounts=(mount,))),
+        spec=TaskSpec(container_spec=ContainerSpec(mounts=(mount,), stop_grace_period_seconds=30)),
         service_labels={"swarmd.disconnect.stop-after": "20s"},
     )
     async with watched("volumes") as one:
         one.errors[one.path] = errno.EIO
         await one.advance(DETECTION_SECONDS)
         one.stopping.append(task)
-        await one.advance(silence_seconds_until_stopped(task) - 1)
+        await one.advance(30 + silence_seconds_until_stopped(task) - 1)
         assert one.disks.failure == ""
         await one.advance(DETECTION_SECONDS)
         assert "a task of service pg cannot be stopped" in one.disks.failure
