@@ -7,6 +7,7 @@ holds it back.
 import logging
 import math
 from collections.abc import Callable, Container, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, Never
 
@@ -167,19 +168,12 @@ class Liveness:
 
     async def mark_failed(self, node_id: str, failure: str) -> None:
         """Marks a node as down that has reported the failure of its disk. Its session ends first."""
-        self._on_down(node_id)
         message = f"disk failure ({failure_text(failure)}): repair or replace the disk"
-        if not is_down(self._store.state.nodes.get(node_id)):
-            _log.warning("node %s is down: %s", node_id, message)
-            self._down.expect(node_id, self._clock.monotonic() + ORPHAN_SECONDS)
-        try:
-            await self._writer.write([node_state(node_id, NodeState.DOWN, message)])
-        except SwarmdError as error:
-            _log.info("cannot mark node %s as down yet: %s", node_id, error)
-            return
-        if node_id not in self._present:
+        node = self._store.state.nodes[node_id]
+        if node_id in self._present or not is_down(node) or node.status.message != message:
             self._heartbeats.forget(node_id)
-            self._clear(node_id)
+            with suppress(NotLeaderError):  # it reports to the next leader too
+                await self._mark_down([node_id], message)
 
     def forget(self, node_id: str) -> None:
         """Drops a removed node."""
@@ -323,9 +317,9 @@ class Liveness:
             _log.info("the swarm has caught up")
         self._was_behind = is_behind
 
-    async def _mark_down(self, node_ids: Sequence[str]) -> None:
-        """Marks nodes as down after missed heartbeats."""
-        updates = [update for one in node_ids for update in self._expire(one)]
+    async def _mark_down(self, node_ids: Sequence[str], message: str = MESSAGE_DOWN) -> None:
+        """Marks nodes as down, usually after missed heartbeats."""
+        updates = [update for one in node_ids for update in self._expire(one, message)]
         if not await self._write(
             updates, f"cannot mark {len(node_ids)} unresponsive nodes as down yet"
         ):
@@ -334,16 +328,16 @@ class Liveness:
                 if node_id not in self._present:
                     self._heartbeats.expect(node_id, again_at)
 
-    def _expire(self, node_id: str) -> list[StatusUpdate]:
+    def _expire(self, node_id: str, message: str) -> list[StatusUpdate]:
         self._on_down(node_id)
         self._clear(node_id)
         if node_id not in self._store.state.nodes:
             return []
-        _log.warning("node %s is down: heartbeat failure", node_id)
+        _log.warning("node %s is down: %s", node_id, message)
         now = self._clock.monotonic()
         self._down.expect(node_id, now + ORPHAN_SECONDS)
         silent_seconds = now - self._heard_at.get(node_id, self._began_at)
-        return [node_state(node_id, NodeState.DOWN, MESSAGE_DOWN, silent_seconds)]
+        return [node_state(node_id, NodeState.DOWN, message, silent_seconds)]
 
     async def _orphan_tasks(self, node_ids: Sequence[str]) -> None:
         """Orphans the tasks of nodes that have been down for a day."""
