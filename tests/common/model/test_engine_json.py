@@ -71,6 +71,7 @@ def without_kept_back(value: Any) -> Any:
                 is_shutting_down=False,
                 wants_sync=False,
                 is_exiting=False,
+                disk_failure="",
                 damage="",
                 has_restic=False,
                 restic=None,
