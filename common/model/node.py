@@ -154,6 +154,8 @@ class NodeDescription:
     """swarmd is about to exit and cannot tell why, so it asks for one more sync of those volumes."""
     is_exiting: bool = field(default=False, metadata=NOT_IN_JSON)
     """swarmd is about to exit, and asks for longer leases. It stays set until swarmd is back."""
+    disk_failure: str = field(default="", metadata=NOT_IN_JSON)
+    """Why the node can run no task. The leader then refuses its session and marks it as down; this is never stored."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -29,7 +29,7 @@ from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.volumes.claims import is_node_ready
 from manager.volumes.failovers import arriving_groups, essential
-from manager.volumes.groups import VolumeGroup, groups_on
+from manager.volumes.groups import VolumeGroup, groups_on, joined, parts_of
 from manager.volumes.location import Location
 from manager.volumes.standbys import complete_standby, is_available
 
@@ -170,11 +170,17 @@ class Holds:
             standbys = state.standbys_by_source.of(source_id)
             if all(one.outlook is FailoverOutlook.REFUSED for one in standbys):
                 continue
-            for group in groups_on(state, source_id):
-                found = filter(None, (complete_standby(state, copy) for copy in group.copies))
-                standby = next(found, None)
-                if standby is None or standby.outlook is FailoverOutlook.REFUSED:
-                    continue
+            parts: dict[str, list[VolumeGroup]] = {}
+            for part in (
+                one for group in groups_on(state, source_id) for one in parts_of(state, group)
+            ):
+                found = filter(None, (complete_standby(state, copy) for copy in part.copies))
+                if (
+                    standby := next(found, None)
+                ) and standby.outlook is not FailoverOutlook.REFUSED:
+                    parts.setdefault(standby.id, []).append(part)
+            for key, group in zip(parts, map(joined, parts.values()), strict=True):
+                standby = state.standbys[key]
                 if is_available(state, standby) and any(map(accepted_loss_of, group.services)):
                     yield standby.target_id, group
 
