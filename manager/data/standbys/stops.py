@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from common.features import PROTECTION, is_enabled
-from common.model.node import is_down_or_removed, is_shutting_down
+from common.model.node import is_down, is_down_or_removed, is_shutting_down
 from common.model.service import Replicated, Service
 from common.model.standby import Standby, Stop, StopStage
 from common.model.task import Task, TaskState, keeps_running, may_run
@@ -37,6 +37,8 @@ def noted(state: State, standby: Standby, now: float) -> Standby:
     stopped, stops = _stopped_services(state, standby, tasks), {}
     for name in sorted({*stopped, *standby.stops}):
         known, own = standby.stops.get(name), [one for one in tasks if one.service_name == name]
+        if _is_lost_run(state, standby, name, own):
+            continue
         if name in stopped:
             stops[name] = _advanced(state, known, own, now)
         elif known and known.stage is not StopStage.SYNCED and not any(map(keeps_running, own)):
@@ -74,6 +76,13 @@ def without_accidents(state: State, group: VolumeGroup, standby: Standby) -> Sta
         return standby
     left = {name: stop for name, stop in standby.stops.items() if name not in removed}
     return replace(standby, stops=left)
+
+
+def _is_lost_run(state: State, standby: Standby, name: str, tasks: Sequence[Task]) -> bool:
+    """Whether the host died before the run of a removed job ended. A one-off command is removed with its client."""
+    running = list(filter(may_run, tasks))
+    is_run = bool(running) and all(task.job_iteration is not None for task in running)
+    return is_run and is_down(state.nodes.get(standby.source_id)) and _is_removed(state, name)
 
 
 def _is_server(service: Service) -> bool:

@@ -296,8 +296,10 @@ PROTECTED_FENCE_SECONDS = 27.1
 async def shop():
     """A protected database, and a service with a volume of its own."""
     async with site(SHOP) as one:
-        await protect(one.world)
         await one.made.create("files", "uploads", labels=SHOP)
+        await protect(one.world)
+        for name in ("db", "files"):  # the simulated agents acknowledge no change of a lease
+            await change_template(one, name, force_update=1)
         await one.advance(30)
         assert [standby.names for standby in one.state.standbys.values()] == [
             ("data", "uploads", "wal")
@@ -327,6 +329,7 @@ async def test_the_stop_of_one_service_does_not_keep_a_protected_stack_down(stop
 async def test_a_protected_service_that_is_renamed_after_the_loss_fails_over():
     async with site(SHOP) as one:
         await protect(one.world)
+        await update(one)
         await one.advance(20)
         await one.lose()
         await stop(one, "db", removes=True)
@@ -335,14 +338,21 @@ async def test_a_protected_service_that_is_renamed_after_the_loss_fails_over():
         assert one.rows("store") == {"1@w2": OLD}
 
 
-async def test_a_one_off_command_neither_holds_the_volumes_to_its_node_nor_hangs():
+@pytest.mark.parametrize("has_client", [True, False])
+async def test_a_one_off_command_neither_prevents_a_failover_nor_hangs(has_client):
     async with site(FAILOVER) as one:
         now, seconds = one.made.clock.now(), fence(one)
         job = one_off_job(one.state, one.state.services["db"], Command(), "job", now)
         attached = replace(job.job_status.one_off, is_attached=True)
         job = replace(job, job_status=replace(job.job_status, one_off=attached))
         await one.world.store.propose([Create(object=job)])
-        await one.advance(15)
+        await one.advance(5)
         assert (hosts(one, "job"), one.reasons()) == (["w1"], {})
-        await fails_over(one, seconds)
-        assert one.state.services["job"].job_status.runs[-1].outcome is Outcome.FAILED
+        await one.lose()
+        for _ in range(int(seconds + SWITCH_SECONDS) + 1):
+            if has_client:
+                await one.world.store.propose([Update(object=one.state.services["job"])])
+            await one.advance(1)
+        assert one.rows() == {"1@w2": OLD}
+        job = one.state.services.get("job")
+        assert job.job_status.runs[-1].outcome is Outcome.FAILED if has_client else job is None
