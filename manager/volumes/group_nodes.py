@@ -8,6 +8,7 @@ from manager.volumes.claims import (
     active_move,
     host_of,
     is_abandoned,
+    is_missing,
     is_node_lost,
     was_never_created,
 )
@@ -41,6 +42,7 @@ def group_node(state: State, key: str) -> GroupNode:
         elif not (
             is_node_lost(state, copy.node_id)
             or is_abandoned(state, copy)
+            or is_missing(copy)
             or was_never_created(state, copy)
         ):
             move = active_move(state, copy)

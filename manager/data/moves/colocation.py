@@ -27,6 +27,7 @@ from manager.volumes.claims import (
     can_be_lost,
     has_data,
     name_of_node,
+    was_never_created,
 )
 from manager.volumes.groups import (
     VolumeGroup,
@@ -67,7 +68,7 @@ def plan_colocations(state: State, services: Iterable[Service], now: float) -> l
     A group that is whole moves only from a node whose loss would end the quorum. The leader does not start that
     move by itself, since it would undo a ``volume move``: commit ``start`` with the protection.
     """
-    plans = (_plan(state, members, now) for members in _by_group(services))
+    plans = (_plan(state, members, now) for members in by_group(services))
     return [one for one in plans if one.moves or one.blocked]
 
 
@@ -81,7 +82,7 @@ def start(state: State, plan: Colocation, new_id: NewId) -> Iterator[Change]:
 def colocate(state: State, key: str, now: float, new_id: NewId) -> Decision:
     """Starts the moves for the group with that ``group_key``, if it is split."""
     services = list(state.services_by_group.of(key))
-    copies = [copy for one in services for copy in colocated_copies(state, one)]
+    copies = _copies(state, services)
     if len({copy.node_id for copy in copies}) <= 1:
         return Decision()
     changed_at = (*(one.updated_at for one in services), *(one.chosen_at for one in copies))
@@ -93,26 +94,31 @@ def colocate(state: State, key: str, now: float, new_id: NewId) -> Decision:
 
 def disagreements(state: State, services: Iterable[Service], now: float) -> list[str]:
     """Which volumes of a stack's protected services a failover would take from different instants, and why."""
-    groups = _by_group(services)
-    found = [text for one in groups if (text := _why_split(state, _plan(state, one, now)))]
-    if len(groups) > 1:
-        names = [
-            sorted({one.name for each in group for one in colocated_volumes(each)})
-            for group in groups
-        ]
-        first, *others = (named("volume", one) for one in names)
-        why = (
-            f"at most {CLAIMS_PER_TASK_MAX} volumes stay together"
-            if sum(map(len, names)) > CLAIMS_PER_TASK_MAX
-            else "no two nodes satisfy the constraints of all their services"
-        )
-        found.append(f"{first} can disagree with {and_more(others)} after a failover: {why}")
-    return found
+    groups = by_group(services)
+    return [*filter(None, (*(why_split(state, one, now) for one in groups), why_separate(groups)))]
 
 
-def _why_split(state: State, plan: Colocation) -> str:
-    if len(plan.parts) <= 1:
+def why_separate(groups: Sequence[Sequence[Service]]) -> str:
+    """Why the volumes of a stack are in several groups; "" if they are not."""
+    if len(groups) <= 1:
         return ""
+    names = [
+        sorted({one.name for each in group for one in colocated_volumes(each)}) for group in groups
+    ]
+    first, *others = (named("volume", one) for one in names)
+    why = (
+        f"at most {CLAIMS_PER_TASK_MAX} volumes stay together"
+        if sum(map(len, names)) > CLAIMS_PER_TASK_MAX
+        else "no two nodes satisfy the constraints of all their services"
+    )
+    return f"{first} can disagree with {and_more(others)} after a failover: {why}"
+
+
+def why_split(state: State, services: Sequence[Service], now: float) -> str:
+    """Why the volumes of one group are on several nodes; "" if they are not."""
+    if len({copy.node_id for copy in _copies(state, services)}) <= 1:
+        return ""
+    plan = _plan(state, services, now)
     first, *others = (
         f"{named('volume', part.names)} on {name_of_node(state, part.node_id)}"
         for part in plan.parts
@@ -123,17 +129,24 @@ def _why_split(state: State, plan: Colocation) -> str:
     return f"{text}, until they have moved to {name_of_node(state, plan.target_id)}"
 
 
-def _by_group(services: Iterable[Service]) -> list[list[Service]]:
+def by_group(services: Iterable[Service]) -> list[list[Service]]:
+    """The services of each group."""
     groups: dict[str, list[Service]] = {}
     for service in services:
         groups.setdefault(group_key(service), []).append(service)
     return [members for key, members in sorted(groups.items()) if key]
 
 
+def _copies(state: State, services: Iterable[Service]) -> list[VolumeCopy]:
+    """A claim whose volume was never created binds no slot."""
+    copies = (copy for one in services for copy in colocated_copies(state, one))
+    return [copy for copy in copies if not was_never_created(state, copy)]
+
+
 def _parts(state: State, services: Sequence[Service]) -> tuple[VolumeGroup, ...]:
     by_node: dict[str, list[VolumeGroup]] = {}
     seen: set[str] = set()
-    for copy in (copy for one in services for copy in colocated_copies(state, one)):
+    for copy in _copies(state, services):
         if copy.id not in seen:
             group = group_of(state, copy)
             seen.update(one.id for one in group.copies)

@@ -109,6 +109,14 @@ async def test_a_move_installs_the_final_state_with_its_record(tmp_path, address
         assert b.on_disk() == ["db"]
 
 
+async def test_a_move_keeps_the_old_copy_under_another_name(tmp_path):
+    async with volume_nodes(tmp_path) as (a, b, _):
+        await b.volumes.create("db")
+        b.write("db", "old")
+        await installed(a, b, replace(MOVE, keeps_as={"db": "db-old"}))
+        assert (b.read("db"), b.read("db-old")) == ("final", "old")
+
+
 async def test_more_volumes_than_streams(tmp_path):
     move = replace(MOVE, volumes=tuple(f"v{number}" for number in range(OPEN_VOLUMES_MAX + 2)))
     async with volume_nodes(tmp_path) as (a, b, _):

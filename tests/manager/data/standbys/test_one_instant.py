@@ -16,6 +16,7 @@ from manager.data.moves import requests
 from manager.data.moves.colocation import disagreements, plan_colocations
 from manager.orchestrator.slots import is_running
 from manager.orchestrator.transitions import created
+from manager.status.problems.survey import Survey
 from manager.status.progress.drains import drain_status
 from manager.status.progress.kind import Query
 from manager.store.changes import Create, Update
@@ -239,6 +240,11 @@ async def test_a_new_stack_starts_on_a_worker_with_room_for_all():
         [text] = split(one)
         assert text.startswith("volume more on w")
         assert "cannot move to one node" in text
+        survey = Survey(one.state, {}, one.made.clock.now(), has_quorum=True)
+        list(survey.steps())
+        assert [each.reasons for each in survey.problems() if each.kind == "volumes-split"] == [
+            (text,)
+        ]
 
 
 @asynccontextmanager
