@@ -140,6 +140,10 @@ class Survey:
             yield
         if only is None:
             self._add(check.idle_notes())
+        if any(one.protection for one in asking):
+            from manager.status.problems.split_groups import split_problems  # noqa: PLC0415 - only with protection
+
+            self._add(split_problems(self._state, asking, self._now))
 
     def _may_have_standby(self, service: Service) -> bool:
         copies = self._state.volumes.of_service(service.spec.name)
