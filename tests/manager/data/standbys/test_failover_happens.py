@@ -1,6 +1,5 @@
 """With a clean status a failover happens as soon as the old writers have stopped. All loops run in virtual time."""
 
-from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
@@ -16,6 +15,7 @@ from manager.data.recovery.plan import recovery_of
 from manager.services.one_off.job import Command, one_off_job
 from manager.store.changes import Create, Delete, Update
 from tests.manager.data.recovery.test_node_recovery import MIGRATION, OLD
+from tests.manager.data.standbys.test_one_instant import shop
 from tests.stories.volume_commands import mount_of
 from tests.support.protected import SHOP, protect
 from tests.support.standby_site import FAILOVER, site
@@ -195,6 +195,9 @@ async def test_a_stateless_replacement_does_not_take_the_room():
         await crowded(one)
         seconds = fence(one)
         await one.lose()
+        await one.world.abdicate()  # a new leader holds the room too
+        await one.world.lead()
+        await one.advance(1)
         assert HELD in one.made.reasons("web").pop()
         await one.advance(seconds + SWITCH_SECONDS)
         assert (one.rows(), hosts(one, "web")) == ({"1@w2": OLD}, ["w2"])
@@ -292,21 +295,6 @@ async def test_a_service_that_keeps_crashing():
 PROTECTED_FENCE_SECONDS = 27.1
 
 
-@asynccontextmanager
-async def shop():
-    """A protected database, and a service with a volume of its own."""
-    async with site(SHOP) as one:
-        await one.made.create("files", "uploads", labels=SHOP)
-        await protect(one.world)
-        for name in ("db", "files"):  # the simulated agents acknowledge no change of a lease
-            await change_template(one, name, force_update=1)
-        await one.advance(30)
-        assert [standby.names for standby in one.state.standbys.values()] == [
-            ("data", "uploads", "wal")
-        ]
-        yield one
-
-
 async def stop(one, name, *, removes):
     if removes:
         await one.world.store.propose([Delete(table="service", id=name)])
@@ -314,7 +302,7 @@ async def stop(one, name, *, removes):
         await one.world.change_spec(name, mode=Replicated(replicas=0))
 
 
-@pytest.mark.parametrize("stopped", [["files"], ["files", "db"]])
+@pytest.mark.parametrize("stopped", [["app"], ["app", "db"]])
 @pytest.mark.parametrize("removes", [False, True])
 async def test_the_stop_of_one_service_does_not_keep_a_protected_stack_down(stopped, removes):
     async with shop() as one:
@@ -329,7 +317,6 @@ async def test_the_stop_of_one_service_does_not_keep_a_protected_stack_down(stop
 async def test_a_protected_service_that_is_renamed_after_the_loss_fails_over():
     async with site(SHOP) as one:
         await protect(one.world)
-        await update(one)
         await one.advance(20)
         await one.lose()
         await stop(one, "db", removes=True)
