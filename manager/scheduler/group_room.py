@@ -27,9 +27,9 @@ def nodes_for_group(
 
 
 def _has_room(load: NodeLoad, needs: Iterable[Requirement]) -> bool:
-    trial = load.without(PLAIN, ())
+    left = load.without(PLAIN, ())
     for need in needs:
-        if not all(check.room(trial) for check in all_filters(need, {})):
+        if not all(check.room(left) for check in all_filters(need, {})):
             return False
-        trial.take(need, trial.claim(need, ()))
+        left.take(need, left.claim(need, ()))
     return True

@@ -27,6 +27,7 @@ from manager.status.progress.kind import Query
 from manager.status.progress.recoveries import recovery_status
 from manager.store.changes import Create
 from manager.volumes.histories import history_of
+from manager.volumes.set_aside import name_after_move
 from manager.volumes.warnings import service_warnings
 from tests.support.restoring import is_running, swarm
 
@@ -323,8 +324,8 @@ async def test_the_copy_of_a_returned_host_has_the_age_of_the_loss_and_is_not_di
         await one.set_state("w1", NodeState.READY)
         assert "data as of 5 minutes ago" in one.problems()["volume-last-copy"].reasons[0]
         old, new = (one.state.volumes.copy("data", one.ids[name]) for name in ("w1", "w2"))
-        with pytest.raises(ConflictError, match="writes that may exist nowhere else"):
-            moves.move(one.state, new, one.state.find_node("w1"), "move")
+        assert moves.move(one.state, new, one.state.find_node("w1"), "move")
+        assert name_after_move(old).startswith("data-replaced-")
         assert "volume forget wal" in give_up(one.state, "data", old.history.id)[1][-1]
         await one.advance(1)
         await one.lose("w2")

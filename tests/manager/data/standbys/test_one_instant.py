@@ -9,12 +9,11 @@ from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, NodeState, Role
 from common.model.resources import ResourceRequirements, Resources
 from common.model.service import Replicated, ServiceSpec
-from common.model.task import TaskSpec, TaskState
+from common.model.task import TaskSpec
 from common.model.volume import MovePhase, StaleReason
 from common.operation import OperationState
 from manager.data.moves import requests
 from manager.data.moves.colocation import disagreements, plan_colocations
-from manager.orchestrator.slots import is_running
 from manager.orchestrator.transitions import created
 from manager.status.problems.survey import Survey
 from manager.status.progress.drains import drain_status
@@ -33,18 +32,9 @@ GIB = 1024**3
 async def shop(others=("w2",)):
     """The services db and app on w1, with the standby on w2."""
     async with site(SHOP, others) as one:
-        await protect_and_restart(one)
+        await protect(one.world)
         await deploy(one, app="files")
         yield one
-
-
-async def protect_and_restart(one):
-    """The simulated agents confirm no change of a lease, but a new task has its own from the start."""
-    await protect(one.world)
-    await one.world.end(
-        next(filter(is_running, one.state.tasks_of_service("db"))), TaskState.FAILED
-    )
-    await one.advance(10)
 
 
 async def deploy(one, *, gib=0, **volumes):
@@ -105,7 +95,7 @@ async def set_memory(one, host, gib):
 
 async def test_a_new_service_joins_the_standby_and_all_fail_over_from_one_sync():
     async with site(SHOP) as one:
-        await protect_and_restart(one)
+        await protect(one.world)
         [before] = one.state.standbys
         await deploy(one, app="files")
         await one.made.write("b")
@@ -145,7 +135,7 @@ async def test_a_volume_with_older_data_waits_and_holds_up_no_other():
     async with site(SHOP) as one:
         await one.made.create("old", "archive", on="node.hostname==w1")
         await one.made.write("b")
-        await protect_and_restart(one)
+        await protect(one.world)
         await one.advance(50)
         [first] = one.state.standbys
         read = one.agents._receive
