@@ -28,7 +28,6 @@ from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
 from manager.api.monitoring import Monitoring
-from manager.orchestrator.task_leases import awaited_extensions
 from manager.security.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode
@@ -149,7 +148,12 @@ class Daemon:
         node = self._node
         if node is None or node.manager is None:
             return worker.agent.awaits_extension()
-        return any(awaited_extensions(node.manager.store.state, node.node_id))
+        state = node.manager.store.state
+        if not any(service.protection for service in state.services.values()):
+            return False
+        from manager.orchestrator import task_leases  # noqa: PLC0415 - only with protection
+
+        return any(task_leases.awaited_extensions(state, node.node_id))
 
     async def _sync_standbys(self) -> None:
         """The last sync, while all parts still run: this node may be the leader. A known restart is not delayed."""

@@ -13,7 +13,6 @@ from common.system.clock import Clock
 from manager.orchestrator import (
     constraint_enforcer,
     lease_expiry,
-    task_leases,
     task_reaper,
     verification,
 )
@@ -246,6 +245,8 @@ class TaskLeaseLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Changes the leases of one service's tasks."""
+        from manager.orchestrator import task_leases  # noqa: PLC0415 - only with protection
+
         service = state.services.get(key)
         return _NOTHING if service is None else task_leases.decide(state, service)
 

@@ -13,7 +13,6 @@ from common.services.constraints import node_satisfies, parse_constraints
 from common.services.disconnect import stop_after_seconds
 from common.services.revisions import current_revision, is_rollback, revision_of_task, spec_of
 from common.services.standby_labels import fencing_lease
-from manager.orchestrator.task_leases import first_lease
 
 COMPARED_MAX = 1024
 """The cache size for comparisons of specs."""
@@ -55,7 +54,11 @@ def new_task(
 
 
 def _with_lease(task: Task, service: Service) -> Task:
-    return task if service.protection is None else replace(task, lease=first_lease(service, task))
+    if service.protection is None:
+        return task
+    from manager.orchestrator import task_leases  # noqa: PLC0415 - only with protection
+
+    return replace(task, lease=task_leases.first_lease(service, task))
 
 
 def with_revision_of(task: Task, model: Task, service: Service) -> Task:
