@@ -107,7 +107,7 @@ class Holds:
                 if (
                     load is None
                     or group is None
-                    or group.requirement.site.volumes.nodes != {load.id}
+                    or group.requirement.site.volumes.nodes != frozenset((load.id,))
                 ):
                     continue
                 if self._fits(group.requirement, hold.service_id, load, (hold,)):
