@@ -125,3 +125,15 @@ async def test_no_write_gets_around_labels_that_exclude_the_protection(shop, run
     )
     assert refusal in await shop.roll_back()
     assert refusal in (await shop.swarm.call("POST", "/swarmd/stacks/shop/rollback?to=1"))[1]
+
+
+async def test_a_rollback_and_a_one_off_command_create_protected_services(shop):  # noqa: F811
+    await shop.swarm.add(new_node("w1"), new_node("w2"))
+    await shop.deploy(others={"cron": {"image": "a:1", "volumes": ["data:/data"]}})
+    await shop.deploy()
+    await shop.swarm.call("POST", "/swarmd/stacks/shop/protect")
+    await shop.roll_stack_back()
+    status, job = await shop.swarm.call("POST", "/swarmd/services/shop_web/run", json={})
+    assert status == 201, job
+    for name in ("shop_cron", job["Name"]):
+        assert shop.swarm.service(name).protection.lease_seconds == 20

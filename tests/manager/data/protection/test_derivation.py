@@ -4,6 +4,7 @@ from common.model.protection import Protection
 from common.model.service import Global
 from common.services.standby_labels import accepted_loss_of, interval_of, lease_of
 from tests.support.protected import SHOP, protect
+from tests.support.restoring import restored
 from tests.support.standby_site import site
 
 WRITER, READER, NONE = (10, 300, 20), (10, 300, None), (None, None, None)
@@ -43,3 +44,12 @@ async def test_the_interval_grows_with_the_loss():
         for loss, interval in ((120, 10), (3600, 120)):
             await protect(found.world, protection=Protection(max_loss_seconds=loss))
             assert settings(found) == {"db": (interval, loss, 20)}
+
+
+async def test_a_restored_swarm_is_protected():
+    async with site(SHOP) as found:
+        await protect(found.world)
+        saved = found.made.back_up()
+    async with restored(saved) as new:
+        await new.clock.advance(5)
+        assert settings(new) == {"db": WRITER}
