@@ -6,7 +6,7 @@ import math
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, Never
+from typing import Never
 
 from common.aio.backoff import delays
 from common.aio.gather import first_error
@@ -20,24 +20,17 @@ from common.protocol.channel import Channel
 from common.protocol.upgrade import StreamTarget
 from common.system.clock import Clock
 from common.system.lag import Lag
-from manager.allocator.loop import AllocatorLoop
-from manager.allocator.network_loop import NetworkLoop
-from manager.allocator.node_numbers import NodeNumberLoop
 from manager.autoscaling.measurements import Measurements
-from manager.cluster.control_loop import Loop, run_together
+from manager.cluster.control_loop import run_together
 from manager.cluster.features import FeatureGate
 from manager.cluster.forwarding.confirmations import ClusterConfirmations
 from manager.cluster.forwarding.node_tunnel import DialBacks, NodeTunnels
 from manager.cluster.forwarding.session_relay import DialManager
 from manager.cluster.node_ca.root_rotation_loop import RootRotationLoop
 from manager.cluster.role_manager import keep_members
+from manager.control_loops import control_loops
 from manager.data.backups import interfaces as backups
 from manager.data.backups.driver import Work, drive_backups
-from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
-from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
-from manager.data.recovery.loop import RecoveryLoop
-from manager.data.restores.loop import RestoreLoop
-from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.logbroker.broker import LogBroker
@@ -45,33 +38,18 @@ from manager.dispatcher.logbroker.remote import ClusterLogs, RemoteLogs
 from manager.dispatcher.logbroker.server import BOUNDS, LOGS, PROTOCOL, reader_end
 from manager.images.listing import SwarmImages
 from manager.images.resolver import AskRegistry, ask_no_registry
-from manager.orchestrator.loops import (
-    AttachmentTaskLoop,
-    ConstraintLoop,
-    LeaseLoop,
-    RemovedServicesLoop,
-    TaskReaperLoop,
-    VerificationLoop,
-)
-from manager.orchestrator.scaling_loop import ScalingLoop
-from manager.orchestrator.service_loop import ServiceLoop
 from manager.raft.dependencies import RaftDependencies
 from manager.raft.membership import Peer, RaftStatus
 from manager.raft.replicated_log import ReplicatedLog
 from manager.raft.storage.open_storage import Storage
 from manager.raft.transport.links import Links
-from manager.routes.claims import ClaimLoop
 from manager.routes.tls.driver import drive_certificates
 from manager.scheduler.loop import run_scheduler
-from manager.services.one_off.loop import OneOffLoop
-from manager.services.rebalance.loop import RebalanceLoop
-from manager.services.stacks.loop import ReleaseLoop
 from manager.services.success_gate import SuccessGate
 from manager.store.confirmation import LeaderConfirmations
 from manager.store.replica import Replica
 from manager.store.state import State
 from manager.store.store import Store
-from manager.volumes.loops import AdoptionLoop, CopyLoop, ReadCheckLoop
 
 LEAD_AGAIN_SECONDS = 0.05
 LEAD_AGAIN_SECONDS_MAX = 2.0
@@ -322,36 +300,7 @@ async def run_loops(
     """
     new_id, measurements = id_source(rng), measurements or Measurements(clock.monotonic)
     gate = None if confirmations is None else SuccessGate(confirmations, new_id)
-    loops: Iterable[Loop[Any]] = (
-        NetworkLoop(),
-        NodeNumberLoop(),
-        AllocatorLoop(),
-        ServiceLoop(seconds_since_behind, measurements.load_of),
-        ScalingLoop(measurements),
-        VerificationLoop(),
-        RemovedServicesLoop(),
-        ConstraintLoop(),
-        LeaseLoop(clock),
-        TaskReaperLoop(),
-        AttachmentTaskLoop(),
-        AdoptionLoop(),
-        CopyLoop(),
-        ReadCheckLoop(),
-        EvacuationLoop(),
-        GatheringLoop(),
-        MoveLoop(),
-        BackupScheduleLoop(),
-        BackupPartLoop(),
-        RestoreLoop(),
-        RecoveryLoop(),
-        StandbyPlacementLoop(),
-        StandbySyncLoop(),
-        FailoverLoop(),
-        ReleaseLoop(),
-        RebalanceLoop(),
-        OneOffLoop(),
-        ClaimLoop(),
-    )
+    loops = control_loops(clock, seconds_since_behind, measurements)
     async with asyncio.TaskGroup() as group:
         group.create_task(run_together(loops, store, clock, new_id, gate))
         group.create_task(run_scheduler(store, clock))

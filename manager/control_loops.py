@@ -1,0 +1,67 @@
+"""The list of control loops: the leader runs them on the store, and a drill on a copy of the state."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from common.system.clock import Clock
+from manager.allocator.loop import AllocatorLoop
+from manager.allocator.network_loop import NetworkLoop
+from manager.allocator.node_numbers import NodeNumberLoop
+from manager.autoscaling.measurements import Measurements
+from manager.cluster.control_loop import Loop
+from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
+from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.recovery.loop import RecoveryLoop
+from manager.data.restores.loop import RestoreLoop
+from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
+from manager.orchestrator.loops import (
+    AttachmentTaskLoop,
+    ConstraintLoop,
+    LeaseLoop,
+    RemovedServicesLoop,
+    TaskReaperLoop,
+    VerificationLoop,
+)
+from manager.orchestrator.scaling_loop import ScalingLoop
+from manager.orchestrator.service_loop import ServiceLoop
+from manager.routes.claims import ClaimLoop
+from manager.services.one_off.loop import OneOffLoop
+from manager.services.rebalance.loop import RebalanceLoop
+from manager.services.stacks.loop import ReleaseLoop
+from manager.volumes.loops import AdoptionLoop, CopyLoop, ReadCheckLoop
+
+
+def control_loops(
+    clock: Clock, seconds_since_behind: Callable[[], float], measurements: Measurements
+) -> Sequence[Loop[Any]]:
+    """New instances, for one leader epoch or one drill."""
+    return (
+        NetworkLoop(),
+        NodeNumberLoop(),
+        AllocatorLoop(),
+        ServiceLoop(seconds_since_behind, measurements.load_of),
+        ScalingLoop(measurements),
+        VerificationLoop(),
+        RemovedServicesLoop(),
+        ConstraintLoop(),
+        LeaseLoop(clock),
+        TaskReaperLoop(),
+        AttachmentTaskLoop(),
+        AdoptionLoop(),
+        CopyLoop(),
+        ReadCheckLoop(),
+        EvacuationLoop(),
+        GatheringLoop(),
+        MoveLoop(),
+        BackupScheduleLoop(),
+        BackupPartLoop(),
+        RestoreLoop(),
+        RecoveryLoop(),
+        StandbyPlacementLoop(),
+        StandbySyncLoop(),
+        FailoverLoop(),
+        ReleaseLoop(),
+        RebalanceLoop(),
+        OneOffLoop(),
+        ClaimLoop(),
+    )
