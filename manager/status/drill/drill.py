@@ -1,0 +1,243 @@
+"""Loses one node after another in a copy of the state."""
+
+import logging
+import math
+from collections.abc import Generator, Iterator, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from common.model.node import Node, NodeState, Role, is_down, node_name
+from common.model.task import is_serving
+from manager.autoscaling.measurements import Measurements
+from manager.cluster.control_loop import Loop
+from manager.control_loops import control_loops
+from manager.dispatcher.liveness import MESSAGE_DOWN, MESSAGE_UNKNOWN
+from manager.dispatcher.status_reports import node_state
+from manager.images.catalog import Catalog
+from manager.orchestrator.slots import is_wanted
+from manager.routes import routers
+from manager.status.drill import loss
+from manager.status.drill.agents import ModelAgents
+from manager.status.drill.effects import Effects, result_of
+from manager.status.drill.images import LocalImages
+from manager.status.drill.report import Fate, NodeResult, ServiceResult
+from manager.status.drill.simulation import LOADED_PER_STEP, Simulation, VirtualClock, Work
+from manager.status.problems.problem import natural, swarmctl
+from manager.store.decision import Decision
+from manager.store.state import State
+from manager.store.watch import Changed
+
+QUIET_SECONDS: Final = 60.0
+"""The swarm has settled once no affected service has made progress for this long, after every lease has expired."""
+SECONDS_MAX: Final = 6 * 3600.0
+STEPS_MAX: Final = 200_000
+"""This and the virtual time are limits for each node."""
+
+log = logging.getLogger(__name__)
+
+
+class Drill:
+    """The state at one moment. Objects are immutable, so creating this copies only references."""
+
+    def __init__(
+        self, state: State, managers: loss.Managers, now: float, catalog: Catalog | None = None
+    ) -> None:
+        """Without the leader's ``catalog``, every image is assumed to be available."""
+        self._objects = [one for table in state.objects().values() for one in table]
+        self._by_node = [list(state.tasks_of_node(node_id)) for node_id in state.nodes]
+        self._state, self._index = State(), state.index
+        self._managers, self._now, self._catalog = managers, now, catalog
+        self._images = LocalImages()
+        self._at_rest: set[Work] = set()
+        self.results: list[NodeResult] = []
+
+    def steps(self, node_ids: Sequence[str]) -> Iterator[None]:
+        """Fills ``results``; yields after each small step. It can run once."""
+        yield from self._copy()
+        if self._catalog is not None:
+            yield from self._images.read(self._state, self._catalog)
+        yield from self._find_rest()
+        for node_id in node_ids:
+            yield from self._lose(self._state.nodes[node_id])
+
+    def _copy(self) -> Iterator[None]:
+        state = self._state
+        for first in range(0, len(self._objects), LOADED_PER_STEP):
+            part = self._objects[first : first + LOADED_PER_STEP]
+            state.put(self._index, (Changed(None, one) for one in part))
+            yield
+        for tasks in self._by_node:  # a node's tasks are replaced in this order
+            for task in tasks:
+                state.tasks_by_node.note(task, None)
+                state.tasks_by_node.note(None, task)
+            yield
+
+    def _loops(self, clock: VirtualClock) -> Sequence[Loop[Any]]:
+        return control_loops(clock, lambda: math.inf, Measurements(clock.monotonic))
+
+    def _find_rest(self) -> Iterator[None]:
+        """Reconciles nodes and running services once, so that each loss costs only what it touches."""
+        state, clock = self._state, VirtualClock(self._now)
+        calm = {node.id for node in state.nodes.values() if not is_down(node)}
+        for service in state.services.values():
+            wanted = filter(is_wanted, state.tasks_of_service(service.id))
+            if service.job_status is None and all(is_serving(one, state.nodes) for one in wanted):
+                calm.add(service.id)
+            yield
+        simulation = Simulation(state, clock)
+        for loop in self._loops(clock):
+            for key in [one for one in loop.keys(state) if one in calm]:
+                try:
+                    if simulation.decide(loop, key) == Decision():
+                        self._at_rest.add((loop.name, key))
+                except Exception:  # the key is not at rest, so each loss meets the error again
+                    log.exception("%s failed to reconcile %s in a drill", loop.name, key)
+                yield
+
+    def _lose(self, node: Node) -> Iterator[None]:
+        state, has_quorum = self._state, loss.keeps_quorum(self._managers, node.id)
+        lost_at = self._now if is_down(node) else loss.worst_moment(state, node.id, self._now)
+        effects = Effects(state, node.id, lost_at)
+        if has_quorum:
+            simulation = Simulation(state, VirtualClock(lost_at))
+            is_settled = yield from _bounded(self._simulate(simulation, node, effects))
+            found = {}
+            for one in effects.results(simulation.clock.at, is_settled=is_settled):
+                found[one.id] = one
+                yield
+            yield from simulation.undo()
+        else:
+            found = {one.id: one for one in effects.results_without_quorum(*self._no_quorum())}
+        others = _other_routers(state, node)
+        found |= _unrouted(state, found) if others == 0 else {}
+        found |= _dependents(state, found)
+        fates = list(Fate)
+        services = sorted(
+            found.values(), key=lambda one: (fates.index(one.fate), natural(one.name))
+        )
+        self.results.append(
+            NodeResult(
+                id=node.id,
+                name=node_name(node),
+                keeps_quorum=has_quorum,
+                notes=tuple(self._notes(node, others, has_quorum=has_quorum)),
+                services=tuple(services),
+            )
+        )
+
+    def _leads(self, node: Node) -> bool:
+        return node.id in self._managers and self._managers[node.id].leader
+
+    def _simulate(self, simulation: Simulation, node: Node, effects: Effects) -> Iterator[None]:
+        """Ends once the swarm has settled."""
+        state, clock, down_at = self._state, simulation.clock, simulation.clock.at
+        if not is_down(node):
+            down_at += loss.seconds_until_down(state, was_leader=self._leads(node))
+            simulation.commit(loss.worst_case(state, node.id, self._now, down_at))
+        if self._leads(node):
+            clock.at += loss.ELECTION_SECONDS
+            _mark(simulation, node, NodeState.UNKNOWN, MESSAGE_UNKNOWN)
+        agents = ModelAgents(node.id, lambda task: self._images.why_missing(node.id, task))
+        yield from simulation.start([*self._loops(clock), agents], self._at_rest)
+        while clock.at < down_at:
+            yield from simulation.settle()
+            clock.at = min(simulation.next_at, down_at)
+        seen, fenced_at = len(simulation.log), down_at + effects.longest_wait()
+        if not is_down(node):
+            _mark(simulation, node, NodeState.DOWN, MESSAGE_DOWN)
+        while True:
+            yield from simulation.settle()
+            for at, changed in simulation.log[seen:]:
+                effects.note(at, changed)
+            seen, next_at = len(simulation.log), simulation.next_at
+            if effects.is_over or next_at > max(fenced_at, effects.progress_at) + QUIET_SECONDS:
+                return
+            if next_at > down_at + SECONDS_MAX:
+                raise _UnsettledError
+            clock.at = next_at
+
+    def _no_quorum(self) -> tuple[str, str]:
+        """The reason, and a command that helps."""
+        nodes, count = self._state.nodes.values(), len(self._managers)
+        workers = [one for one in nodes if one.spec.role is Role.WORKER and not is_down(one)]
+        added = [one.id for one in workers[: max(3 - count, 0)]]
+        command = swarmctl("node promote", *added) if len(added) == 3 - count > 0 else ""
+        if count == 1:
+            return "the swarm has no other manager (it takes three to lose one)", command
+        if count < 3:  # noqa: PLR2004 - as in the text
+            return "the other manager has no quorum (it takes three to lose one)", command
+        return "the reachable managers have no quorum", swarmctl("node ls")
+
+    def _notes(self, node: Node, other_routers: int | None, *, has_quorum: bool) -> Iterator[str]:
+        if len(self._state.nodes) == 1:
+            yield "it is the only node"
+        elif is_down(node):
+            yield "it is down already, so this is what is still to come"
+        elif not has_quorum:
+            yield "the swarm would lose its quorum"
+        elif self._leads(node):
+            yield "it is the leader, so the other managers first elect a new one"
+        if other_routers:
+            yield f"it is one of {other_routers + 1} routers: requests to its address would fail"
+
+
+class _UnsettledError(Exception):
+    """A limit is reached."""
+
+
+def _bounded(steps: Iterator[None]) -> Generator[None, None, bool]:
+    """Runs the steps; returns whether they have come to their end."""
+    try:
+        for count, _ in enumerate(steps):
+            if count >= STEPS_MAX:
+                return False
+            yield
+    except _UnsettledError:
+        return False
+    except Exception:  # as on a leader, the error of one loop must not end the others, or `status`
+        log.exception("a control loop failed in a drill")
+        return False
+    return True
+
+
+def _mark(simulation: Simulation, node: Node, state: NodeState, message: str) -> None:
+    if change := node_state(node.id, state, message).change(simulation.state):
+        simulation.commit((change,))
+
+
+def _other_routers(state: State, node: Node) -> int | None:
+    """How many other nodes serve the routes; None if this one does not."""
+    if is_down(node) or not routers.is_router(state, node.id):
+        return None
+    others = (one for one in routers.selected_nodes(state) if one.id != node.id)
+    return sum(routers.is_serving(state, one) for one in others)
+
+
+def _unrouted(state: State, found: dict[str, ServiceResult]) -> dict[str, ServiceResult]:
+    """Without a router, a service with a route is down for its clients."""
+    index = state.services_by_host
+    return {
+        service.id: replace(
+            result_of(state, service, Fate.STAYS_DOWN),
+            reason=f"no other node is a router, so {host} is unreachable",
+            command=swarmctl("route settings"),
+        )
+        for host in sorted(index.keys(), reverse=True)
+        for service in index.of(host)
+        if service.id not in found or found[service.id].fate is not Fate.STAYS_DOWN
+    }
+
+
+def _dependents(state: State, found: dict[str, ServiceResult]) -> dict[str, ServiceResult]:
+    """Tasks that run are not stopped for a dependency, but may be of little use."""
+    return {
+        service.id: replace(
+            result_of(state, service, Fate.KEEPS_RUNNING),
+            reason=f"it depends on service {one.name}, which stays down",
+        )
+        for one in found.values()
+        if one.fate is Fate.STAYS_DOWN
+        for service in state.services_depending_on(one.name)
+        if service.id not in found
+        and any(is_serving(task, state.nodes) for task in state.tasks_of_service(service.id))
+    }

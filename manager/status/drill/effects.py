@@ -1,0 +1,220 @@
+"""Follows the services that a lost node affects, and judges each by the state that the simulation has reached."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from common.model.node import is_down
+from common.model.recovery import Recovery
+from common.model.service import Service
+from common.model.stack import STACK_LABEL
+from common.model.task import Task, is_serving, keeps_running, may_run
+from common.services.disconnect import fence_seconds, is_leased, silence_seconds_until_stopped
+from common.services.jobs import is_per_node
+from common.services.revisions import is_under_way
+from common.services.standby_labels import lease_of
+from common.text.wording import named
+from manager.data.standbys.failover import failover_plan, wants_failover
+from manager.orchestrator.restart import policy_of
+from manager.orchestrator.slots import is_wanted
+from manager.status.drill.report import Fate, ServiceResult, is_protected
+from manager.status.problems.problem import swarmctl
+from manager.status.problems.services import ServiceCheck
+from manager.store.state import State
+from manager.store.watch import Changed
+from manager.volumes.claims import LiveUser, name_of_node
+from manager.volumes.groups import VolumeGroup, group_of, groups_on
+
+START_SECONDS: Final = 5.0
+"""Allows for what the model does at once: commits, the activation of a standby, and the start of a container."""
+NOT_SETTLED: Final = "the drill has reached its limit before the swarm settled"
+
+
+@dataclass(slots=True)
+class _Affected:
+    tasks: list[Task] = field(default_factory=list)
+    """Those that it loses, as they were before."""
+    users: list[LiveUser] = field(default_factory=list)
+    """Its claims on the node's volumes."""
+
+
+class Effects:
+    """Create it before the loss; ``state`` then changes with the simulation."""
+
+    def __init__(self, state: State, node_id: str, lost_at: float) -> None:
+        self._state, self._node_id, self._lost_at = state, node_id, lost_at
+        self._affected: dict[str, _Affected] = {}
+        self.progress_at = lost_at
+        """When an affected service last came closer to running."""
+        for task in state.tasks_of_node(node_id):
+            is_server = task.service_id in state.services and task.job_iteration is None
+            if is_server and is_wanted(task) and may_run(task):
+                self._of(task.service_id).tasks.append(task)
+        for group in groups_on(state, node_id):
+            for user in group.users:
+                if not user.is_scaled_away:
+                    self._of(user.service.id).users.append(user)
+
+    def _of(self, service_id: str) -> _Affected:
+        return self._affected.setdefault(service_id, _Affected())
+
+    def longest_wait(self) -> float:
+        """The longest time for which a lease or a restart delay can keep an affected service waiting."""
+        tasks = list(filter(may_run, self._state.tasks_of_node(self._node_id)))
+        fences = [silence_seconds_until_stopped(task) or 0.0 for task in tasks]
+        fences += (
+            fence_seconds(lease, service.spec.task_template.container_spec)
+            for service in filter(None, map(self._state.services.get, self._affected))
+            if (lease := lease_of(service))
+        )
+        delays = (policy_of(task).delay_seconds or 0.0 for task in tasks)
+        return max(fences, default=0.0) + max(delays, default=0.0)
+
+    def note(self, at: float, changed: Changed) -> None:
+        """Takes in a change. A task on another node that is stopped, as for its room, is affected too."""
+        match changed.old, changed.new:
+            case _, Recovery(node_id=self._node_id):
+                self.progress_at = at
+            case Task() as old, Task() as new if new.job_iteration is None:
+                if new.service_id in self._affected and new.running_at != old.running_at:
+                    self.progress_at = at
+                elif keeps_running(old) and not is_wanted(new) and self._is_displaced(old):
+                    self._of(old.service_id).tasks.append(old)
+                    self.progress_at = at
+            case _:
+                pass
+
+    def _is_displaced(self, task: Task) -> bool:
+        service = self._state.services.get(task.service_id)
+        is_after = task.node_id != self._node_id and is_down(self._state.nodes[self._node_id])
+        return is_after and service is not None and not is_under_way(service)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether all data and all tasks that can be replaced have another node."""
+        return not any(
+            self._stranded(one) or (self._missing(key, one) and all(t.slot for t in one.tasks))
+            for key, one in self._affected.items()
+        )
+
+    def results(self, now: float, *, is_settled: bool) -> Iterator[ServiceResult]:
+        """With a quorum."""
+        for key, affected in self._affected.items():
+            if (service := self._state.services.get(key)) is not None:
+                found = self._judge(service, affected, now)
+                is_open = not is_settled and found.reason
+                yield replace(found, fate=Fate.UNKNOWN, reason=NOT_SETTLED) if is_open else found
+
+    def results_without_quorum(self, reason: str, command: str) -> Iterator[ServiceResult]:
+        """No loop runs, so nothing is replaced; and the agents of the other nodes stop their tasks with a lease."""
+        for service in self._state.services.values():
+            serving, affected = self._serving(service.id), self._affected.get(service.id)
+            leased = list(filter(is_leased, serving))
+            if affected is None and not leased:
+                continue
+            has_data = affected is not None and affected.users and self._is_protected(service)
+            runs = len(serving) > len(leased) and not has_data
+            effect = "its lease stops it" if leased else "nothing replaces its tasks"
+            fate = Fate.KEEPS_RUNNING if runs else Fate.STAYS_DOWN
+            yield replace(
+                result_of(self._state, service, fate),
+                reason=f"{reason}, so {effect}",
+                command=command,
+            )
+
+    # ------------------------------------------------------------------------------- one service
+
+    def _is_protected(self, service: Service) -> bool:
+        return is_protected(self._state, service)
+
+    def _serving(self, service_id: str) -> list[Task]:
+        nodes, tasks = self._state.nodes, self._state.tasks_of_service(service_id)
+        return [one for one in tasks if one.node_id != self._node_id and is_serving(one, nodes)]
+
+    def _missing(self, service_id: str, affected: _Affected) -> int:
+        """How many of its lost tasks have no successor."""
+        served = {one.slot or one.node_id for one in self._serving(service_id)}
+        return len({one.slot or one.node_id for one in affected.tasks} - served)
+
+    def _stranded(self, affected: _Affected) -> VolumeGroup | None:
+        """A group of its volumes that is still on the lost node, and keeps a slot from running."""
+        for user in affected.users:
+            copy = self._state.volumes.claimed(user.volume.name, user.claim)
+            if copy is not None and copy.node_id == self._node_id:
+                return group_of(self._state, copy)
+        return None
+
+    def _judge(self, service: Service, affected: _Affected, now: float) -> ServiceResult:
+        state, serving = self._state, self._serving(service.id)
+        slots = {one.slot or one.node_id for one in affected.tasks}
+        new = [one for one in serving if (one.slot or one.node_id) in slots]
+        group, missing = self._stranded(affected), self._missing(service.id, affected)
+        reason, command = "", ""
+        if group is not None:
+            reason, command = self._why_stranded(service, group, now)
+        elif missing:
+            reason, command = self._why_not_running(service, now)
+        # The replicas on other nodes do not stand in for one with data of its own.
+        if reason and (not serving or (affected.users and self._is_protected(service))):
+            down = result_of(state, service, Fate.STAYS_DOWN)
+            return replace(down, reason=reason, command=command)
+        fate = Fate.KEEPS_RUNNING if len(serving) > len(new) or not new else Fate.RESTARTS
+        found = replace(result_of(state, service, fate), reason=reason, command=command)
+        found = self._taken_over(found, [(one.node_id, one.running_at) for one in new])
+        return self._failed_over(found, affected.users)
+
+    def _taken_over(
+        self, found: ServiceResult, starts: Sequence[tuple[str, float]]
+    ) -> ServiceResult:
+        if not starts:
+            return found
+        names = sorted({name_of_node(self._state, node_id) for node_id, _ in starts})
+        seconds = max(0.0, *(at - self._lost_at for _, at in starts)) + START_SECONDS
+        return replace(found, nodes=tuple(names), seconds=seconds)
+
+    def _failed_over(self, found: ServiceResult, users: Sequence[LiveUser]) -> ServiceResult:
+        volumes = self._state.volumes
+        starts, losses = [], []
+        for user in users:
+            left = volumes.copy(user.volume.name, self._node_id)
+            current = volumes.claimed(user.volume.name, user.claim)
+            if left and left.stale and left.stale.failover:
+                starts += [(current.node_id, left.stale.since)] if current else []
+                losses.append(left.stale.failover)
+        if not losses:
+            return found
+        return replace(
+            found if found.nodes else self._taken_over(found, starts),
+            fate=Fate.FAILS_OVER,
+            loss_seconds=max(min(one.fenced_at, self._lost_at) - one.data_at for one in losses),
+            cut_off_loss_seconds=max(one.fenced_at - one.data_at for one in losses),
+        )
+
+    def _why_stranded(self, service: Service, group: VolumeGroup, now: float) -> tuple[str, str]:
+        if wants_failover(group):
+            why = failover_plan(self._state, group, now)
+            reason = why if isinstance(why, str) else "its failover does not end"
+            return reason, swarmctl("volume ls --all-nodes")
+        stack = service.spec.labels.get(STACK_LABEL)
+        return (
+            f"there is no automatic failover for {named('volume', group.names)}",
+            swarmctl("stack protect", stack) if stack else swarmctl("volume ls --all-nodes"),
+        )
+
+    def _why_not_running(self, service: Service, now: float) -> tuple[str, str]:
+        """As ``status`` would say it."""
+        if is_per_node(service.spec.mode):
+            return ("", "") if self._serving(service.id) else ("it runs on no other node", "")
+        check = ServiceCheck(service, self._state, now)
+        for _ in check.steps():
+            pass
+        reasons = [reason for problem in check.problems() for reason in problem.reasons]
+        command = swarmctl("service inspect --pretty", service.spec.name)
+        return "; ".join(reasons) or "its tasks are not replaced", command
+
+
+def result_of(state: State, service: Service, fate: Fate) -> ServiceResult:
+    """A result without details."""
+    return ServiceResult(
+        id=service.id, name=service.spec.name, is_protected=is_protected(state, service), fate=fate
+    )

@@ -1,0 +1,63 @@
+"""The loss of a node at the worst moment: what precedes it, and when the managers notice it."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from common.model.node import ManagerStatus, Reachability
+from common.model.standby import Standby
+from manager.data.standbys.syncs import shortest_interval
+from manager.dispatcher.liveness import EXPIRE_SECONDS_MAX, GRACE_PERIODS, heartbeat_seconds
+from manager.raft.settings import RaftSettings
+from manager.store.changes import Change, Update
+from manager.store.state import State
+from manager.volumes.history_notes import rolled_back_at
+from manager.volumes.standbys import copied_group, wanted_interval
+
+Managers = Mapping[str, ManagerStatus]
+ELECTION_SECONDS = 2 * RaftSettings().election_seconds_max
+"""Allows for one split vote."""
+
+
+def keeps_quorum(managers: Managers, node_id: str) -> bool:
+    """Whether a majority of the managers is reachable without this node. A dead manager stays a member."""
+    others = (one for key, one in managers.items() if key != node_id)
+    reachable = sum(one.reachability is Reachability.REACHABLE for one in others)
+    return node_id not in managers or reachable > len(managers) // 2
+
+
+def seconds_until_down(state: State, *, was_leader: bool) -> float:
+    """From the loss of a node until it is marked down, at most."""
+    grace = GRACE_PERIODS * heartbeat_seconds(state.cluster())
+    return (ELECTION_SECONDS + 2 * grace if was_leader else grace) + EXPIRE_SECONDS_MAX
+
+
+def worst_age(state: State, standby: Standby, now: float) -> float:
+    """How old its data is just before the next sync ends; or now, if it is late. 0.0 if it lacks nothing."""
+    if not standby.is_complete or standby.has_last_writes:
+        return 0.0
+    age, group = now - standby.data_at, copied_group(state, standby)
+    if group is None or (interval := wanted_interval(group)) is None:
+        return age
+    duration = 0.0 if standby.failures else max(standby.ended_at - standby.data_at, 0.0)
+    return max(age, max(interval, shortest_interval(state, group), duration) + duration)
+
+
+def worst_moment(state: State, node_id: str, now: float) -> float:
+    """Now, unless standbys of their worst age would then seem older than a rollback of the swarm that they follow."""
+    since = rolled_back_at(state)
+    later = (one for one in state.standbys_by_source.of(node_id) if one.data_at > since)
+    return max((now, *(since + 1 + worst_age(state, one, now) for one in later)))
+
+
+def worst_case(state: State, node_id: str, now: float, down_at: float) -> Iterator[Change]:
+    """The node's standbys have their worst age, and the jobs on its volumes are due before it is marked down."""
+    lost_at = worst_moment(state, node_id, now)
+    for standby in state.standbys_by_source.of(node_id):
+        if age := worst_age(state, standby, now):
+            yield Update(object=replace(standby, data_at=lost_at - age))
+    copies = state.volumes.on_node(node_id)
+    users = {one.id: one for copy in copies for one in state.volumes.services_mounting(copy.name)}
+    for service in users.values():
+        if (status := service.job_status) is not None and status.next_run_at:
+            due = replace(status, next_run_at=min(status.next_run_at, down_at - 1))
+            yield Update(object=replace(service, job_status=due))

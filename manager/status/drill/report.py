@@ -1,0 +1,65 @@
+"""The result of a drill."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from common.model.service import Service
+from common.model.stack import STACK_LABEL
+from common.services.standby_labels import accepted_loss_of
+from manager.store.state import State
+
+
+class Fate(StrEnum):
+    """What the loss of a node does to a service."""
+
+    STAYS_DOWN = "stays-down"
+    UNKNOWN = "unknown"
+    """The drill has not settled."""
+    FAILS_OVER = "fails-over"
+    RESTARTS = "restarts"
+    KEEPS_RUNNING = "keeps-running"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServiceResult:
+    """One affected service."""
+
+    id: str
+    name: str
+    is_protected: bool
+    fate: Fate
+    nodes: tuple[str, ...] = ()
+    """The names of the nodes that take over."""
+    seconds: float = 0.0
+    """From the loss until they have started its tasks."""
+    loss_seconds: float = 0.0
+    """The writes that a failover gives up if the node dies."""
+    cut_off_loss_seconds: float = 0.0
+    """The same if the node is only cut off, and writes until its lease expires."""
+    reason: str = ""
+    """Why it, or some of its replicas, would not run."""
+    command: str = ""
+    """What would help, or tell more."""
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether a promise of protection would be broken, or might be."""
+        return self.is_protected and self.fate in (Fate.STAYS_DOWN, Fate.UNKNOWN)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeResult:
+    """The loss of one node."""
+
+    id: str
+    name: str
+    keeps_quorum: bool
+    notes: tuple[str, ...]
+    services: tuple[ServiceResult, ...]
+    """The worst first."""
+
+
+def is_protected(state: State, service: Service) -> bool:
+    """Whether it is in a protected stack, or has asked for a failover."""
+    stack = state.stacks.get(service.spec.labels.get(STACK_LABEL, ""))
+    return bool(accepted_loss_of(service)) or (stack is not None and stack.protection is not None)
