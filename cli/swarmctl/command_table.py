@@ -54,6 +54,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "node": {
         "commands.node": "demote inspect ls promote ps rm update",
         "commands.node_drain": "drain",
+        "commands.node_drill": "drill",
         "commands.node_recover": "recover",
         "commands.node_stats": "stats",
     },

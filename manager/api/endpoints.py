@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     import manager.api.access
     import manager.api.audit
     import manager.api.backups
+    import manager.api.drills
     import manager.api.histories
     import manager.api.images
     import manager.api.jobs
@@ -124,6 +125,7 @@ def endpoint_table(
     recoveries = lazily(
         lambda: manager.api.recoveries.Recoveries(node, monitoring.node_reports, clock, rng)
     )
+    drills = lazily(lambda: manager.api.drills.Drills(node, clock))
     histories = lazily(lambda: manager.api.histories.Histories(node))
     route_list = lazily(lambda: manager.api.routes_list.RouteList(node))
     route_settings = lazily(lambda: manager.api.routes_settings.RouteSettings(node))
@@ -260,6 +262,7 @@ def endpoint_table(
         Endpoint("GET /nodes/{id}", nodes.inspect, ANY_ROLE, quiet("node inspect"), CURRENT),
         Endpoint("POST /nodes/{id}/update", nodes.update, ADMIN_ONLY, change("node update"), CURRENT),
         Endpoint("DELETE /nodes/{id}", nodes.remove, ADMIN_ONLY, change("node remove"), CURRENT),
+        Endpoint("GET /swarmd/drill", drills.get, VIEW, quiet("node drill"), CURRENT),
         # services
         Endpoint("GET /services", services.list, ANY_ROLE, quiet("service list"), CURRENT),
         Endpoint("GET /services/{id}", services.inspect, ANY_ROLE, quiet("service inspect"), CURRENT),
