@@ -135,6 +135,8 @@ class Survey:
         from manager.status.problems.standbys import StandbyCheck  # noqa: PLC0415 - only with standbys
 
         check = StandbyCheck(self._state, self._now)
+        if self._has_quorum:
+            yield from check.drill(asking, self._managers)
         for service in asking:
             self._add(check.service_problems(service))
             yield
