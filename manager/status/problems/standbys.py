@@ -1,15 +1,21 @@
 """Standbys that are missing, late or slow, and failovers that cannot happen."""
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
 from common.model.service import Service
 from common.model.standby import FREEZES_KEPT, Standby
 from common.model.volume import copy_id
+from common.services.standby_labels import accepted_loss_of
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
-from manager.data.standbys import failover, idle, placement, syncs, targets
+from manager.data.standbys import failover, idle, placement, stops, syncs, targets
+from manager.status.drill.report import NodeResult, ServiceResult
+from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.volumes.claims import (
     has_options,
@@ -40,6 +46,21 @@ class StandbyCheck:
     def __init__(self, state: State, now: float) -> None:
         self._state, self._now = state, now
         self._seen: set[str] = set()
+        self._failures: dict[str, list[tuple[NodeResult, ServiceResult]]] = {}
+        """By service id, the losses that it would not survive."""
+
+    def drill(self, services: Iterable[Service], managers: Managers) -> Iterator[None]:
+        """Precedes ``service_problems``; yields after each small step."""
+        if not any(map(accepted_loss_of, services)):
+            return
+        from manager.status.drill.forecast import forecast_of  # noqa: PLC0415 - only with failovers
+
+        forecast = forecast_of(unfiltered(self._state), managers, self._now)
+        yield from forecast.steps()
+        for node in forecast.results:
+            for result in node.services:
+                if result.is_failure:
+                    self._failures.setdefault(result.id, []).append((node, result))
 
     def service_problems(self, service: Service) -> Iterator[Problem]:
         """The problems of the standbys of a service's volumes."""
@@ -58,7 +79,7 @@ class StandbyCheck:
                 actual = max(interval, syncs.shortest_interval(state, group))
                 yield from self._of_standby(group, actual)
                 yield from self._slow(group, interval, actual)
-                yield from self._impossible_failover(group, actual)
+                yield from self._impossible_failover(group)
 
     def idle_notes(self) -> Iterator[Problem]:
         """The standbys of volumes that no service uses."""
@@ -132,14 +153,47 @@ class StandbyCheck:
                 f"from {exact_span(interval)} to {exact_span(shortest)}: {advice}",
             )
 
-    def _impossible_failover(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:
-        standby = complete_standby(self._state, group.copies[0])
-        age = self._now - standby.data_at if standby else 0.0
-        if failover.wants_failover(group) and (
-            why := failover.why_failover_would_fail(self._state, group, max(age, interval))
-        ):
-            reason = f"it might not fail over if its node were lost: {why}"
-            yield _problem(group, "failover-impossible", "no failover", reason)
+    def _impossible_failover(self, group: VolumeGroup) -> Iterator[Problem]:
+        """The loss of the group's own node, or else of a manager that the quorum needs."""
+        if not failover.wants_failover(group):
+            return
+        found = [one for service in group.services for one in self._failures.get(service.id, ())]
+        for node, result in sorted(found, key=lambda one: one[0].id != group.node_id):
+            is_own, why = node.id == group.node_id, self._visible(result.reason)
+            if node.keeps_quorum and not (is_own and self._is_ready_for_failover(group)):
+                continue
+            reason = (
+                f"it might not fail over if its node were lost: {why}"
+                if is_own
+                else f"service {result.name} would stop if node {node.name} were lost: {why}"
+            )
+            problem = _problem(group, "failover-impossible", "no failover", reason)
+            is_confined = unfiltered(self._state) is not self._state
+            yield (
+                problem
+                if is_confined
+                else replace(problem, command=swarmctl("node drill", node.id))
+            )
+            return
+
+    def _is_ready_for_failover(self, group: VolumeGroup) -> bool:
+        """A missing standby is a problem of its own, and a move or a last sync in progress is none."""
+        state = self._state
+        standby = complete_standby(state, group.copies[0])
+        if standby is None or any(copy.move_id for copy in group.copies):
+            return False
+        if stops.unsynced_services(standby):
+            return bool(standby.failures) or not is_available(state, standby)
+        return is_available(state, standby) and copied_group(state, standby) is not None
+
+    def _visible(self, reason: str) -> str:
+        """The drill sees all stacks, but a client may not."""
+        whole = unfiltered(self._state)
+        words = (one.rstrip(".") for one in re.findall(r"[\w.-]+", reason))
+        for name in {part for word in words for part in (word, word.rpartition(".")[0])}:
+            if whole.service_named(name) and not self._state.service_named(name):
+                return "a service of another stack prevents it"
+        return reason
 
     def _waiting_failover(self, group: VolumeGroup) -> Iterator[Problem]:
         state = self._state

@@ -293,7 +293,8 @@ async def test_every_writer_must_have_accepted_the_loss(mount, fails_over):
 )
 async def test_both_services_are_warned_of_a_writer_that_prevents_a_failover(mount, labels, flag):
     async with site(FAILOVER) as one:
-        await one.made.create("other", mount, labels=labels, on="node.hostname==w1")
+        on = "node.hostname==w1" if "swarmd.volume.pin" in labels else ""
+        await one.made.create("other", mount, labels=labels, on=on)
         text = f"service db might not fail over: service other also writes to volume data, and has no {flag}"
         for service in one.state.services.values():
             assert service_warnings(one.state, service) == ([text] if flag else [])
