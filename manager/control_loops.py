@@ -11,6 +11,7 @@ from manager.autoscaling.measurements import Measurements
 from manager.cluster.control_loop import Loop
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
 from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
@@ -57,6 +58,7 @@ def control_loops(
         BackupPartLoop(),
         RestoreLoop(),
         RecoveryLoop(),
+        ProtectionLoop(),
         StandbyPlacementLoop(),
         StandbySyncLoop(),
         FailoverLoop(),

@@ -312,6 +312,12 @@ def image_word_of(service: Service) -> str:
     return image_word(container.image) if container else ""
 
 
+def group_key(service: Service) -> str:
+    """The same for all services whose volumes a protected stack keeps on one node; "" for any other."""
+    protection = service.protection
+    return f"{protection.stack}/{protection.group}" if protection and protection.group else ""
+
+
 def labels_of(service: Service) -> Iterable[str]:
     """The labels of a service, as filters write them: ``key=value``; ``MANY_LABELS`` if there are too many."""
     if len(service.spec.labels) > INDEXED_LABELS_MAX:
@@ -381,3 +387,13 @@ def claiming_services(copy: VolumeCopy) -> Iterable[str]:
 def assigned_node(work: BackupPart | VolumeRestore) -> str:
     """The node whose agent works on it now, or ""."""
     return work.node_id if work.is_assigned else ""
+
+
+def protecting_stack(service: Service) -> tuple[str, ...]:
+    """The stack whose protection the service has."""
+    return (service.protection.stack,) if service.protection else ()
+
+
+def stack_of_claimed(copy: VolumeCopy) -> str:
+    """The stack that has created a claimed copy. Any worker could report an unclaimed one, to be sent a standby."""
+    return copy.facts.stack if copy.users and copy.facts else ""
