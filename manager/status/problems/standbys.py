@@ -48,6 +48,7 @@ class StandbyCheck:
         self._seen: set[str] = set()
         self._failures: dict[str, list[tuple[NodeResult, ServiceResult]]] = {}
         """By service id, the losses that it would not survive."""
+        self._has_one_manager = False
 
     def drill(self, services: Iterable[Service], managers: Managers) -> Iterator[None]:
         """Precedes ``service_problems``; yields after each small step."""
@@ -55,6 +56,7 @@ class StandbyCheck:
             return
         from manager.status.drill.forecast import forecast_of  # noqa: PLC0415 - only with failovers
 
+        self._has_one_manager = len(managers) == 1
         forecast = forecast_of(unfiltered(self._state), managers, self._now)
         yield from forecast.steps()
         for node in forecast.results:
@@ -168,12 +170,10 @@ class StandbyCheck:
                 else f"service {result.name} would stop if node {node.name} were lost: {why}"
             )
             problem = _problem(group, "failover-impossible", "no failover", reason)
-            is_confined = unfiltered(self._state) is not self._state
-            yield (
-                problem
-                if is_confined
-                else replace(problem, command=swarmctl("node drill", node.id))
-            )
+            if unfiltered(self._state) is self._state:
+                problem = replace(problem, command=swarmctl("node drill", node.id))
+            # One manager with the data on workers is a choice: the data survives the loss of its node.
+            yield replace(problem, is_note=not is_own and self._has_one_manager)
             return
 
     def _is_ready_for_failover(self, group: VolumeGroup) -> bool:
