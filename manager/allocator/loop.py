@@ -270,12 +270,12 @@ def _needs_allocation(old: Service, new: Service) -> bool:
 
 
 def _may_release(changed: Changed) -> bool:
-    """Whether the change of a task may release an address, or is the answer to an allocation."""
+    """Whether the change of a task may release or hold an address, or is the answer to an allocation."""
     match changed.old, changed.new:
         case Task() as old, Task() as new:
             return old.status.state == TaskState.NEW or has_released(new)
         case _:
-            return changed.new is None
+            return True
 
 
 class PendingTasks:
