@@ -20,6 +20,7 @@ from manager.orchestrator.loops import (
     ConstraintLoop,
     LeaseLoop,
     RemovedServicesLoop,
+    TaskLeaseLoop,
     TaskReaperLoop,
     VerificationLoop,
 )
@@ -45,6 +46,7 @@ def control_loops(
         VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),
+        TaskLeaseLoop(),
         LeaseLoop(clock),
         TaskReaperLoop(),
         AttachmentTaskLoop(),
