@@ -10,7 +10,7 @@ the first time on.
 from collections import deque
 from collections.abc import Mapping, Sequence
 
-from common.model.node import Node
+from common.model.node import Node, is_down
 from common.model.resources import GenericResource
 from common.model.task import ReplaceReason, Task, TaskState, was_refused
 from manager.scheduler.node_load import NodeLoad
@@ -144,6 +144,9 @@ class Cluster:
         load = self._loads.get(node_id)
         if load is None:
             load = self._loads[node_id] = NodeLoad(node_id)
+        if is_down(new) and load.occupants and not is_down(load.node):
+            # Its tasks go where a drill has said, which knows the state but not its history.
+            self._pools.clear()
         load.set_node(new)
         self._disk_faults.pop(load, None)
         if new is not None and new.description.disk_fault:
@@ -239,6 +242,9 @@ class Cluster:
             counts[load] -= 1
             if not counts[load]:
                 del counts[load]
+                if is_down(load.node):  # ties follow this order, which a drill must know too
+                    ordered = sorted(counts.items(), key=lambda item: item[0].id)
+                    self._service_tasks[service_id] = dict(ordered)
             if not counts:
                 del self._service_tasks[service_id]
         self._drop_if_idle(load)

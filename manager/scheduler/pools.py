@@ -206,6 +206,11 @@ class Pools:
         self._mark_read(pool)
         return pool
 
+    def clear(self) -> None:
+        """Forgets the order among equal nodes, which earlier decisions have left."""
+        self._pools.clear()
+        self._uses = BoundedCache[Requirement, int](USES_MAX)
+
     def _key(self, requirement: Requirement) -> Site | Requirement:
         if requirement.takes_nothing:
             return requirement.site
