@@ -130,6 +130,11 @@ class Holds:
             return ""
         return f"{and_more(sorted(hosts))} holds room for the failover of {named('service', sorted(services))}"
 
+    def release_all(self) -> None:
+        """Gives back all room."""
+        for slot in list(self._holds):
+            self._release(slot)
+
     def _release(self, slot: _Slot) -> None:
         hold = self._holds.pop(slot)
         self._cluster.release(hold.service_id, hold.node_id, hold.requirement, hold.generic)

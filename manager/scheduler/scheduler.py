@@ -56,9 +56,9 @@ class Decision:
 class Scheduler:
     """The cluster and the tasks that are not assigned yet."""
 
-    def __init__(self, state: State | None = None) -> None:
+    def __init__(self, state: State | None = None, cluster: Cluster | None = None) -> None:
         """Volumes and the tasks that are being replaced are read from ``state``; without it they are ignored."""
-        self.cluster = Cluster()
+        self.cluster = cluster or Cluster()
         self._state = state = state or State()
         self._holds: Holds | None = None
         self._with_volumes = VolumeTasks(state)
@@ -110,6 +110,11 @@ class Scheduler:
         self._classify(decision.task, stored)
         if self._holds is not None:
             self._holds.is_outdated = True
+
+    def close(self) -> None:
+        """Leaves only stored tasks in the cluster, so that another scheduler can take it over."""
+        if self._holds is not None:
+            self._holds.release_all()
 
     def _task_changed(self, old: Task | None, new: Task | None) -> None:
         self.cluster.task_changed(old, new)
