@@ -22,7 +22,7 @@ from common.services.disconnect import (
     lease_wait,
     silence_seconds_until_stopped,
 )
-from common.services.standby_labels import accepted_loss_of, failover_seconds, lease_of
+from common.services.standby_labels import accepted_loss_of, lease_of
 from common.text.spans import exact_span
 from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
@@ -107,18 +107,6 @@ def _accepted_loss(group: VolumeGroup) -> float:
     """The smallest loss that a service has accepted; 0.0 if none has."""
     losses = map(accepted_loss_of, group.services)
     return min(filter(None, losses), default=0.0)
-
-
-def why_failover_would_fail(state: State, group: VolumeGroup, interval: float) -> str:
-    """What would prevent a failover if the node were lost just before a sync; "" if nothing would."""
-    cluster = state.cluster()
-    fences = (failover_seconds(cluster, one.spec) for one in _writing_services(group) if cluster)
-    standby = complete_standby(state, group.copies[0])
-    loss = 0.0 if standby and standby.has_last_writes else interval + max(fences, default=0.0)
-    # A last sync that is merely in progress is no problem.
-    is_stuck = standby is not None and (standby.failures or not is_available(state, standby))
-    stop = _unsynced_stop(standby) if standby and is_stuck else ""
-    return _why_writers_prevent_it(state, group) or stop or _excessive_loss(group, loss)
 
 
 def _writing_services(group: VolumeGroup) -> list[Service]:
