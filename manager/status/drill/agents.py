@@ -67,7 +67,10 @@ class ModelAgents:
             return Decision()
         # A real task would be rejected, and so would each successor: nodes share the images that they have.
         status = TaskStatus(
-            state=TaskState.PREPARING if error else reached, timestamp=now, err=error
+            state=TaskState.PREPARING if error else reached,
+            timestamp=now,
+            err=error,
+            held_lease=task.lease.number if task.lease else 0,
         )
         return Decision(
             changes=(ObserveTask(task_id=task.id, node_id=task.node_id, status=status),)

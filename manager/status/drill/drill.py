@@ -11,8 +11,10 @@ from common.model.task import is_serving
 from manager.autoscaling.measurements import Measurements
 from manager.cluster.control_loop import Loop
 from manager.control_loops import control_loops
+from manager.dispatcher.fence_times import ELECTION_SECONDS_MAX, silence_until_down, time_to_down
 from manager.dispatcher.liveness import MESSAGE_DOWN, MESSAGE_UNKNOWN
 from manager.dispatcher.status_reports import node_state
+from manager.dispatcher.status_writer import StatusUpdate
 from manager.images.catalog import Catalog
 from manager.orchestrator.slots import is_wanted
 from manager.routes import routers
@@ -21,11 +23,10 @@ from manager.status.drill.agents import ModelAgents
 from manager.status.drill.effects import Effects, result_of
 from manager.status.drill.images import LocalImages
 from manager.status.drill.report import Fate, NodeResult, ServiceResult
-from manager.status.drill.simulation import LOADED_PER_STEP, Simulation, VirtualClock, Work
+from manager.status.drill.simulation import Simulation, VirtualClock, Work
+from manager.status.drill.state_copy import StateCopy
 from manager.status.problems.problem import natural, swarmctl
-from manager.store.decision import Decision
 from manager.store.state import State
-from manager.store.watch import Changed
 
 QUIET_SECONDS: Final = 60.0
 """The swarm has settled once no affected service has made progress for this long, after every lease has expired."""
@@ -37,15 +38,14 @@ log = logging.getLogger(__name__)
 
 
 class Drill:
-    """The state at one moment. Objects are immutable, so creating this copies only references."""
+    """The state at one moment."""
 
     def __init__(
         self, state: State, managers: loss.Managers, now: float, catalog: Catalog | None = None
     ) -> None:
         """Without the leader's ``catalog``, every image is assumed to be available."""
-        self._objects = [one for table in state.objects().values() for one in table]
-        self._by_node = [list(state.tasks_of_node(node_id)) for node_id in state.nodes]
-        self._state, self._index = State(), state.index
+        self._copy = StateCopy(state)
+        self._state = self._copy.state
         self._managers, self._now, self._catalog = managers, now, catalog
         self._images = LocalImages()
         self._at_rest: set[Work] = set()
@@ -53,24 +53,12 @@ class Drill:
 
     def steps(self, node_ids: Sequence[str]) -> Iterator[None]:
         """Fills ``results``; yields after each small step. It can run once."""
-        yield from self._copy()
+        yield from self._copy.load(self._loops(VirtualClock(self._now)))
         if self._catalog is not None:
             yield from self._images.read(self._state, self._catalog)
         yield from self._find_rest()
         for node_id in node_ids:
             yield from self._lose(self._state.nodes[node_id])
-
-    def _copy(self) -> Iterator[None]:
-        state = self._state
-        for first in range(0, len(self._objects), LOADED_PER_STEP):
-            part = self._objects[first : first + LOADED_PER_STEP]
-            state.put(self._index, (Changed(None, one) for one in part))
-            yield
-        for tasks in self._by_node:  # a node's tasks are replaced in this order
-            for task in tasks:
-                state.tasks_by_node.note(task, None)
-                state.tasks_by_node.note(None, task)
-            yield
 
     def _loops(self, clock: VirtualClock) -> Sequence[Loop[Any]]:
         return control_loops(clock, lambda: math.inf, Measurements(clock.monotonic))
@@ -84,11 +72,14 @@ class Drill:
             if service.job_status is None and all(is_serving(one, state.nodes) for one in wanted):
                 calm.add(service.id)
             yield
-        simulation = Simulation(state, clock)
-        for loop in self._loops(clock):
-            for key in [one for one in loop.keys(state) if one in calm]:
+        simulation = Simulation(self._copy, clock)
+        for loop, keys in map(self._copy.started, self._loops(clock)):
+            for key in filter(calm.__contains__, keys):
                 try:
-                    if simulation.decide(loop, key) == Decision():
+                    decision = simulation.decide(loop, key)
+                    # The timers of a node that is up only repeat checks, as of its standbys' places.
+                    is_waiting = decision.look_again_at is not None and key not in state.nodes
+                    if not (decision.changes or is_waiting):
                         self._at_rest.add((loop.name, key))
                 except Exception:  # the key is not at rest, so each loss meets the error again
                     log.exception("%s failed to reconcile %s in a drill", loop.name, key)
@@ -99,7 +90,7 @@ class Drill:
         lost_at = self._now if is_down(node) else loss.worst_moment(state, node.id, self._now)
         effects = Effects(state, node.id, lost_at)
         if has_quorum:
-            simulation = Simulation(state, VirtualClock(lost_at))
+            simulation = Simulation(self._copy, VirtualClock(lost_at))
             is_settled = yield from _bounded(self._simulate(simulation, node, effects))
             found = {}
             for one in effects.results(simulation.clock.at, is_settled=is_settled):
@@ -131,24 +122,26 @@ class Drill:
     def _simulate(self, simulation: Simulation, node: Node, effects: Effects) -> Iterator[None]:
         """Ends once the swarm has settled."""
         state, clock, down_at = self._state, simulation.clock, simulation.clock.at
-        if not is_down(node):
-            down_at += loss.seconds_until_down(state, was_leader=self._leads(node))
-            simulation.commit(loss.worst_case(state, node.id, self._now, down_at))
-        if self._leads(node):
-            clock.at += loss.ELECTION_SECONDS
-            _mark(simulation, node, NodeState.UNKNOWN, MESSAGE_UNKNOWN)
         agents = ModelAgents(node.id, lambda task: self._images.why_missing(node.id, task))
         yield from simulation.start([*self._loops(clock), agents], self._at_rest)
+        leader_died = self._leads(node)
+        if not is_down(node):
+            down_at += time_to_down(state.cluster(), leader_died=leader_died).worst
+            simulation.commit(loss.worst_case(state, node.id, self._now, down_at))
+        if leader_died:
+            clock.at += ELECTION_SECONDS_MAX
+            _write(simulation, node_state(node.id, NodeState.UNKNOWN, MESSAGE_UNKNOWN))
         while clock.at < down_at:
             yield from simulation.settle()
             clock.at = min(simulation.next_at, down_at)
         seen, fenced_at = len(simulation.log), down_at + effects.longest_wait()
         if not is_down(node):
-            _mark(simulation, node, NodeState.DOWN, MESSAGE_DOWN)
+            silence = silence_until_down(state.cluster(), leader_died=leader_died)
+            _write(simulation, node_state(node.id, NodeState.DOWN, MESSAGE_DOWN, silence))
         while True:
             yield from simulation.settle()
-            for at, changed in simulation.log[seen:]:
-                effects.note(at, changed)
+            for changed in simulation.log[seen:]:
+                effects.note(clock.at, changed)
             seen, next_at = len(simulation.log), simulation.next_at
             if effects.is_over or next_at > max(fenced_at, effects.progress_at) + QUIET_SECONDS:
                 return
@@ -200,8 +193,8 @@ def _bounded(steps: Iterator[None]) -> Generator[None, None, bool]:
     return True
 
 
-def _mark(simulation: Simulation, node: Node, state: NodeState, message: str) -> None:
-    if change := node_state(node.id, state, message).change(simulation.state):
+def _write(simulation: Simulation, update: StatusUpdate) -> None:
+    if change := update.change(simulation.state):
         simulation.commit((change,))
 
 
@@ -221,10 +214,11 @@ def _unrouted(state: State, found: dict[str, ServiceResult]) -> dict[str, Servic
             result_of(state, service, Fate.STAYS_DOWN),
             reason=f"no other node is a router, so {host} is unreachable",
             command=swarmctl("route settings"),
+            lacks_only_router=True,
         )
         for host in sorted(index.keys(), reverse=True)
         for service in index.of(host)
-        if service.id not in found or found[service.id].fate is not Fate.STAYS_DOWN
+        if service.id not in found or found[service.id].fate not in (Fate.STAYS_DOWN, Fate.UNKNOWN)
     }
 
 

@@ -9,7 +9,7 @@ from common.model.recovery import Recovery
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.task import Task, is_serving, keeps_running, may_run
-from common.services.disconnect import fence_seconds, is_leased, silence_seconds_until_stopped
+from common.services.disconnect import enforced_lease, fence_seconds, silence_seconds_until_stopped
 from common.services.jobs import is_per_node
 from common.services.revisions import is_under_way
 from common.services.standby_labels import lease_of
@@ -109,7 +109,7 @@ class Effects:
         """No loop runs, so nothing is replaced; and the agents of the other nodes stop their tasks with a lease."""
         for service in self._state.services.values():
             serving, affected = self._serving(service.id), self._affected.get(service.id)
-            leased = list(filter(is_leased, serving))
+            leased = list(filter(enforced_lease, serving))
             if affected is None and not leased:
                 continue
             has_data = affected is not None and affected.users and self._is_protected(service)

@@ -1,18 +1,23 @@
 """The drill behind ``status``: only for the nodes that protected volumes depend on, and only after a change."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from itertools import repeat
 from typing import Final
 from weakref import WeakKeyDictionary
 
+from common.errors import UnavailableError
 from common.model.node import is_down_or_removed
-from common.model.task import TaskState, may_run
+from common.model.resources import Resources
+from common.model.service import Service
+from common.model.task import may_run
+from common.services.disconnect import is_leased
 from common.services.scaling import wanted_replicas
 from common.services.service_volumes import mounts_volumes
 from common.services.standby_labels import accepted_loss_of
 from manager.status.drill import loss
 from manager.status.drill.drill import Drill
 from manager.status.drill.report import NodeResult
+from manager.store.indexes import host_ports_of
 from manager.store.state import State
 
 SURVEY_STEPS_PER_STEP: Final = 20
@@ -22,19 +27,24 @@ AGE_TOLERANCE_SHARE: Final = 0.1
 """Syncs vary. The age of a standby has changed if it differs by more than both."""
 
 
-class Forecast:
+class _Forecast:
     """One drill, which concurrent surveys advance together."""
 
     def __init__(self, state: State, managers: loss.Managers, now: float) -> None:
         self._inputs, self._ages = _inputs(state, managers), _ages(state, now)
         drill = Drill(state, managers, now)
         self.results: Sequence[NodeResult] = drill.results
-        self._steps = drill.steps(_nodes_that_matter(state, managers))
-        self.has_failed = False
+        self._node_ids = _nodes_that_matter(state, managers)
+        self._steps = drill.steps(self._node_ids)
+
+    @property
+    def is_complete(self) -> bool:
+        """Not after an error in the steps of another survey."""
+        return len(self.results) == len(self._node_ids)
 
     def is_current(self, state: State, managers: loss.Managers, now: float) -> bool:
         """Whether another drill would have the same result."""
-        if self.has_failed or self._inputs != _inputs(state, managers):
+        if not self.is_complete or self._inputs != _inputs(state, managers):
             return False
         return all(
             abs(age - self._ages[key]) <= max(AGE_TOLERANCE_SECONDS, AGE_TOLERANCE_SHARE * age)
@@ -43,24 +53,27 @@ class Forecast:
 
     def steps(self) -> Iterator[None]:
         """Completes ``results``. A survey that is cancelled leaves the rest to the next."""
-        try:
-            for _ in self._steps:
-                yield from repeat(None, SURVEY_STEPS_PER_STEP)
-        except Exception:
-            self.has_failed = True
-            raise
+        for _ in self._steps:
+            yield from repeat(None, SURVEY_STEPS_PER_STEP)
 
 
-_LATEST: Final[WeakKeyDictionary[State, Forecast]] = WeakKeyDictionary()
+_LATEST: Final[WeakKeyDictionary[State, _Forecast]] = WeakKeyDictionary()
 """Shared by ``status``, the dashboard, the webhook and the metrics of a manager."""
 
 
-def forecast_of(state: State, managers: loss.Managers, now: float) -> Forecast:
-    """The latest forecast if it is current; else a new one, whose steps have yet to run."""
-    latest = _LATEST.get(state)
-    if latest is None or not latest.is_current(state, managers, now):
-        latest = _LATEST[state] = Forecast(state, managers, now)
-    return latest
+def forecast(
+    state: State, managers: loss.Managers, now: float
+) -> Generator[None, None, Sequence[NodeResult]]:
+    """Yields after each small step, and returns the results. Only one drill runs at a time."""
+    if (latest := _LATEST.get(state)) is not None:
+        yield from latest.steps()
+    if _LATEST.get(state) is latest and not (latest and latest.is_current(state, managers, now)):
+        _LATEST[state] = _Forecast(state, managers, now)
+    latest = _LATEST[state]
+    yield from latest.steps()
+    if not latest.is_complete:
+        raise UnavailableError("the drill has failed", hint="see swarmd's log")
+    return latest.results
 
 
 def _nodes_that_matter(state: State, managers: loss.Managers) -> list[str]:
@@ -76,21 +89,30 @@ def _ages(state: State, now: float) -> Mapping[str, float]:
     return {key: loss.worst_age(state, one, now) for key, one in state.standbys.items()}
 
 
+def _matters(state: State, service: Service) -> bool:
+    """Whether its tasks can be in the way of a failover, or be needed for one."""
+    template = service.spec.task_template
+    return bool(
+        mounts_volumes(template)
+        or (template.resources and template.resources.reservations != Resources())
+        or host_ports_of(service)
+        or state.services_depending_on(service.spec.name)
+    )
+
+
 def _inputs(state: State, managers: loss.Managers) -> object:
-    """What can change the result. Syncs, and the runs of jobs without volumes, are left out."""
-    tables = state.clusters, state.nodes, state.copies, state.recoveries, state.routings
+    """What can change the result. Syncs are left out."""
+    services = [one for one in state.services.values() if _matters(state, one)]
+    tables = state.clusters, state.nodes, state.copies, state.recoveries
     return (
         {key: (one.leader, one.reachability) for key, one in managers.items()},
         [{key: one.version for key, one in table.items()} for table in tables],
         {key: one.phase for key, one in state.moves.items()},
+        {one.id: (one.spec_version, one.protection, wanted_replicas(one)) for one in services},
         {
-            key: (one.spec_version, one.protection, wanted_replicas(one))
-            for key, one in state.services.items()
-        },
-        {
-            key: (one.node_id, one.desired_state, one.status.state is TaskState.RUNNING)
-            for key, one in state.tasks.items()
-            if may_run(one) and (one.job_iteration is None or mounts_volumes(one.spec))
+            task.id: (task.node_id, task.desired_state, task.status.state, is_leased(task))
+            for one in services
+            for task in filter(may_run, state.tasks_of_service(one.id))
         },
         {
             key: (

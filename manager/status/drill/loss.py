@@ -1,4 +1,4 @@
-"""The loss of a node at the worst moment: what precedes it, and when the managers notice it."""
+"""The loss of a node at the worst moment: what precedes it, and whether a quorum is left."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -6,16 +6,12 @@ from dataclasses import replace
 from common.model.node import ManagerStatus, Reachability
 from common.model.standby import Standby
 from manager.data.standbys.syncs import shortest_interval
-from manager.dispatcher.liveness import EXPIRE_SECONDS_MAX, GRACE_PERIODS, heartbeat_seconds
-from manager.raft.settings import RaftSettings
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.standbys import copied_group, wanted_interval
 
 Managers = Mapping[str, ManagerStatus]
-ELECTION_SECONDS = 2 * RaftSettings().election_seconds_max
-"""Allows for one split vote."""
 
 
 def keeps_quorum(managers: Managers, node_id: str) -> bool:
@@ -23,12 +19,6 @@ def keeps_quorum(managers: Managers, node_id: str) -> bool:
     others = (one for key, one in managers.items() if key != node_id)
     reachable = sum(one.reachability is Reachability.REACHABLE for one in others)
     return node_id not in managers or reachable > len(managers) // 2
-
-
-def seconds_until_down(state: State, *, was_leader: bool) -> float:
-    """From the loss of a node until it is marked down, at most."""
-    grace = GRACE_PERIODS * heartbeat_seconds(state.cluster())
-    return (ELECTION_SECONDS + 2 * grace if was_leader else grace) + EXPIRE_SECONDS_MAX
 
 
 def worst_age(state: State, standby: Standby, now: float) -> float:

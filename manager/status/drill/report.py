@@ -40,6 +40,8 @@ class ServiceResult:
     """Why it, or some of its replicas, would not run."""
     command: str = ""
     """What would help, or tell more."""
+    lacks_only_router: bool = False
+    """Its tasks would run, but no client could reach them."""
 
     @property
     def is_failure(self) -> bool:

@@ -10,17 +10,17 @@ from typing import Any, Final
 
 from common.errors import SwarmdError
 from common.ids import id_from_number
+from common.model.task import TaskState
 from manager.cluster.control_loop import IDLE_SECONDS_MIN, Loop
 from manager.cluster.work_queue import WorkQueue
 from manager.scheduler.scheduler import Scheduler
+from manager.status.drill.state_copy import StateCopy
 from manager.store.apply import effects
 from manager.store.changes import Change, Entry
 from manager.store.decision import Decision, Deferred, soonest
-from manager.store.kinds import KIND_OF, StoredObject
-from manager.store.state import State
+from manager.store.kinds import KIND_OF
 from manager.store.watch import Changed
 
-LOADED_PER_STEP: Final = 100
 RETRY_SECONDS: Final = 1.0
 """The pause after the store has refused a decision."""
 Work = tuple[str, Hashable]
@@ -49,32 +49,29 @@ class VirtualClock:
 class Simulation:
     """One run. ``undo`` restores the state, which is cheaper than another copy."""
 
-    def __init__(self, state: State, clock: VirtualClock) -> None:
-        self.state, self.clock = state, clock
-        self.log: list[tuple[float, Changed]] = []
-        """Every change so far, with its time."""
-        self._index = state.index
+    def __init__(self, copy: StateCopy, clock: VirtualClock) -> None:
+        self._copy, self.state, self.clock = copy, copy.state, clock
+        self.log: list[Changed] = []
+        """Every change so far."""
         self._ids = map(id_from_number, count(1))
         self._queues: list[tuple[Loop[Any], WorkQueue[Any]]] = []
         self._by_kind: dict[type, list[tuple[Loop[Any], WorkQueue[Any]]]] = {}
-        self._scheduler: Scheduler | None = None
+        self._scheduler = Scheduler(self.state, copy.cluster)
 
     def start(self, loops: Sequence[Loop[Any]], at_rest: Container[Work] = ()) -> Iterator[None]:
         """Begins a leader epoch. Keys that are ``at_rest`` are reconciled only once a change touches them."""
-        state = self.state
-        self._queues = [(loop, WorkQueue()) for loop in loops]
+        for loop, keys in map(self._copy.started, loops):
+            queue: WorkQueue[Any] = WorkQueue()
+            queue.mark(key for key in keys if (loop.name, key) not in at_rest)
+            self._queues.append((loop, queue))
+            yield
         self._by_kind = {
             kind: [one for one in self._queues if kind in one[0].kinds] for kind in KIND_OF
         }
-        for loop, queue in self._queues:
-            queue.mark(key for key in loop.keys(state) if (loop.name, key) not in at_rest)
-            yield
-        self._scheduler = Scheduler(state)
-        objects: list[StoredObject] = [*state.nodes.values(), *state.tasks.values()]
-        for first in range(0, len(objects), LOADED_PER_STEP):
-            for item in objects[first : first + LOADED_PER_STEP]:
-                self._scheduler.observe(None, item)
-            yield
+        for task in self.state.tasks.values():  # the cluster has the load of the others
+            if task.status.state is TaskState.PENDING or task.replacement is not None:
+                self._scheduler.observe(task, task)
+        yield
 
     def decide(self, loop: Loop[Any], key: Hashable) -> Decision:
         """The decision of a loop now; it is not applied."""
@@ -90,12 +87,11 @@ class Simulation:
         state, now = self.state, self.clock.at
         found = effects(state, Entry(at=now, changes=tuple(changes)), state.index + 1)
         state.put(state.index + 1, found)
-        self.log += ((now, changed) for changed in found)
+        self.log += found
         for changed in found:
             for loop, queue in self._by_kind.get(type(changed.new or changed.old), ()):
                 queue.mark(loop.touched(state, changed))
-            if self._scheduler is not None:
-                self._scheduler.observe(changed.old, changed.new)
+            self._scheduler.observe(changed.old, changed.new)
 
     def settle(self) -> Iterator[None]:
         """Does everything that is due now. Loops that contradict each other never end: the caller counts the steps."""
@@ -118,16 +114,14 @@ class Simulation:
     @property
     def next_at(self) -> float:
         """When something is due next; infinity if nothing is."""
-        own = self._scheduler.look_again_at() if self._scheduler else None
+        own = self._scheduler.look_again_at()
         due = soonest(own, *(queue.next_at for _, queue in self._queues))
         return math.inf if due is None else max(due, self.clock.at + IDLE_SECONDS_MIN)
 
     def undo(self) -> Iterator[None]:
         """Restores the state. The simulation must not be used afterwards."""
-        while self.log:
-            last = [self.log.pop()[1] for _ in range(min(LOADED_PER_STEP, len(self.log)))]
-            self.state.put(self._index, (Changed(one.new, one.old) for one in last))
-            yield
+        self._scheduler.close()
+        yield from self._copy.undo(self.log)
 
     def _reconcile(self, loop: Loop[Any], queue: WorkQueue[Any], key: Hashable) -> None:
         decision = self.decide(loop, key)
@@ -137,11 +131,10 @@ class Simulation:
 
     def _schedule(self) -> Iterator[None]:
         scheduler, now = self._scheduler, self.clock.at
-        while scheduler is not None:
+        while True:
             for one in scheduler.next_decisions(now):
                 if not self._accepts((one.change, *one.claims)):
                     scheduler.refused(one, self.state.tasks.get(one.task.id))
-                yield
             if not scheduler.is_deciding:
                 for change in scheduler.next_explanations(now):
                     self._accepts((change,))

@@ -54,14 +54,12 @@ class StandbyCheck:
         """Precedes ``service_problems``; yields after each small step."""
         if not any(map(accepted_loss_of, services)):
             return
-        from manager.status.drill.forecast import forecast_of  # noqa: PLC0415 - only with failovers
+        from manager.status.drill.forecast import forecast  # noqa: PLC0415 - only with failovers
 
         self._has_one_manager = len(managers) == 1
-        forecast = forecast_of(unfiltered(self._state), managers, self._now)
-        yield from forecast.steps()
-        for node in forecast.results:
+        for node in (yield from forecast(unfiltered(self._state), managers, self._now)):
             for result in node.services:
-                if result.is_failure:
+                if result.is_failure and not result.lacks_only_router:
                     self._failures.setdefault(result.id, []).append((node, result))
 
     def service_problems(self, service: Service) -> Iterator[Problem]:
