@@ -10,7 +10,7 @@ from manager.allocator.node_numbers import NodeNumberLoop
 from manager.autoscaling.measurements import Measurements
 from manager.cluster.control_loop import Loop
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
-from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.moves.loops import ColocationLoop, EvacuationLoop, GatheringLoop, MoveLoop
 from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
@@ -55,6 +55,7 @@ def control_loops(
         ReadCheckLoop(),
         EvacuationLoop(),
         GatheringLoop(),
+        ColocationLoop(),
         MoveLoop(),
         BackupScheduleLoop(),
         BackupPartLoop(),

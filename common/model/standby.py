@@ -150,7 +150,9 @@ class Standby(Stored):
     is_early: bool = False
     """The latest sync was requested for an exit, before the share of freezes allowed it. Needs ``protection``."""
     outlook: FailoverOutlook = FailoverOutlook.POSSIBLE
-    """Changes only while the source is down. Needs ``protection``."""
+    """Changes only while the source is down or has lost the volumes. Needs ``protection``."""
+    joining: tuple[StandbyVolume, ...] = ()
+    """New volumes of its group. Syncs copy them too, and the first that succeeds adds them. Needs ``protection``."""
 
     @property
     def is_deleting(self) -> bool:

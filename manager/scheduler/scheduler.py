@@ -61,7 +61,7 @@ class Scheduler:
         self.cluster = cluster or Cluster()
         self._state = state = state or State()
         self._holds: Holds | None = None
-        self._with_volumes = VolumeTasks(state)
+        self._with_volumes = VolumeTasks(state, self.cluster)
         self._locked_out = LockedOutTasks(state)
         self._successors = Successors(state, self.cluster)
         self.awaits_commit = False

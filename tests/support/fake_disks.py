@@ -50,6 +50,7 @@ class FakeVolume:
     restore_id: str = ""
     is_damaged: bool = False
     is_unreadable: bool = False
+    failure: str = ""
 
 
 class FakeDisks:
@@ -175,6 +176,7 @@ class FakeDisks:
                     move_id=volume.move_id,
                     restore_id=volume.restore_id,
                     is_damaged=volume.is_damaged,
+                    failure=volume.failure,
                     history_note=assigned.history_note(name, volume.created_at),
                 )
                 for name, volume in (self.of(node_id) | missing).items()
@@ -225,8 +227,9 @@ class FakeDisks:
             if source is None:
                 return MoveProgress(error=f"no such volume: {name}")
             is_taken = name in disk and disk[name].rows
-            if is_taken and not self.assigned[move.target_id].is_replaceable(name):
+            keeps_as = move.keeps_as.get(name, "")
+            if is_taken and not keeps_as and not self.assigned[move.target_id].is_replaceable(name):
                 return MoveProgress(error=f"volume {name} already exists and is not empty")
             moved = replace(source, rows=list(source.rows), move_id=move.id, restore_id="")
-            self.install(move.target_id, name, moved)
+            self.install(move.target_id, name, moved, keeps_as)
         return MoveProgress(stage=TransferStage.INSTALLED)

@@ -27,7 +27,8 @@ from common.text.spans import exact_span
 from common.text.wording import named
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
-from manager.data.standbys import stops
+from manager.data.standbys import lost_volumes, stops
+from manager.data.standbys.covers import Cover, covers, needed_names
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -41,6 +42,7 @@ from manager.volumes.standbys import (
     complete_standby,
     is_available,
     is_used_by_recovery,
+    source_copies,
     unprepared_writer,
 )
 
@@ -64,7 +66,9 @@ def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     successors = list(_unclaimed_successors(state, node_id)) if is_due else []
     if claims := tuple(_claims(state, node_id, successors)):
         return Decision(changes=claims)
+    is_due = lost_volumes.is_unavailable(state, node_id, state.volumes.on_node(node_id))
     groups = list(filter(wants_failover, groups_on(state, node_id))) if is_due else []
+    groups = [one for one in groups if lost_volumes.is_unavailable(state, node_id, one.copies)]
     for group in groups:
         if isinstance(planned := failover_plan(state, group, now), Plan):
             return Decision(changes=tuple(start(state, planned, None, now, new_id)))
@@ -135,21 +139,28 @@ def _without_lease(tasks: Iterable[Task]) -> str:
     return name and f"a task of service {name} has no --{flag}, so it is not certain to stop"
 
 
-def failover_plan(
-    state: State, group: VolumeGroup, now: float, *, waits: bool = True
-) -> Plan | str:
-    """The plan for a group on a lost node, or why there is no failover now.
-
-    Without ``waits`` the answer is as if the leases and pauses had just expired: such a plan must not be started.
-    """
+def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
+    """The plan for a group on a lost node, or why there is no failover now."""
     # Not for a removed node: its tasks are orphaned at once, without waiting for their leases.
-    if not is_down(state.nodes.get(group.node_id)):
+    if not lost_volumes.is_unavailable(state, group.node_id, group.copies):
         return "its node was removed"
-    if (standby := _standby_of(state, group)) is None:
-        return "it has no complete standby"
+    reason = ""
+    for cover in covers(state, group):
+        planned = _plan_from(state, cover, now, waits=True) if wants_failover(cover.group) else ""
+        if isinstance(planned, Plan):
+            return planned
+        reason = reason or planned
+    return reason or "it has no complete standby"
+
+
+def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan | str:
+    """Without ``waits`` it is as if the leases and pauses had just expired: such a plan must not be started."""
+    group, standby = cover.group, cover.standby
     standby = stops.without_accidents(state, group, stops.noted(state, standby, now))
+    standby = lost_volumes.with_expected_fence(state, standby, now)
     why = _why_writers_prevent_it(state, group) or _awaited_node(state, standby)
-    why = why or _without_lease(running_writers(state, group.node_id, group.names))
+    if is_down(state.nodes.get(group.node_id)):
+        why = why or _without_lease(running_writers(state, group.node_id, group.names))
     if waits:
         why = why or _old_writers(state, group, standby) or _why_unusable(state, group, standby)
         why = why or _idle_writer(state, group, standby, now) or _other_recovery(state, group, now)
@@ -159,29 +170,17 @@ def failover_plan(
     if why:
         return why
     try:
-        planned = plan(state, Wanted(node_id=group.node_id, standby=standby), {})
+        wanted = Wanted(node_id=group.node_id, standby=cover.source, empty=cover.empty)
+        planned = plan(state, wanted, {})
     except ConflictError as error:
         return error.message
     opened = [one for one in planned.groups if one.is_open and one.standby_id]
     names = {volume.name for one in opened for volume in one.volumes}
-    if not names or not _needed_names(group) <= names <= set(group.names):
+    if not names or not needed_names(group) <= names <= set(group.names):
         return "its standby is of other volumes than its services use now"
     failover = Failover(data_at=standby.data_at, fenced_at=_written_until(standby))
     groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
     return replace(planned, groups=tuple(groups))
-
-
-def _needed_names(group: VolumeGroup) -> set[str]:
-    """Not a volume that a deploy has added while the host was already dead, nor one that no slot will use again."""
-    used = {user.volume.name for user in group.users if not user.is_scaled_away}
-    return {copy.name for copy in group.copies if copy.is_created and copy.name in used}
-
-
-def _standby_of(state: State, group: VolumeGroup) -> Standby | None:
-    names = _needed_names(group)
-    first = next((copy for copy in group.copies if copy.name in names), None)
-    standby = first and complete_standby(state, first)
-    return standby if standby and names <= set(standby.names) else None
 
 
 def _unsynced_stop(standby: Standby) -> str:
@@ -203,7 +202,9 @@ def _written_until(standby: Standby) -> float:
 
 
 def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> str:
-    writers = running_writers(state, group.node_id, group.names)
+    writers = lost_volumes.awaited_writers(state, group)
+    if writers and not is_down(state.nodes.get(group.node_id)):
+        return f"service {writers[0].service_name} still writes to it, and does not follow it"
     is_fenced = standby.fenced_at and not writers
     return "" if is_fenced else f"the failover waits for the old task{lease_wait(writers)}"
 
@@ -218,20 +219,25 @@ def _why_unusable(state: State, group: VolumeGroup, standby: Standby) -> str:
     return _excessive_loss(group, _written_until(standby) - standby.data_at)
 
 
-def _down_at(group: VolumeGroup, now: float) -> float:
-    return max((copy.lost_at for copy in group.copies if copy.lost_at), default=now)
+def _silent_seconds(state: State, group: VolumeGroup, now: float) -> float:
+    """Only for waits that no fence depends on: it compares the clocks of leaders."""
+    since = lost_volumes.unavailable_since(state, group, now)
+    return now - since + state.nodes[group.node_id].status.silent_seconds
 
 
 def _idle_waits(state: State, group: VolumeGroup, standby: Standby) -> dict[str, float]:
     """If nothing ran, services wait as long as their leases would last: if the node only reboots, nothing is lost."""
     tasks = tasks_mounting(state, group.node_id, group.names)
-    writers = (one for one in tasks if stops.is_writer(one, standby))
-    if standby.interrupted or any(
-        may_run(one) or one.status.state is TaskState.ORPHANED for one in writers
-    ):
+    writers = [one for one in tasks if stops.is_writer(one, standby)]
+    has_waited = is_down(state.nodes.get(group.node_id)) and (
+        standby.interrupted or any(one.status.state is TaskState.ORPHANED for one in writers)
+    )
+    if has_waited or any(map(may_run, writers)):
         return {}
     return {
-        service.spec.name: fence_seconds(lease, service.spec.task_template.container_spec)
+        service.spec.name: fence_seconds(
+            lease, service.spec.task_template.container_spec, protected=bool(service.protection)
+        )
         for service in _writing_services(essential(group))
         if (lease := lease_of(service))
     }
@@ -239,7 +245,7 @@ def _idle_waits(state: State, group: VolumeGroup, standby: Standby) -> dict[str,
 
 def _idle_writer(state: State, group: VolumeGroup, standby: Standby, now: float) -> str:
     for name, seconds in _idle_waits(state, group, standby).items():
-        if now < _down_at(group, now) + seconds:
+        if _silent_seconds(state, group, now) < seconds:
             return f"service {name} waits {exact_span(seconds)} for its node to return"
     return ""
 
@@ -266,10 +272,11 @@ def _outlook_marks(
     """Tells the scheduler and the orchestrator what to expect. ``groups`` are those that wait for a failover."""
     if not is_enabled(state.cluster(), PROTECTION):
         return
-    waiting = {one.id: group for group in groups if (one := _standby_of(state, group))}
+    found = (cover for group in groups for cover in covers(state, group))
+    waiting = {one.standby.id: one for one in found if wants_failover(one.group)}
     for standby in state.standbys_by_source.of(node_id):
         if standby.id in waiting:
-            outlook = _outlook(state, waiting[standby.id], standby, now)
+            outlook = _outlook(state, waiting[standby.id], now)
         elif is_down(state.nodes.get(node_id)):
             outlook = FailoverOutlook.REFUSED
         else:
@@ -278,18 +285,19 @@ def _outlook_marks(
             yield Update(object=replace(standby, outlook=outlook))
 
 
-def _outlook(state: State, group: VolumeGroup, standby: Standby, now: float) -> FailoverOutlook:
+def _outlook(state: State, cover: Cover, now: float) -> FailoverOutlook:
+    group, standby = cover.group, cover.standby
     if is_used_by_recovery(state, standby):
         return standby.outlook
     if _last_error(state, group) and 0 < standby.fenced_at < now - RETRYING_SECONDS:
         return FailoverOutlook.REFUSED
-    down_seconds = now - _down_at(group, now)
-    if not isinstance(failover_plan(state, group, now, waits=False), Plan):
-        is_lasting = not 0 <= down_seconds < PASSING_SECONDS
+    if not isinstance(_plan_from(state, cover, now, waits=False), Plan):
+        since = lost_volumes.unavailable_since(state, group, now)
+        is_lasting = not 0 <= now - since < PASSING_SECONDS
         return FailoverOutlook.REFUSED if is_lasting else FailoverOutlook.POSSIBLE
     leases = map(silence_seconds_until_stopped, running_writers(state, group.node_id, group.names))
     wait = max((0.0, *filter(None, leases), *_idle_waits(state, group, standby).values()))
-    is_near = wait - down_seconds <= IMMINENT_SECONDS
+    is_near = wait - _silent_seconds(state, group, now) <= IMMINENT_SECONDS
     return FailoverOutlook.IMMINENT if is_near else FailoverOutlook.POSSIBLE
 
 
@@ -301,7 +309,7 @@ def _fence_marks(state: State, node_id: str, now: float) -> Iterator[Change]:
 
 
 def _with_fence(state: State, standby: Standby, now: float) -> Standby:
-    if not is_down(state.nodes.get(standby.source_id)):
+    if not lost_volumes.is_unavailable(state, standby.source_id, source_copies(state, standby)):
         return replace(standby, fenced_at=0.0, interrupted={})
     writers = running_writers(state, standby.source_id, standby.names)
     running = {

@@ -9,18 +9,18 @@ from dataclasses import replace
 from typing import Final
 
 from common.features import PROTECTION, is_enabled
-from common.model.node import is_down_or_removed, is_shutting_down
+from common.model.node import is_down, is_down_or_removed, is_shutting_down
 from common.model.service import Replicated, Service
 from common.model.standby import Standby, Stop, StopStage
 from common.model.task import Task, TaskState, keeps_running, may_run
 from common.services.jobs import slot_count
-from common.services.scaling import autoscale_of, is_asleep, wanted_replicas
+from common.services.scaling import autoscale_of, is_asleep, wanted_replicas, wants_no_tasks
 from common.services.service_volumes import volumes_of_task
 from manager.store.state import State
 from manager.volumes.claims import DRAINED, LiveUser, live_users, why_unusable
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.history_notes import rolled_back_at
-from manager.volumes.standbys import copied_group, source_copies
+from manager.volumes.standbys import copied_group, interim_group, source_copies
 
 REMOVED_MAX: Final = 100
 """The most stops that are kept for services of which nothing else is left."""
@@ -37,6 +37,8 @@ def noted(state: State, standby: Standby, now: float) -> Standby:
     stopped, stops = _stopped_services(state, standby, tasks), {}
     for name in sorted({*stopped, *standby.stops}):
         known, own = standby.stops.get(name), [one for one in tasks if one.service_name == name]
+        if _is_lost_run(state, standby, name, own):
+            continue
         if name in stopped:
             stops[name] = _advanced(state, known, own, now)
         elif known and known.stage is not StopStage.SYNCED and not any(map(keeps_running, own)):
@@ -64,20 +66,32 @@ def without_accidents(state: State, group: VolumeGroup, standby: Standby) -> Sta
     if is_shutting_down(node) or why_unusable(node) == DRAINED:
         return standby
     services = {one.service.id: one.service for one in group.users if one.volume.writes}
-    servers = list(filter(_is_server, services.values()))
-    known = [one for one in servers if one.id in interrupted.values()]
-    if any(one.protection and one.spec.name not in standby.stops for one in known):
+    cut_off = (one for one in services.values() if one.id in interrupted.values())
+    if any(
+        one.protection and _is_server(one) and one.spec.name not in standby.stops for one in cut_off
+    ):
         return replace(standby, stops={})
     removed = {name for name, key in interrupted.items() if key not in state.services}
-    if len(servers) - len(known) < len(removed):
+    if sum(_is_successor(one, standby) for one in services.values()) < len(removed):
         return standby
     left = {name: stop for name, stop in standby.stops.items() if name not in removed}
     return replace(standby, stops=left)
 
 
+def _is_lost_run(state: State, standby: Standby, name: str, tasks: Sequence[Task]) -> bool:
+    """Whether the host died before the run of a removed job ended. A one-off command is removed with its client."""
+    running = list(filter(may_run, tasks))
+    is_run = bool(running) and all(task.job_iteration is not None for task in running)
+    return is_run and is_down(state.nodes.get(standby.source_id)) and _is_removed(state, name)
+
+
 def _is_server(service: Service) -> bool:
-    """Whether the service is to run all the time, and so can take the place of a removed one."""
-    return service.job_status is None and bool(wanted_replicas(service))
+    return service.job_status is None and not wants_no_tasks(service)
+
+
+def _is_successor(writer: Service, standby: Standby) -> bool:
+    """Whether it may take the place of a service whose removal no sync has followed, as after a rename."""
+    return _is_server(writer) and writer.created_at > standby.data_at
 
 
 def is_writer(task: Task, standby: Standby) -> bool:
@@ -93,7 +107,8 @@ def unsynced_services(standby: Standby) -> list[str]:
 
 def synced_group(state: State, standby: Standby) -> VolumeGroup | None:
     """As ``copied_group``. If a stop has changed the group, its former volumes still get their last sync together."""
-    if (group := copied_group(state, standby)) or not unsynced_services(standby):
+    group = copied_group(state, standby) or interim_group(state, standby)
+    if group or not unsynced_services(standby):
         return group
     copies = tuple(copy for copy in source_copies(state, standby) if not copy.stale)
     if standby.activation is not None or len(copies) < len(standby.volumes):
@@ -166,10 +181,10 @@ def _has_successor(state: State, standby: Standby, stop: Stop, tasks: Sequence[T
     """Whether a new service has started on the source after the stop. As after an update, the stop is then over."""
     if stop.stage not in (StopStage.STOPPED, StopStage.REQUESTED) or not standby.is_complete:
         return False
-    running = (one for one in tasks if keeps_running(one) and one.job_iteration is None)
+    running = (one for one in tasks if keeps_running(one))
     later = (one for one in running if one.status.applied_at >= stop.at - NOTING_SECONDS)
     services = filter(None, (state.services.get(one.service_id) for one in later))
-    return any(one.created_at > standby.data_at for one in services)
+    return any(_is_successor(one, standby) for one in services)
 
 
 def _follows_load(service: Service) -> bool:

@@ -18,6 +18,7 @@ from manager.status.problems.problem import ObjectType, Problem, Severity, swarm
 from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.volumes.claims import (
+    has_disappeared,
     has_options,
     is_missing,
     is_node_lost,
@@ -73,7 +74,7 @@ class StandbyCheck:
             if all(user.is_scaled_away for user in group.users):
                 continue
             interval = wanted_interval(group)
-            if is_node_lost(state, group.node_id):
+            if is_node_lost(state, group.node_id) or any(map(has_disappeared, group.copies)):
                 yield from self._waiting_failover(group)
             elif interval is not None and not any(map(is_missing, group.copies)):
                 actual = max(interval, syncs.shortest_interval(state, group))
