@@ -202,10 +202,10 @@ class Hosts:
     def volumes(self, task):
         return [volume for _, volume in self.world.disks.mount(task, self.world.clock.now())]
 
-    async def write_for(self, seconds):
+    async def write(self):
         """Each second, the writers append the time."""
-        for _ in range(seconds):
-            await self.world.clock.advance(1)
+        while True:
+            await self.world.clock.sleep(1)
             for one in self.scenario.services:
                 for task in self.running(one.name) if one.name.endswith(("db", "files")) else ():
                     self.volumes(task)[0].rows.append(self.world.clock.now())
@@ -232,14 +232,18 @@ async def drilled_swarm(scenario):
         with_standbys(made) as standbys,
     ):
         hosts.world, hosts.standbys = made, standbys
+        made.clock.skip(40)
+        made.disks.copy_seconds = 2.0
         await made.upgrade()
         await made.store.propose([Create(object=one) for one in _objects(scenario)])
         made.also_leads = hosts.dispatch
         await made.lead()
         for one in scenario.services:
             await made.create(one.name, one.spec())
-            await made.clock.advance(1)
-        await hosts.write_for(int(1075 - made.clock.now()) - scenario.seed % 7)
+            await made.clock.advance(0.25)
+        writing = asyncio.create_task(hosts.write())
+        await made.clock.advance(1075 - made.clock.now() - scenario.seed % 7)
+        writing.cancel()
         yield hosts
 
 

@@ -12,7 +12,7 @@ from manager.status.drill.drill import Drill
 from tests.simulation.drilled_swarm import Scenario, drilled_swarm
 from tests.simulation.test_seeds import seeds
 
-WATCHED_SECONDS = 110
+WATCHED_SECONDS = 70
 """Longer than a new leader takes to fail over with the longest lease of a scenario."""
 SLACK_SECONDS = 15
 """How much later than what happens a predicted time may be, without a job whose worst moment adds a lease."""

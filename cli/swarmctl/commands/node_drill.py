@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
-from urllib.parse import urlencode
 
 from cli.swarmctl.client import current_client, on_unknown_endpoint
 from cli.swarmctl.errors import failure, wrong_usage
@@ -28,9 +27,9 @@ def drill(node: str | None, format_: str | None) -> None:
     """
     if node == "":  # as from an unset shell variable
         raise wrong_usage("NODE must not be empty: name a node, or omit it")
-    query = "" if node is None else f"?{urlencode({'node': node})}"
+    query = {} if node is None else {"node": node}
     with on_unknown_endpoint(_OLDER_MANAGER):
-        nodes = current_client().get(f"/swarmd/drill{query}")["Nodes"]
+        nodes = current_client().get("/swarmd/drill", **query)["Nodes"]
     rows = [_row(one, service) for one in nodes for service in one["Services"]]
     if format_ in (None, "", "table"):
         lines = (line for one in nodes for line in _lines(one))

@@ -70,7 +70,7 @@ class ModelAgents:
             state=TaskState.PREPARING if error else reached,
             timestamp=now,
             err=error,
-            held_lease=task.lease.number if task.lease else 0,
+            acknowledged_lease=task.lease.number if task.lease else 0,
         )
         return Decision(
             changes=(ObserveTask(task_id=task.id, node_id=task.node_id, status=status),)
