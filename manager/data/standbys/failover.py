@@ -39,7 +39,6 @@ from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.locks import running_writers
 from manager.volumes.losses import waiting_users
 from manager.volumes.standbys import (
-    complete_standby,
     is_available,
     is_used_by_recovery,
     source_copies,
