@@ -1,4 +1,4 @@
-"""``GET /swarmd/drill``: what the loss of a node would do, as ``manager.status.drill`` computes it."""
+"""``GET /swarmd/drill``: what the loss of a node would do, as ``manager.status.problems.drill`` computes it."""
 
 import asyncio
 import math
@@ -13,8 +13,8 @@ from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.node_proxy import proxied
-from manager.status.drill.drill import Drill
-from manager.status.drill.report import NodeResult, ServiceResult
+from manager.status.problems.drill.drill import Drill
+from manager.status.problems.drill.report import NodeResult, ServiceResult
 from manager.status.problems.problem import natural
 
 TURN_SECONDS: Final = 0.005

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from common.model.service import ReplicatedJob
-from manager.status.drill.drill import Drill
+from manager.status.problems.drill.drill import Drill
 from tests.simulation.drilled_swarm import Scenario, drilled_swarm
 from tests.simulation.test_seeds import seeds
 

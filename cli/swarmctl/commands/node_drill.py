@@ -79,7 +79,11 @@ def _result(service: Json) -> str:
     elif outcome == "fails-over":
         loss = service["LossSeconds"]
         lost = f"up to {exact_span(loss)} of writes" if loss else "no writes"
-        text = f"fails over to {where}, losing {lost}"
+        text = (
+            f"fails over to {where}, losing {lost}"
+            if service["Nodes"]
+            else f"{text}, losing {lost}"
+        )
     if reason and outcome not in ("stays-down", "unknown"):
         return f"{text}, but {reason}"
     return f"{text}: {reason}" if reason else text

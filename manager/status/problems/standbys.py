@@ -12,7 +12,7 @@ from common.services.standby_labels import accepted_loss_of
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
 from manager.data.standbys import failover, idle, placement, stops, syncs, targets
-from manager.status.drill.report import NodeResult, ServiceResult
+from manager.status.problems.drill.report import NodeResult, ServiceResult
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.filtered import unfiltered
@@ -55,7 +55,7 @@ class StandbyCheck:
         """Precedes ``service_problems``; yields after each small step."""
         if not any(map(accepted_loss_of, services)):
             return
-        from manager.status.drill.forecast import forecast  # noqa: PLC0415 - only with failovers
+        from manager.status.problems.drill.forecast import forecast  # noqa: PLC0415 - only with failovers
 
         self._has_one_manager = len(managers) == 1
         for node in (yield from forecast(unfiltered(self._state), managers, self._now)):

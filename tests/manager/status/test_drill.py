@@ -7,9 +7,9 @@ import pytest
 from common.model.node import ManagerStatus, NodeState, Reachability
 from common.model.resources import ResourceRequirements, Resources
 from manager.control_loops import control_loops
-from manager.status.drill import drill as drill_module
-from manager.status.drill import forecast
-from manager.status.drill.drill import Drill
+from manager.status.problems.drill import drill as drill_module
+from manager.status.problems.drill import forecast
+from manager.status.problems.drill.drill import Drill
 from manager.status.problems.survey import Survey
 from manager.store.changes import Update
 from manager.store.decision import Decision

@@ -17,7 +17,7 @@ from common.text.wording import named
 from manager.data.standbys.failover import failover_plan, wants_failover
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import is_wanted
-from manager.status.drill.report import Fate, ServiceResult, is_protected
+from manager.status.problems.drill.report import Fate, ServiceResult, is_protected
 from manager.status.problems.problem import swarmctl
 from manager.status.problems.services import ServiceCheck
 from manager.store.state import State
@@ -174,7 +174,8 @@ class Effects:
 
     def _failed_over(self, found: ServiceResult, users: Sequence[LiveUser]) -> ServiceResult:
         volumes = self._state.volumes
-        starts, losses = [], []
+        starts: list[tuple[str, float]] = []
+        losses = []
         for user in users:
             left = volumes.copy(user.volume.name, self._node_id)
             current = volumes.claimed(user.volume.name, user.claim)

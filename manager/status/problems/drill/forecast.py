@@ -14,9 +14,9 @@ from common.services.disconnect import is_leased
 from common.services.scaling import wanted_replicas
 from common.services.service_volumes import mounts_volumes
 from common.services.standby_labels import accepted_loss_of
-from manager.status.drill import loss
-from manager.status.drill.drill import Drill
-from manager.status.drill.report import NodeResult
+from manager.status.problems.drill import loss
+from manager.status.problems.drill.drill import Drill
+from manager.status.problems.drill.report import NodeResult
 from manager.store.indexes import host_ports_of
 from manager.store.state import State
 

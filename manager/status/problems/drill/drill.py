@@ -18,13 +18,13 @@ from manager.dispatcher.status_writer import StatusUpdate
 from manager.images.catalog import Catalog
 from manager.orchestrator.slots import is_wanted
 from manager.routes import routers
-from manager.status.drill import loss
-from manager.status.drill.agents import ModelAgents
-from manager.status.drill.effects import Effects, result_of
-from manager.status.drill.images import LocalImages
-from manager.status.drill.report import Fate, NodeResult, ServiceResult
-from manager.status.drill.simulation import Simulation, VirtualClock, Work
-from manager.status.drill.state_copy import StateCopy
+from manager.status.problems.drill import loss
+from manager.status.problems.drill.agents import ModelAgents
+from manager.status.problems.drill.effects import Effects, result_of
+from manager.status.problems.drill.images import LocalImages
+from manager.status.problems.drill.report import Fate, NodeResult, ServiceResult
+from manager.status.problems.drill.simulation import Simulation, VirtualClock, Work
+from manager.status.problems.drill.state_copy import StateCopy
 from manager.status.problems.problem import natural, swarmctl
 from manager.store.state import State
 

@@ -14,7 +14,7 @@ from common.model.task import TaskState
 from manager.cluster.control_loop import IDLE_SECONDS_MIN, Loop
 from manager.cluster.work_queue import WorkQueue
 from manager.scheduler.scheduler import Scheduler
-from manager.status.drill.state_copy import StateCopy
+from manager.status.problems.drill.state_copy import StateCopy
 from manager.store.apply import effects
 from manager.store.changes import Change, Entry
 from manager.store.decision import Decision, Deferred, soonest
