@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     import manager.api.access
     import manager.api.audit
     import manager.api.backups
+    import manager.api.drills
     import manager.api.histories
     import manager.api.images
     import manager.api.jobs
@@ -126,7 +127,8 @@ def endpoint_table(
     recoveries = lazily(
         lambda: manager.api.recoveries.Recoveries(node, monitoring.node_reports, clock, rng)
     )
-    histories = lazily(lambda: manager.api.histories.Histories(node))
+    drills = lazily(lambda: manager.api.drills.Drills(node, clock))
+    histories = lazily(lambda: manager.api.histories.Histories(node, clock))
     route_list = lazily(lambda: manager.api.routes_list.RouteList(node))
     route_settings = lazily(lambda: manager.api.routes_settings.RouteSettings(node))
     certificates = lazily(lambda: manager.api.routes_certificates.RouteCertificates(node, clock))
@@ -235,6 +237,7 @@ def endpoint_table(
         Endpoint("GET /swarmd/volumes/{name}/histories", histories.list, VIEW, quiet("volume history"), CURRENT),
         Endpoint("POST /swarmd/volumes/{name}/forget", histories.forget, ADMIN_ONLY, change("volume forget"), CURRENT),
         Endpoint("GET /swarmd/nodes/{id}/empty-starts", nodes.empty_starts, ADMIN_ONLY, quiet("node inspect"), CURRENT),
+        Endpoint("POST /swarmd/nodes/{id}/forget", histories.forget_node, ADMIN_ONLY, change("node forget"), CURRENT),
         Endpoint("POST /swarmd/nodes/{id}/recover", recoveries.recover, ADMIN_ONLY, change("node recover"), CURRENT),
         Endpoint("GET /swarmd/volume-moves/{id}", volumes.inspect_move,
                  ANY_ROLE, quiet("volume-move inspect"), CURRENT),
@@ -262,6 +265,7 @@ def endpoint_table(
         Endpoint("GET /nodes/{id}", nodes.inspect, ANY_ROLE, quiet("node inspect"), CURRENT),
         Endpoint("POST /nodes/{id}/update", nodes.update, ADMIN_ONLY, change("node update"), CURRENT),
         Endpoint("DELETE /nodes/{id}", nodes.remove, ADMIN_ONLY, change("node remove"), CURRENT),
+        Endpoint("GET /swarmd/drill", drills.get, VIEW, quiet("node drill"), CURRENT),
         # services
         Endpoint("GET /services", services.list, ANY_ROLE, quiet("service list"), CURRENT),
         Endpoint("GET /services/{id}", services.inspect, ANY_ROLE, quiet("service inspect"), CURRENT),
