@@ -100,7 +100,7 @@ class FailoverOutlook(StrEnum):
     """What the other control loops can expect of a standby if its source is not ready."""
 
     POSSIBLE = "possible"
-    """Its node holds room for the services."""
+    """Its node reserves room for the services."""
     IMMINENT = "imminent"
     """Also, tasks on its node keep away from the volumes that it will replace."""
     REFUSED = "refused"

@@ -24,6 +24,7 @@ from common.services.jobs import (
     pending_run,
 )
 from common.services.revisions import current_revision, is_under_way
+from common.services.service_volumes import mounts_volumes
 from manager.autoscaling.view import Load
 from manager.orchestrator import global_services, jobs, replicated, runs, transitions
 from manager.orchestrator.changed_slots import ChangedSlots, Key
@@ -50,7 +51,6 @@ from manager.store.decision import Decision, Deferred, NewId, soonest
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.failovers import lease_for_job
 from manager.volumes.locks import LOCK_KINDS, locked_services, why_locked_out
 from manager.volumes.migrations import interrupting_volumes
 from manager.volumes.placed_tasks import affected_users
@@ -181,7 +181,7 @@ class ServiceLoop:
             self._views.of(state, service, now),
             tasks=progress.open_tasks(state.tasks),
             interrupting_volumes=interrupting_volumes(state, service, now),
-            volume_lease=lease_for_job(state, service),
+            volume_lease=_volume_lease(state, service),
         )
         return decided(view, decide, note_created)
 
@@ -260,6 +260,14 @@ class ServiceLoop:
                 self._changed.note(service.id, (user.slot,))
                 touched[service.id] = None
         return touched
+
+
+def _volume_lease(state: State, job: Service) -> float | None:
+    if not mounts_volumes(job.spec.task_template):
+        return None
+    from manager.volumes.failovers import lease_for_job  # noqa: PLC0415 - only for jobs with volumes
+
+    return lease_for_job(state, job)
 
 
 def _with_wait(decision: Decision, view: ServiceView) -> Decision:

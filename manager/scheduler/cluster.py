@@ -188,7 +188,7 @@ class Cluster:
             requirement = self._requirements.of(task)
             self.release(task.service_id, change.node_id, requirement, change.generic_resources)
 
-    def hold(
+    def reserve(
         self, service_id: str, node_id: str, needs: Requirement, generic: Sequence[GenericResource]
     ) -> None:
         """Counts a task that is yet to come."""
@@ -197,7 +197,7 @@ class Cluster:
     def release(
         self, service_id: str, node_id: str, needs: Requirement, generic: Sequence[GenericResource]
     ) -> None:
-        """Reverts ``hold``."""
+        """Reverts ``reserve``."""
         self._leave(service_id, (node_id, True), needs, generic)
 
     # -------------------------------------------------------------------------------- counting

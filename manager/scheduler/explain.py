@@ -36,11 +36,11 @@ class Explanation:
 
 
 def explain(
-    requirement: Requirement, service_id: str, cluster: Cluster, held: str = ""
+    requirement: Requirement, service_id: str, cluster: Cluster, reserved: str = ""
 ) -> Explanation:
     """Why no node can take another such task: every node counts for the first filter that refuses it.
 
-    ``held`` tells of room that it could have had.
+    ``reserved`` tells of room that it could have had.
     """
     location = requirement.site.volumes
     if location.nodes is None:
@@ -48,7 +48,7 @@ def explain(
     else:
         loads, text = list(filter(None, map(cluster.node, sorted(location.nodes)))), location.reason
     why = _explanation(requirement, cluster.service_tasks(service_id), loads)
-    reasons = "; ".join(filter(None, (why.reasons, held)))
+    reasons = "; ".join(filter(None, (why.reasons, reserved)))
     return Explanation(f"{text} ({reasons})" if reasons else text, why.details)
 
 

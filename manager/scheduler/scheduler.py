@@ -24,7 +24,7 @@ from manager.store.kinds import StoredObject
 from manager.store.state import State
 
 if TYPE_CHECKING:
-    from manager.scheduler.holds import Holds
+    from manager.scheduler.failover_room import FailoverRoom
 
 GROUP_MAX = 1000
 """The most tasks of a group per decision."""
@@ -60,7 +60,7 @@ class Scheduler:
         """Volumes and the tasks that are being replaced are read from ``state``; without it they are ignored."""
         self.cluster = cluster or Cluster()
         self._state = state = state or State()
-        self._holds: Holds | None = None
+        self._room: FailoverRoom | None = None
         self._with_volumes = VolumeTasks(state, self.cluster)
         self._locked_out = LockedOutTasks(state)
         self._successors = Successors(state, self.cluster)
@@ -83,8 +83,8 @@ class Scheduler:
     # ------------------------------------------------------------------------------ what happens
 
     def ignores(self, item: StoredObject | None) -> bool:
-        """Whether ``observe`` would do nothing: other objects matter only to holds and pending tasks with volumes."""
-        if self._locked_out.tasks or (self._holds is not None and self._holds.is_active):
+        """Whether ``observe`` would do nothing: other objects matter only to failovers and to tasks with volumes."""
+        if self._locked_out.tasks or (self._room is not None and self._room.is_active):
             return False
         return not isinstance(item, (Task, Node, Recovery))
 
@@ -101,20 +101,20 @@ class Scheduler:
             self._with_volumes.observe(old, new)
         if self._locked_out.tasks:
             self._locked_out.observe(old, new)
-        if self._holds is not None:
-            self._holds.observe(present)
+        if self._room is not None:
+            self._room.observe(present)
 
     def refused(self, decision: Decision, stored: Task | None) -> None:
         """Reverts a decision that was not committed, and retries the task as it is stored now."""
         self.cluster.forget(decision.task)
         self._classify(decision.task, stored)
-        if self._holds is not None:
-            self._holds.is_outdated = True
+        if self._room is not None:
+            self._room.is_outdated = True
 
     def close(self) -> None:
         """Leaves only stored tasks in the cluster, so that another scheduler can take it over."""
-        if self._holds is not None:
-            self._holds.release_all()
+        if self._room is not None:
+            self._room.release_all()
 
     def _task_changed(self, old: Task | None, new: Task | None) -> None:
         self.cluster.task_changed(old, new)
@@ -167,7 +167,7 @@ class Scheduler:
             or self._preassigned.has_ready
             or self._with_volumes.has_unlocated
             or self._locked_out.is_outdated
-            or (self._holds is not None and self._holds.is_outdated)
+            or (self._room is not None and self._room.is_outdated)
         )
 
     def look_again_at(self) -> float | None:
@@ -187,8 +187,8 @@ class Scheduler:
         self._wake_fitting()
         if self._with_volumes.tasks:
             self._locate()
-            if self._holds is not None and (held := self._holds.redeem(self._unassigned)):
-                return self._expect_all(held, decide(held, self.cluster, now))
+            if self._room is not None and (redeemed := self._room.redeem(self._unassigned)):
+                return self._expect_all(redeemed, decide(redeemed, self.cluster, now))
         return self._decide_next(now)
 
     def _decide_next(self, now: float) -> list[Decision]:
@@ -250,12 +250,12 @@ class Scheduler:
             self._classify(task, task)
 
     def _follow_failovers(self) -> None:
-        if self._holds is None and (self._state.standbys or self._state.recoveries):
-            from manager.scheduler.holds import Holds  # noqa: PLC0415 - only with standbys
+        if self._room is None and (self._state.standbys or self._state.recoveries):
+            from manager.scheduler.failover_room import FailoverRoom  # noqa: PLC0415 - only with standbys
 
-            self._holds = Holds(self._state, self.cluster)
-        if self._holds is not None:
-            self._holds.update()
+            self._room = FailoverRoom(self._state, self.cluster)
+        if self._room is not None:
+            self._room.update()
 
     def _explain_locked_out(self) -> list[ExplainTask]:
         locked_out, changes = self._locked_out, list[ExplainTask]()
@@ -361,8 +361,8 @@ class Scheduler:
         known = (service_id if requirement.max_replicas else "", requirement)
         if known in self._texts:
             return self._texts[known], False
-        held = "" if self._holds is None else self._holds.explain(requirement, service_id)
-        text = self._texts[known] = explain(requirement, service_id, self.cluster, held)
+        reserved = "" if self._room is None else self._room.explain(requirement, service_id)
+        text = self._texts[known] = explain(requirement, service_id, self.cluster, reserved)
         return text, True
 
 

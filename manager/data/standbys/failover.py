@@ -54,7 +54,7 @@ PASSING_SECONDS: Final = 5.0
 IMMINENT_SECONDS: Final = 30.0
 """How long before a failover the readers on the standby's node are stopped."""
 RETRYING_SECONDS: Final = 120.0
-"""How long after the fence a failover that keeps failing holds its room."""
+"""How long after the fence a failover that keeps failing keeps its room."""
 
 
 def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:

@@ -180,7 +180,7 @@ async def test_a_node_to_which_the_readers_can_follow_gets_the_standby():
 
 # ---------------------------------------------------------------------------------------------- room
 
-HELD = "w2 holds room for the failover of service db"
+RESERVED = "w2 reserves room for the failover of service db"
 
 
 async def crowded(one):
@@ -195,14 +195,14 @@ async def test_a_stateless_replacement_does_not_take_the_room():
         await crowded(one)
         seconds = fence(one)
         await one.lose()
-        await one.world.abdicate()  # a new leader holds the room too
+        await one.world.abdicate()  # a new leader reserves the room too
         await one.world.lead()
         await one.advance(1)
-        assert HELD in one.made.reasons("web").pop()
+        assert RESERVED in one.made.reasons("web").pop()
         await one.advance(seconds + SWITCH_SECONDS)
         assert (one.rows(), hosts(one, "web")) == ({"1@w2": OLD}, ["w2"])
         await one.advance(10)
-        assert HELD not in one.made.reasons("web").pop()
+        assert RESERVED not in one.made.reasons("web").pop()
 
 
 async def test_nor_its_host_port():

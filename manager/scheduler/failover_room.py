@@ -1,8 +1,8 @@
-"""Holds room on the node of a standby for the services that fail over to it.
+"""Reserves room on the node of a standby for the services that fail over to it.
 
-Other tasks of a lost node are replaced at once, and a failover only after its lease has expired. A hold counts like a
-task, from the moment that the source is not ready until the slot has a task on that node. Holds are derived from the
-state, so a new leader has them before its first decision.
+Other tasks of a lost node are replaced at once, and a failover only after its lease has expired. A reservation counts
+like a task, from the moment that the source is not ready until the slot has a task on that node. Reservations are
+derived from the state, so a new leader has them before its first decision.
 """
 
 from collections.abc import Iterable, Iterator
@@ -38,7 +38,7 @@ _Slot = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Hold:
+class _Reservation:
     service_id: str
     service_name: str
     node_id: str
@@ -46,23 +46,23 @@ class _Hold:
     generic: tuple[GenericResource, ...]
 
 
-class Holds:
-    """The holds in a cluster. They never over-commit a node: a slot that does not fit has none."""
+class FailoverRoom:
+    """The reservations in a cluster. They never over-commit a node: a slot that does not fit has none."""
 
     def __init__(self, state: State, cluster: Cluster) -> None:
         self._state, self._cluster = state, cluster
-        self._holds: dict[_Slot, _Hold] = {}
+        self._reservations: dict[_Slot, _Reservation] = {}
         self._sources: set[str] = set()
         """The ids of the nodes that are not ready, and have volumes with standbys."""
         self._targets: set[str] = set()
-        """The ids of the nodes that are to hold room, whether they have it or not."""
+        """The ids of the nodes that are to reserve room, whether they have it or not."""
         self.is_outdated = True
         for node in state.nodes.values():
             self.observe(node)
 
     @property
     def is_active(self) -> bool:
-        """Whether any object may change the holds, and not only a node or a recovery."""
+        """Whether any object may change the reservations, and not only a node or a recovery."""
         return bool(self._sources or self._targets)
 
     def observe(self, item: StoredObject | None) -> None:
@@ -84,24 +84,33 @@ class Holds:
                 self.is_outdated |= self.is_active or isinstance(item, Recovery)
 
     def update(self) -> None:
-        """Takes and releases holds as the state requires."""
+        """Takes and releases reservations as the state requires."""
         if not self.is_outdated:
             return
         self.is_outdated = False
         wanted = self._wanted()
         self._targets = {node_id for node_id, _ in wanted.values()}
-        holds = dict(self._granted(wanted))
-        for slot in [slot for slot, hold in self._holds.items() if holds.get(slot) != hold]:
+        reservations = dict(self._granted(wanted))
+        for slot in [
+            slot
+            for slot, reservation in self._reservations.items()
+            if reservations.get(slot) != reservation
+        ]:
             self._release(slot)
-        for slot, hold in holds.items():
-            if slot not in self._holds:
-                self._holds[slot] = hold
-                self._cluster.hold(hold.service_id, hold.node_id, hold.requirement, hold.generic)
+        for slot, reservation in reservations.items():
+            if slot not in self._reservations:
+                self._reservations[slot] = reservation
+                self._cluster.reserve(
+                    reservation.service_id,
+                    reservation.node_id,
+                    reservation.requirement,
+                    reservation.generic,
+                )
 
     def redeem(self, unassigned: UnassignedTasks) -> Group | None:
-        """Releases the hold of one task that can take its place now. The caller must assign that task next."""
-        for slot, hold in self._holds.items():
-            load = self._cluster.node(hold.node_id)
+        """Releases the reservation of one task that can take its place now. The caller must assign that task next."""
+        for slot, reservation in self._reservations.items():
+            load = self._cluster.node(reservation.node_id)
             for task in self._tasks_of(slot):
                 group = unassigned.alone(task.id)
                 if (
@@ -110,42 +119,51 @@ class Holds:
                     or group.requirement.site.volumes.nodes != frozenset((load.id,))
                 ):
                     continue
-                if self._fits(group.requirement, hold.service_id, load, (hold,)):
+                if self._fits(group.requirement, reservation.service_id, load, (reservation,)):
                     self._release(slot)
                     return group
         return None
 
     def explain(self, requirement: Requirement, service_id: str) -> str:
-        """The holds without which such a task would have a node; "" if there are none."""
-        by_node: dict[str, list[_Hold]] = {}
-        for hold in self._holds.values():
-            by_node.setdefault(hold.node_id, []).append(hold)
+        """The reservations without which such a task would have a node; "" if there are none."""
+        by_node: dict[str, list[_Reservation]] = {}
+        for reservation in self._reservations.values():
+            by_node.setdefault(reservation.node_id, []).append(reservation)
         hosts, services = list[str](), set[str]()
-        for node_id, holds in by_node.items():
+        for node_id, reservations in by_node.items():
             load = self._cluster.node(node_id)
-            if load is not None and self._fits(requirement, service_id, load, holds):
+            if load is not None and self._fits(requirement, service_id, load, reservations):
                 hosts.append(load.name)
-                services.update(one.service_name for one in holds)
+                services.update(one.service_name for one in reservations)
         if not hosts:
             return ""
-        return f"{and_more(sorted(hosts))} holds room for the failover of {named('service', sorted(services))}"
+        return f"{and_more(sorted(hosts))} reserves room for the failover of {named('service', sorted(services))}"
 
     def release_all(self) -> None:
         """Gives back all room."""
-        for slot in list(self._holds):
+        for slot in list(self._reservations):
             self._release(slot)
 
     def _release(self, slot: _Slot) -> None:
-        hold = self._holds.pop(slot)
-        self._cluster.release(hold.service_id, hold.node_id, hold.requirement, hold.generic)
+        reservation = self._reservations.pop(slot)
+        self._cluster.release(
+            reservation.service_id,
+            reservation.node_id,
+            reservation.requirement,
+            reservation.generic,
+        )
 
     def _fits(
-        self, requirement: Requirement, service_id: str, load: NodeLoad, freed: Iterable[_Hold]
+        self,
+        requirement: Requirement,
+        service_id: str,
+        load: NodeLoad,
+        freed: Iterable[_Reservation],
     ) -> bool:
         count = self._cluster.service_tasks(service_id).get(load, 0)
-        for hold in freed:
-            load = load.without(hold.requirement, hold.generic)
-            count -= hold.service_id == service_id
+        for reservation in freed:
+            load = load.without(reservation.requirement, reservation.generic)
+            count -= reservation.service_id == service_id
         return all(one.room(load) for one in all_filters(requirement, {load: count}))
 
     def _tasks_of(self, slot: _Slot) -> Iterator[Task]:
@@ -154,7 +172,7 @@ class Holds:
             one for one in tasks if one.slot == slot[1] and one.desired_state <= TaskState.COMPLETE
         )
 
-    # -------------------------------------------------------------------------- what is to be held
+    # -------------------------------------------------------------------------- what is to be reserved
 
     def _wanted(self) -> dict[_Slot, tuple[str, Service]]:
         """The node for each slot, by priority: writers before readers, and failovers that have begun first."""
@@ -169,7 +187,7 @@ class Holds:
         return wanted
 
     def _awaited_groups(self) -> Iterator[tuple[str, VolumeGroup]]:
-        """Without the feature, no refusal could end a hold."""
+        """Without the feature, no refusal could end a reservation."""
         state = self._state
         for source_id in sorted(self._sources) if is_enabled(state.cluster(), PROTECTION) else ():
             standbys = state.standbys_by_source.of(source_id)
@@ -199,7 +217,9 @@ class Holds:
             return False
         return bool(tasks) or slot[1] <= (1 if service.job_status else wanted_replicas(service))
 
-    def _granted(self, wanted: dict[_Slot, tuple[str, Service]]) -> Iterator[tuple[_Slot, _Hold]]:
+    def _granted(
+        self, wanted: dict[_Slot, tuple[str, Service]]
+    ) -> Iterator[tuple[_Slot, _Reservation]]:
         loads: dict[str, NodeLoad] = {}
         counts: dict[tuple[str, str], int] = {}
         for slot, (node_id, service) in wanted.items():
@@ -207,10 +227,12 @@ class Holds:
             if load is None or (requirement.takes_nothing and not requirement.max_replicas):
                 continue
             if node_id not in loads:
-                loads[node_id] = self._without_holds(load)
+                loads[node_id] = self._without_reservations(load)
             key = service.id, node_id
             if key not in counts:
-                own = sum((one.service_id, one.node_id) == key for one in self._holds.values())
+                own = sum(
+                    (one.service_id, one.node_id) == key for one in self._reservations.values()
+                )
                 counts[key] = self._cluster.service_tasks(service.id).get(load, 0) - own
             free, there = loads[node_id], Location(nodes=frozenset((node_id,)))
             filters = all_filters(located(requirement, there), {free: counts[key]})
@@ -220,7 +242,7 @@ class Holds:
                 counts[key] += 1
                 yield (
                     slot,
-                    _Hold(
+                    _Reservation(
                         service_id=service.id,
                         service_name=service.spec.name,
                         node_id=node_id,
@@ -229,12 +251,12 @@ class Holds:
                     ),
                 )
 
-    def _without_holds(self, load: NodeLoad) -> NodeLoad:
+    def _without_reservations(self, load: NodeLoad) -> NodeLoad:
         """A copy. The node counts as ready: after an election it has yet to reconnect."""
         free = load.without(Requirement(), ())
-        for hold in self._holds.values():
-            if hold.node_id == load.id:
-                free = free.without(hold.requirement, hold.generic)
+        for reservation in self._reservations.values():
+            if reservation.node_id == load.id:
+                free = free.without(reservation.requirement, reservation.generic)
         if (node := free.node) is not None:
             free.node = replace(node, status=replace(node.status, state=NodeState.READY))
         return free
