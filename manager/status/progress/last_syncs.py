@@ -19,6 +19,9 @@ from manager.volumes.standbys import is_available, source_copies
 EXPLAINED_MAX: Final = 100
 """The most services that a status names."""
 _OF_STOPPED: Final = "Until a sync succeeds, it cannot fail over, and a recovery would lose them"
+_OF_PROTECTED: Final = (
+    "Until a sync succeeds, a recovery or a failover of the rest of its stack would lose them"
+)
 _OF_REMOVED: Final = (
     "Until a sync succeeds, a recovery would lose them. If the host was already dead, "
     "a new service on its volumes can still fail over, which loses them too"
@@ -93,6 +96,8 @@ def after_last_syncs(
         deadline = max(_deadline(state, one, name, since) for one in own if name in one.stops)
         if why := _why_not_awaited(state, own, is_overdue=now >= deadline):
             effect = _OF_STOPPED if state.service_named(name) else _OF_REMOVED
+            if any(copy.standby_stack for one in own for copy in source_copies(state, one)):
+                effect = _OF_PROTECTED
             warnings[name] = f"the standby of service {name} lacks its last writes: {why}. {effect}"
         else:
             deadlines[name] = deadline

@@ -9,10 +9,13 @@ from common.model.node import NodeState
 from common.model.resources import ResourceRequirements, Resources
 from common.model.service import Global, Outcome, Replicated, ReplicatedJob
 from common.model.task import may_run
+from common.operation import OperationState
 from common.services.disconnect import silence_seconds_until_stopped
 from manager.data.moves import requests
 from manager.data.recovery.plan import recovery_of
 from manager.services.one_off.job import Command, one_off_job
+from manager.status.progress.kind import Status
+from manager.status.progress.last_syncs import after_last_syncs
 from manager.store.changes import Create, Delete, Update
 from tests.manager.data.recovery.test_node_recovery import MIGRATION, OLD
 from tests.manager.data.standbys.test_one_instant import shop
@@ -343,3 +346,18 @@ async def test_a_one_off_command_neither_prevents_a_failover_nor_hangs(has_clien
         assert one.rows() == {"1@w2": OLD}
         job = one.state.services.get("job")
         assert job.job_status.runs[-1].outcome is Outcome.FAILED if has_client else job is None
+
+
+async def test_the_stop_of_a_protected_service_warns_that_the_rest_may_fail_over():
+    async with shop() as one:
+        await one.lose()
+        await stop(one, "app", removes=False)
+        await one.advance(1)
+        succeeded, now = (
+            Status("rollout", "app", state=OperationState.SUCCEEDED),
+            one.made.clock.now(),
+        )
+        (warning,) = after_last_syncs(
+            one.state, succeeded, one.state.standbys.values(), now, now
+        ).warnings
+        assert warning.endswith("a failover of the rest of its stack would lose them")
