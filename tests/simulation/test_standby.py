@@ -21,7 +21,7 @@ from common.model.task import TaskState
 from common.services.disconnect import DEFAULT_STOP_GRACE_SECONDS
 from manager.data.moves import requests
 from manager.data.recovery import switch
-from manager.data.standbys import failover
+from manager.data.standbys import failover, lost_volumes
 from tests.simulation.test_recovery import server
 from tests.simulation.test_seeds import seeds
 from tests.support.fake_standbys import with_standbys
@@ -234,7 +234,7 @@ async def test_a_failover_loses_only_what_it_reports(seed, caplog):
 
 
 async def test_the_model_notices_a_failover_without_a_fence(monkeypatch):
-    for module in (failover, switch):
+    for module in (failover, lost_volumes, switch):
         monkeypatch.setattr(module, "running_writers", lambda *_: [])
     for seed in range(10):
         if "two writers" in (await run(seed)).faults:
