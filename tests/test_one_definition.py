@@ -7,6 +7,7 @@ MENTIONS = {
     "common/model/node.py": 1,  # the definition
     "manager/dispatcher/liveness.py": 1,  # marks a node as down
     "manager/dispatcher/status_reports.py": 1,  # the state that is being written
+    "manager/status/problems/drill/drill.py": 1,  # marks a node as down, in its copy
 }
 
 
