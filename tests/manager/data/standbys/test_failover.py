@@ -389,8 +389,8 @@ async def test_a_standby_that_is_older_than_the_accepted_loss_is_no_failover():
         one.agents.unreachable.add(one.ids["w2"])
         await one.advance(80)
         assert one.reasons() == {}
-        await one.advance(40)
-        assert list(one.reasons()) == ["failover-impossible"]
+        await one.advance(55)
+        assert "--failover-max-loss is 3m" in one.reasons()["failover-impossible"]
 
 
 async def test_status_names_a_node_that_is_avoided_after_failed_syncs():
