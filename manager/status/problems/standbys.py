@@ -181,7 +181,7 @@ class StandbyCheck:
         standby = complete_standby(state, group.copies[0])
         if standby is None or any(copy.move_id for copy in group.copies):
             return False
-        if stops.unsynced_services(standby):
+        if stops.unsynced_services(stops.noted(state, standby, self._now)):
             return bool(standby.failures) or not is_available(state, standby)
         return is_available(state, standby) and copied_group(state, standby) is not None
 

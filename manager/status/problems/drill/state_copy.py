@@ -55,13 +55,13 @@ class StateCopy:
 
     def undo(self, log: Sequence[Changed]) -> Iterator[None]:
         """Reverts these changes. A task cannot go back to an earlier state, so it is deleted and created again."""
-        originals: dict[tuple[type, str], StoredObject | None] = {}
+        originals: dict[tuple[type[StoredObject], str], StoredObject | None] = {}
         for changed in log:
             if item := changed.new or changed.old:
                 originals.setdefault((type(item), item.id), changed.old)
-        changes, tasks = [], []
+        changes, tasks = list[Changed](), list[Changed]()
         for (kind, key), original in originals.items():
-            present = self.state.table(kind).get(key)
+            present: StoredObject | None = self.state.table(kind).get(key)
             if kind is Task:
                 changes += [Changed(present, None)] if present else []
                 tasks += [Changed(None, original)] if original else []
