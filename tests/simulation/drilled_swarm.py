@@ -225,7 +225,10 @@ class Hosts:
 
 @asynccontextmanager
 async def drilled_swarm(scenario):
-    """The same swarm for the same seed, a few seconds before its scheduled jobs are due."""
+    """The same swarm for the same seed, a few seconds before its scheduled jobs are due.
+
+    Their runs end before a host that dies now is marked down: one that runs just then could tip a tie between nodes.
+    """
     hosts = Hosts(scenario)
     async with (
         world(seed=scenario.seed, behaviour=hosts) as made,
@@ -242,7 +245,7 @@ async def drilled_swarm(scenario):
             await made.create(one.name, one.spec())
             await made.clock.advance(0.25)
         writing = asyncio.create_task(hosts.write())
-        await made.clock.advance(1075 - made.clock.now() - scenario.seed % 7)
+        await made.clock.advance(1075 - made.clock.now() - scenario.seed % 5)
         writing.cancel()
         yield hosts
 
