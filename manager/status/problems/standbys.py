@@ -177,7 +177,7 @@ class StandbyCheck:
 
     def _is_ready_for_failover(self, group: VolumeGroup) -> bool:
         """A missing standby is a problem of its own, and a move or a last sync in progress is none."""
-        state = self._state
+        state = unfiltered(self._state)  # a hidden writer would seem to have been removed
         standby = complete_standby(state, group.copies[0])
         if standby is None or any(copy.move_id for copy in group.copies):
             return False
