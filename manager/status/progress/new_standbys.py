@@ -33,7 +33,7 @@ def after_new_standbys(
     for group in _exposed(state, node, done):
         names, new = named("volume", group.names), _elsewhere(state, group.copies[0], node)
         is_protected = any(one.protection for one in group.services)
-        why = _obstacle(state, group, new)
+        why = _why_not_copied(state, group, new)
         if is_protected and not why and (new or is_early):
             waits.append(f"the first copy of {names} to a new standby")
         else:
@@ -74,7 +74,7 @@ def _elsewhere(state: State, copy: VolumeCopy, node: Node) -> list[Standby]:
     return [one for one in standbys_of(state, copy) if one.target_id not in (node.id, copy.node_id)]
 
 
-def _obstacle(state: State, group: VolumeGroup, new: list[Standby]) -> str:
+def _why_not_copied(state: State, group: VolumeGroup, new: list[Standby]) -> str:
     if is_node_lost(state, group.node_id):
         return f"node {name_of_node(state, group.node_id)} is down"
     if not new:
