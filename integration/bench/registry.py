@@ -32,6 +32,7 @@ MODULES: Mapping[str, str] = {
     "volumes": "integration.bench.volumes",
     "backup": "integration.bench.backup",
     "standby": "integration.bench.standby",
+    "drill": "integration.bench.drill",
 }
 """Modules with a function ``measure``, imported when they are to run."""
 PARTS: Mapping[str, str] = {
