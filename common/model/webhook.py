@@ -37,6 +37,8 @@ class Alert:
     reasons: tuple[str, ...] = ()
     severity: str = ""
     command: str = ""
+    incident: str = ""
+    """The id of the lost node that explains it; people are shown only that incident. Needs the feature ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -264,9 +264,10 @@ def the_webhook_and_the_series_survive_a_failover(shop: Cluster, prometheus: Pro
         wait_for("a failed call", lambda: "status 500" in manager.ctl("status", check=False).stdout)
         shop.kill(leader)
         receiver.status = 200
-        # Once it is marked down, its incident stands for both.
-        lost = {f"{leader} unreachable", f"{leader} down"}
-        wait_for("the lost manager", lambda: lost.intersection(receiver.changes("appeared")))
+        wait_for(
+            "the lost manager", lambda: f"{leader} unreachable" in receiver.changes("appeared")
+        )
+        wait_for("its incident", lambda: f"{leader} lost" in receiver.changes("appeared"))
         manager.ctl("service", "rm", "first")
         wait_for("the clearing", lambda: "first pending" in receiver.changes("cleared"))
         appeared = receiver.changes("appeared")

@@ -33,8 +33,16 @@ def test_a_failover_after_an_interrupted_sync_loses_only_what_it_reports() -> No
                 moment = swarm.wait_for("a standby", partial(with_standby, moments, database))
                 print(moment, inject(Scene.at(moment, swarm, rng), database, title, loss))
             swarm.wait_for(
-                "the webhook",
-                lambda: any(LOSS_REPORT.search(call["text"]) for call in receiver.calls),
+                "the webhook", lambda: "pgdata volume-failover" in receiver.changes("appeared")
+            )
+            swarm.wait_for(
+                "the incident",
+                lambda: any(
+                    one["type"] == "incident" and "failed over" in one["state"]
+                    for call in receiver.calls
+                    for one in call["appeared"]
+                ),
             )
 
+        assert any(LOSS_REPORT.search(call["text"]) for call in receiver.calls)
         assert all(swarm.losses.values())

@@ -19,6 +19,7 @@ from manager.api.interfaces import SwarmNode
 from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
+from manager.status.webhook.alerts import is_incident
 from manager.status.webhook.delivery import checked_url, deliver, origin_of
 from manager.status.webhook.formats import Message, format_of, message_of
 from manager.status.webhook.releases import cursor_of
@@ -164,7 +165,7 @@ def _render(webhook: Webhook) -> dict[str, Any]:
         "Format": webhook.format.value,
         "Heartbeat": webhook.heartbeat_url and origin_of(webhook.heartbeat_url),
         "HeartbeatError": webhook.heartbeat_error,
-        "OpenProblems": len(webhook.announced),
+        "OpenProblems": sum(not is_incident(one) for one in webhook.announced),
         "Pending": webhook.pending is not None,
         "DeliveredAt": rfc3339(webhook.delivered_at) if webhook.delivered_at else "",
         "Error": webhook.error,

@@ -81,7 +81,7 @@ class Incident:
 
     @property
     def kind(self) -> str:
-        """While the node is down it is that problem's, so a receiver of the webhook can keep matching it."""
+        """While the node is down, it is that problem's."""
         return "down" if self.is_down else "lost"
 
     @property

@@ -5,8 +5,8 @@ from collections.abc import Collection, Container, Hashable, Iterable, Iterator,
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from common.model.webhook import Alert, Notification, Webhook
-from manager.status.problems.problem import Incident, ObjectType, Problem, Severity
+from common.model.webhook import Alert, Format, Notification, Webhook
+from manager.status.problems.problem import Incident, Problem, Severity
 
 ANNOUNCED_PER_TYPE_MAX: Final = 200
 """Further problems are announced when others have cleared. Per type, so that many volumes do not hide a node."""
@@ -15,7 +15,8 @@ CHANGES_MAX: Final = 50
 SHRINK_FACTOR: Final = 4
 REASONS_MAX: Final = 3
 TEXT_CHARACTERS_MAX: Final = 200
-INCIDENT_KINDS: Final = ("down", "lost")
+INCIDENT: Final = "incident"
+"""A type of its own, so that it changes neither the timing nor the limits of the node's problems."""
 K = TypeVar("K", bound=Hashable)
 Key = tuple[str, str, str]
 
@@ -25,7 +26,7 @@ def key_of(alert: Alert) -> Key:
     return alert.type, alert.id, alert.kind
 
 
-def alert_of(problem: Problem) -> Alert:
+def alert_of(problem: Problem, incident: str = "") -> Alert:
     """The problem with bounded texts: nodes write some of them."""
     return Alert(
         type=problem.type.value,
@@ -36,50 +37,56 @@ def alert_of(problem: Problem) -> Alert:
         reasons=tuple(reason[:TEXT_CHARACTERS_MAX] for reason in problem.reasons[:REASONS_MAX]),
         severity=problem.severity.value,
         command=problem.command,
+        incident=incident,
     )
 
 
-def folded_alerts(
-    problems: Iterable[Problem], incidents: Sequence[Incident], announced: Iterable[Alert]
-) -> list[Alert]:
-    """One alert for each incident, in place of its problems.
-
-    An object that was announced by itself keeps its alerts, or the receiver would be told that they are resolved.
-    """
-    known = {key_of(one)[:2] for one in announced if not is_incident(one)}
-    folded = {problem.key for one in incidents for problem in one.problems}
+def alerts_of(problems: Iterable[Problem], incidents: Sequence[Incident]) -> list[Alert]:
+    """One for each incident, and one for each problem."""
+    causes = {problem.key: one.node_id for one in incidents for problem in one.problems}
     return [
         *(_alert_of_incident(one) for one in incidents if not one.is_note),
-        *(
-            alert_of(one)
-            for one in problems
-            if one.key not in folded or (one.key[:2] in known and one.kind not in INCIDENT_KINDS)
-        ),
+        *(alert_of(one, causes.get(one.key, "")) for one in problems),
     ]
 
 
 def is_incident(alert: Alert) -> bool:
     """Whether it stands for the loss of a node."""
-    return alert.type == ObjectType.NODE and alert.kind in INCIDENT_KINDS
+    return alert.type == INCIDENT
+
+
+def for_people(notification: Notification) -> Notification:
+    """Without the problems that an incident folds."""
+    return replace(
+        notification,
+        appeared=tuple(one for one in notification.appeared if not _is_folded(one)),
+        cleared=tuple(one for one in notification.cleared if not _is_folded(one)),
+    )
+
+
+def _is_folded(alert: Alert) -> bool:
+    return bool(alert.incident) and not is_incident(alert)
 
 
 def _alert_of_incident(incident: Incident) -> Alert:
     reasons = (*incident.reasons[:REASONS_MAX], *incident.advice)
     return Alert(
-        type=ObjectType.NODE.value,
+        type=INCIDENT,
         id=incident.node_id,
-        kind=incident.kind,
+        kind="lost",
         name=incident.name[:TEXT_CHARACTERS_MAX],
         state=incident.state,
         reasons=tuple(reason[:TEXT_CHARACTERS_MAX] for reason in reasons),
         severity=incident.severity.value,
         command=incident.command,
+        incident=incident.node_id,
     )
 
 
-def _outcome(alert: Alert) -> str:
-    """What has become of the volumes of an incident, such as "failed over"; "" if nothing has."""
-    return alert.state.partition(", ")[2] if is_incident(alert) else ""
+def _has_news(alert: Alert, announced: Alert) -> bool:
+    if is_incident(alert):
+        return alert.state != announced.state
+    return _is_folded(announced) and not _is_folded(alert)
 
 
 class Debouncer:
@@ -87,14 +94,15 @@ class Debouncer:
 
     A failing service changes between kinds of problems. So an object that has had any problem for the delay is
     announced, and its last announced problem clears only when it has had none for the delay. A warning that has been
-    critical for the delay is announced again, and so is an incident that has had another outcome for as long.
+    critical for the delay is announced again, and so are an incident that has had another state for as long, and a
+    problem that has outlasted its incident.
     """
 
     def __init__(self) -> None:
         self._present: dict[Key, float] = {}
         self._absent: dict[Key, float] = {}
         self._critical: dict[Key, float] = {}
-        self._outcomes: dict[tuple[Key, str], float] = {}
+        self._updated: dict[tuple[Key, str], float] = {}
         self._failing: dict[tuple[str, str], float] = {}
         self._healthy: dict[tuple[str, str], float] = {}
 
@@ -124,13 +132,13 @@ class Debouncer:
                 counts[key[0]] += 1
         warnings = {key for key, one in announced.items() if one.severity == Severity.WARNING}
         escalated = [key for key in critical if key in warnings and self._critical[key] <= due]
-        outcomes = [(key, text) for key, one in current.items() if (text := _outcome(one))]
-        self._outcomes = _since(self._outcomes, outcomes, now)
-        updated = [
-            key
-            for (key, text), since in self._outcomes.items()
-            if key in announced and text != _outcome(announced[key]) and since <= due
+        news = [
+            (key, one.state if is_incident(one) else "")
+            for key, one in current.items()
+            if key in announced and _has_news(one, announced[key])
         ]
+        self._updated = _since(self._updated, news, now)
+        updated = [key for (key, _), since in self._updated.items() if since <= due]
         appeared = [*dict.fromkeys((*appeared, *escalated, *updated))][:CHANGES_MAX]
         still_open = {key[:2] for key in (*appeared, *(announced.keys() & current.keys()))}
         cleared = [
@@ -145,14 +153,15 @@ class Debouncer:
 
 
 def with_pending(webhook: Webhook, notification: Notification) -> Webhook:
-    """The webhook with a notification to deliver."""
+    """The webhook with a notification to deliver. A chat gets only what is for people, which may be nothing."""
     changed = set(map(key_of, (*notification.cleared, *notification.appeared)))
     kept = (alert for alert in webhook.announced if key_of(alert) not in changed)
     added = (
-        replace(alert, state=alert.state if _outcome(alert) else "", reasons=(), command="")
+        replace(alert, state=alert.state if is_incident(alert) else "", reasons=(), command="")
         for alert in notification.appeared
     )
-    return replace(webhook, announced=(*kept, *added), pending=notification)
+    pending = notification if webhook.format is Format.JSON else for_people(notification)
+    return replace(webhook, announced=(*kept, *added), pending=pending if pending.size else None)
 
 
 def smaller(notification: Notification) -> Iterator[tuple[Notification, Notification]]:

@@ -5,7 +5,7 @@ Lines quote logs and commit messages, so no format lets them become markup, a la
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, assert_never
 from urllib.parse import parse_qs, urlsplit
@@ -13,7 +13,13 @@ from urllib.parse import parse_qs, urlsplit
 from common.model.engine_json import rfc3339
 from common.model.webhook import Alert, Format, Notification, ReleaseSummary
 from manager.status.problems.problem import Severity
-from manager.status.webhook.alerts import TEXT_CHARACTERS_MAX, by_urgency, is_incident, key_of
+from manager.status.webhook.alerts import (
+    TEXT_CHARACTERS_MAX,
+    by_urgency,
+    for_people,
+    is_incident,
+    key_of,
+)
 
 LINES_MAX: Final = 15
 TEXT_BYTES_MAX: Final = 4000
@@ -55,7 +61,7 @@ def format_of(url: str) -> Format:
 
 
 def message_of(
-    format_: Format, notification: Notification, swarm_id: str, still_open: Iterable[Alert] = ()
+    format_: Format, notification: Notification, swarm_id: str, still_open: Sequence[Alert] = ()
 ) -> Message:
     """A notification without changes is a test. An object with an open problem is not called resolved."""
     title, lines = f"Swarm {swarm_id[:12]}", _lines(notification, still_open)
@@ -89,20 +95,26 @@ def message_of(
     return Message(json.dumps(body).encode(), {"Content-Type": "application/json"})
 
 
-def _lines(notification: Notification, still_open: Iterable[Alert]) -> list[str]:
-    failing = {key_of(alert)[:2] for alert in still_open}
-    continued = {alert.id for alert in notification.appeared if is_incident(alert)}
+def _lines(notification: Notification, still_open: Sequence[Alert]) -> list[str]:
+    failing, shown = {key_of(alert)[:2] for alert in still_open}, for_people(notification)
     lines = [
-        *map(_describe_appeared, by_urgency(notification.appeared)),
-        *(
-            _describe_cleared(alert, is_failing=key_of(alert)[:2] in failing)
-            for alert in notification.cleared
-            if not (is_incident(alert) and alert.id in continued)
-        ),
-        *map(_describe_release, notification.releases),
-    ] or ["Test: problems of this swarm will be reported here."]
+        *map(_describe_appeared, by_urgency(shown.appeared)),
+        *(_describe_cleared(one, is_failing=key_of(one)[:2] in failing) for one in shown.cleared),
+        *map(_describe_release, shown.releases),
+    ] or [*_without_news(notification, still_open)]
     printable = ("".join(one if one.isprintable() else " " for one in line) for line in lines)
     return [" ".join(line.split()) for line in printable]
+
+
+def _without_news(notification: Notification, still_open: Sequence[Alert]) -> Iterator[str]:
+    """The text of a test, or of changes within incidents."""
+    ids = {one.incident for one in (*notification.appeared, *notification.cleared)}
+    incidents = [one for one in still_open if is_incident(one) and one.id in ids]
+    if not ids:
+        yield "Test: problems of this swarm will be reported here."
+    elif not incidents:
+        yield "Details: a lost host"
+    yield from (f"Details: {_describe(one)}" for one in incidents)
 
 
 def _fit(
@@ -161,11 +173,11 @@ def _fields(notification: Notification, swarm_id: str) -> dict[str, Any]:
 
 
 def _describe(alert: Alert) -> str:
-    subject = f"{alert.type} {alert.name}".strip()
     state = "" if alert.state in ("", alert.kind) else f" ({alert.state})"
     if is_incident(alert):
-        shown = alert.state if alert.state.startswith(alert.kind) else f"{alert.kind}{state}"
-        return " - ".join([f"{subject}: {shown}", *alert.reasons])
+        shown = alert.state if alert.state.startswith("down") else f"{alert.kind}{state}"
+        return " - ".join([f"node {alert.name}: {shown}", *alert.reasons])
+    subject = f"{alert.type} {alert.name}".strip()
     return " - ".join([f"{subject}: {alert.kind}{state}", *alert.reasons[:1]])
 
 
@@ -201,6 +213,7 @@ def _rendered(alerts: Sequence[Alert]) -> list[dict[str, Any]]:
             "reasons": alert.reasons,
             "severity": alert.severity,
             "command": alert.command,
+            "incident": alert.incident,
         }
         for alert in alerts
     ]

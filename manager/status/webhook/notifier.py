@@ -9,6 +9,7 @@ from typing import Final
 
 from common.aio.backoff import backoff_seconds
 from common.errors import SwarmdError, UnavailableError
+from common.features import PROTECTION, is_enabled
 from common.ids import IdSource
 from common.model.node import NodeState, Reachability, node_name
 from common.model.webhook import WEBHOOK_ID, Alert, Format, Notification, Webhook
@@ -17,7 +18,7 @@ from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import ObjectType, Severity, swarmctl
 from manager.status.problems.survey import LISTED_PER_TYPE_MAX, Survey
 from manager.status.problems.webhook import WEBHOOK_FAILING
-from manager.status.webhook.alerts import Debouncer, folded_alerts, smaller, with_pending
+from manager.status.webhook.alerts import INCIDENT, Debouncer, alerts_of, smaller, with_pending
 from manager.status.webhook.delivery import StatusError
 from manager.status.webhook.formats import Message, message_of
 from manager.status.webhook.releases import cursor_of, ended_since
@@ -153,8 +154,11 @@ class Notifier:
             > LISTED_PER_TYPE_MAX
         }
         problems = (one for one in survey.problems() if one.kind != WEBHOOK_FAILING)
-        announced = webhook.announced if (webhook := self._stored()) else ()
-        return folded_alerts(problems, survey.incidents, announced), unsure
+        if unsure:
+            unsure.add(INCIDENT)
+        # Until then an older manager may take over, which would call every incident resolved.
+        incidents = survey.incidents if is_enabled(state.cluster(), PROTECTION) else ()
+        return alerts_of(problems, incidents), unsure
 
     async def _send_pending(self) -> bool:
         """Returns whether a part of the notification was delivered, and the rest is due."""

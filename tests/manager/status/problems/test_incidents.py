@@ -11,7 +11,7 @@ from common.model.webhook import Alert, Format, Notification, Webhook
 from manager.api.overview.node_events import node_events
 from manager.status.problems.node_names import NodeNames
 from manager.status.problems.survey import LISTED_PER_TYPE_MAX, Survey
-from manager.status.webhook.alerts import Debouncer, folded_alerts, with_pending
+from manager.status.webhook.alerts import Debouncer, alerts_of, with_pending
 from manager.status.webhook.formats import message_of
 from manager.store.changes import Create
 from manager.store.filtered import FilteredState
@@ -35,23 +35,31 @@ def shown(one, managers=None):
 
 
 class Receiver:
-    """The lines of each message of the webhook."""
+    """The lines of each message to a chat, and the bodies that a program gets."""
 
     def __init__(self, one, *announced):
-        self.one, self.debouncer, self.messages = one, Debouncer(), []
-        self.webhook = Webhook(id="default", url="", delay_seconds=10, announced=announced)
+        self.one, self.messages, self.bodies = one, [], []
+        hook = Webhook(id="default", url="", delay_seconds=10, announced=announced)
+        self.hooks = {Debouncer(): replace(hook, format=to) for to in (Format.SLACK, Format.JSON)}
 
     async def watch(self, seconds):
         for _ in range(seconds // 10):
             await self.one.advance(10)
-            survey, webhook = survey_of(self.one), self.webhook
-            alerts = folded_alerts(survey.problems(), survey.incidents, webhook.announced)
-            appeared, cleared = self.debouncer.observe(alerts, webhook, self.one.made.clock.now())
-            if appeared or cleared:
-                told = Notification(id="", appeared=tuple(appeared), cleared=tuple(cleared))
-                self.webhook = with_pending(webhook, told)
-                body = message_of(Format.JSON, told, "", self.webhook.announced).body
-                self.messages.append(json.loads(body)["text"].splitlines()[1:])
+            survey = survey_of(self.one)
+            for debouncer in self.hooks:
+                self.observe(debouncer, alerts_of(survey.problems(), survey.incidents))
+
+    def observe(self, debouncer, alerts):
+        hook = self.hooks[debouncer]
+        appeared, cleared = debouncer.observe(alerts, hook, self.one.made.clock.now())
+        told = Notification(id="", appeared=tuple(appeared), cleared=tuple(cleared))
+        self.hooks[debouncer] = hook = with_pending(hook, told)
+        if hook.pending:
+            body = json.loads(message_of(hook.format, hook.pending, "", hook.announced).body)
+            if hook.format is Format.JSON:
+                self.bodies.append(body)
+            else:
+                self.messages.append(body["text"].splitlines()[1:])
 
 
 async def test_a_lost_host_is_one_incident_and_one_alert_until_its_copies_are_given_up():
@@ -101,6 +109,34 @@ async def test_a_lost_host_is_one_incident_and_one_alert_until_its_copies_are_gi
             ["Resolved: node w1: lost"],
         ]
         assert "`swarmctl node forget w1`" in receiver.messages[1][0]
+        for direction in ("appeared", "cleared"):
+            alerts = [each for body in receiver.bodies for each in body[direction]]
+            assert {each["incident"] for each in alerts} == {one.ids["w1"]}
+            kinds = {each["kind"] for each in alerts}
+            assert {"lost", "down", "node-down", "volume-lost", "volume-failover"} <= kinds
+        assert {
+            (each["state"], each["severity"])
+            for body in receiver.bodies
+            for each in body["appeared"]
+            if each["kind"] == "down"
+        } == {("down", "warning")}
+        for body in receiver.bodies:
+            (line,) = body["text"].splitlines()[1:]
+            assert line.split(": ")[1] == "node w1"
+
+
+async def test_a_problem_that_outlasts_its_incident_is_shown_to_people():
+    async with site() as one:
+        own = Alert(type="service", id="db", name="db", kind="pending")
+        receiver = Receiver(one)
+        for alert in (replace(own, incident="w1"), own):
+            assert receiver.messages == []
+            for _ in range(3):
+                await one.advance(10)
+                for debouncer in receiver.hooks:
+                    receiver.observe(debouncer, [alert])
+        assert receiver.messages == [["Problem: service db: pending"]]
+        assert receiver.bodies[0]["text"].endswith("Details: a lost host")
 
 
 async def test_other_problems_stay_apart_and_a_service_is_told_its_own():
