@@ -38,7 +38,7 @@ class Alert:
     severity: str = ""
     command: str = ""
     incident: str = ""
-    """The id of the lost node that explains it; people are shown only that incident. Needs the feature ``protection``."""
+    """The id of the lost node whose incident people are shown instead. Needs the feature ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
