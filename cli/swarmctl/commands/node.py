@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from cli.swarmctl.client import ApiError, current_client, is_unknown_endpoint
-from cli.swarmctl.errors import CommandError, failure
+from cli.swarmctl.errors import failure
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import argument, command, option, repeatable, switch
 from cli.swarmctl.flags.list_flags import (
@@ -21,6 +21,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_warnings
 from cli.swarmctl.output.tasks import show_tasks
+from cli.swarmctl.prompt import confirm
 
 _COLUMNS = {
     "_ID": "ID",
@@ -152,8 +153,6 @@ def confirm_empty_starts(name: str, key: str, done: str) -> None:
         raise
     if not volumes:
         return
-    import click  # noqa: PLC0415 - slow to load
-
     echo(f"WARNING! These services will start without the data that they have on {name}:", err=True)
     for volume in volumes:
         echo(f"  - {', '.join(volume['Services'])} (volume {volume['Name']})", err=True)
@@ -161,8 +160,7 @@ def confirm_empty_starts(name: str, key: str, done: str) -> None:
         f"To keep it, first run `swarmctl node recover {name}`, or drain the node while it is up.",
         err=True,
     )
-    if not click.confirm("Continue?", default=False, prompt_suffix=" ", err=True):
-        raise CommandError(f"Node {name} was not {done}.")
+    confirm(f"Node {name} was not {done}.", err=True)
 
 
 def _is_interactive() -> bool:

@@ -1,15 +1,14 @@
 """swarmctl node forget: lists what the loss of a node has left behind, and gives it up."""
 
-import sys
 from typing import Any, Final
 from urllib.parse import quote
 
 from cli.swarmctl.client import current_client, on_unknown_endpoint
-from cli.swarmctl.errors import CommandError, failure
 from cli.swarmctl.flags.declaration import argument, command, switch
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_table, show_warnings
+from cli.swarmctl.prompt import confirm
 from common.system.stopwatch import now
 
 _HEADINGS: Final = ("VOLUME", "NODE", "DATA AS OF", "CONTENT", "ACTION")
@@ -39,7 +38,7 @@ def forget(node: str, *, dry_run: bool, yes: bool) -> None:
     if dry_run or not plan["Copies"]:
         return
     if not yes:
-        _confirm()
+        confirm("Nothing was given up.", "This cannot be undone. Continue?")
     _post(node, {"Confirm": plan["Confirm"]})
     count = len(plan["Copies"])
     echo(f"Gave up {count} {'copy' if count == 1 else 'copies'}.")
@@ -62,12 +61,3 @@ def _cells(copy: dict[str, Any]) -> tuple[str, ...]:
         copy["Content"],
         f"keep: {copy['Kept']}" if copy["Kept"] else action,
     )
-
-
-def _confirm() -> None:
-    import click  # noqa: PLC0415 - slow to load
-
-    if not (sys.stdin and sys.stdin.isatty()):
-        raise failure("cannot prompt for confirmation without a terminal: pass --yes to continue")
-    if not click.confirm("This cannot be undone. Continue?", default=False, prompt_suffix=" "):
-        raise CommandError("Nothing was given up.")

@@ -1,6 +1,5 @@
 """swarmctl node recover: shows the managers' plan for the volumes of a lost node, starts it and follows it."""
 
-import sys
 from collections.abc import Iterator
 from typing import Any, Final
 from urllib.parse import quote
@@ -13,7 +12,7 @@ from cli.swarmctl.client import (
     on_unknown_endpoint,
 )
 from cli.swarmctl.commands.node import node_id
-from cli.swarmctl.errors import CommandError, failure, wrong_usage
+from cli.swarmctl.errors import failure, wrong_usage
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.flags.declaration import argument, command, option, repeatable, switch
 from cli.swarmctl.follow import Operation, follow
@@ -22,6 +21,7 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.failure_report import with_log
 from cli.swarmctl.output.status_screen import StatusScreen
 from cli.swarmctl.output.table import show_table
+from cli.swarmctl.prompt import confirm
 from common.operation import OperationState
 from common.system.stopwatch import Stopwatch, now
 
@@ -72,7 +72,7 @@ def recover(
             return
         if not plan["ID"]:
             if not yes:
-                _confirm()
+                confirm("The recovery was not started.")
             plan = run.start(choices, plan)
         if plan["ID"]:
             run.wait(plan["ID"])
@@ -168,12 +168,3 @@ def _consequences(plan: Plan) -> Iterator[str]:
         yield f"The {noun} {', '.join(migrations)} ran later, and will run again."
     if plan["Remaining"]:
         yield f"A further plan follows for the remaining volumes ({plan['Remaining']})."
-
-
-def _confirm() -> None:
-    import click  # noqa: PLC0415 - slow to load
-
-    if not (sys.stdin and sys.stdin.isatty()):
-        raise failure("cannot prompt for confirmation without a terminal: pass --yes to continue")
-    if not click.confirm("Continue?", default=False, prompt_suffix=" "):
-        raise CommandError("The recovery was not started.")

@@ -1,15 +1,15 @@
 """swarmctl stack protect."""
 
-import sys
 from typing import Any
 
 from cli.swarmctl.client import current_client
-from cli.swarmctl.errors import CommandError, failure, wrong_usage
+from cli.swarmctl.errors import failure, wrong_usage
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.flags.declaration import argument, command, option, switch
 from cli.swarmctl.follow import Operation, follow
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.status_screen import StatusScreen
+from cli.swarmctl.prompt import confirm
 from cli.swarmctl.protection import OFF, plan_lines, request_protection
 from common.operation import OperationState
 from common.system.stopwatch import Stopwatch
@@ -57,7 +57,7 @@ def protect(
     if dry_run:
         return
     if plan["Moves"] and not yes:
-        _confirm()
+        confirm("Nothing was changed.")
     post(moves=str(int(bool(plan["Moves"]))))
     if detach:
         return
@@ -67,12 +67,3 @@ def protect(
     if status.state is not OperationState.SUCCEEDED:
         raise failure(f"stack {stack} is not protected yet: {status.reason}\n{_CONTINUES}")
     echo(f"Stack {stack} is protected. `swarmctl node drill` shows what a lost host would do.")
-
-
-def _confirm() -> None:
-    import click  # noqa: PLC0415 - slow to load
-
-    if not (sys.stdin and sys.stdin.isatty()):
-        raise failure("cannot prompt for confirmation without a terminal: pass --yes to continue")
-    if not click.confirm("Continue?", default=False, prompt_suffix=" "):
-        raise CommandError("Nothing was changed.")
