@@ -1,6 +1,6 @@
 """Whether the managers keep their quorum when a node is lost. Pure."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from common.model.node import Node, Role, is_down, node_name
@@ -19,10 +19,21 @@ def managers_in(state: State) -> list[Node]:
     return [node for node in state.nodes.values() if node.spec.role is Role.MANAGER]
 
 
+def has_quorum_without(managers: Collection[Node], is_lost: Callable[[Node], bool]) -> bool:
+    """Whether most managers are left."""
+    return sum(not is_lost(node) for node in managers) > len(managers) // 2
+
+
 def keeps_quorum(managers: Collection[Node], lost_id: str) -> bool:
     """Whether most managers are up without that node."""
-    left = sum(node.id != lost_id and not is_down(node) for node in managers)
-    return left > len(managers) // 2
+    return has_quorum_without(managers, lambda one: one.id == lost_id or is_down(one))
+
+
+def can_be_lost(state: State, node: Node) -> bool:
+    """Whether the managers could fail over from the node if all others were up, so that placements are stable."""
+    if node.spec.role is not Role.MANAGER:
+        return True
+    return has_quorum_without(managers_in(state), lambda one: one.id == node.id)
 
 
 def why_no_quorum(state: State, holder_ids: Collection[str]) -> NoQuorum | None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from common.features import PROTECTION, supports
 from common.model.copy import changed
-from common.model.node import Node, Role, is_down, is_down_or_disconnected, is_shutting_down
+from common.model.node import Node, is_down, is_down_or_disconnected, is_shutting_down
 from common.model.service import Service
 from common.model.task import Task, TaskLease, TaskState, may_run
 from common.services.disconnect import (
@@ -18,6 +18,7 @@ from common.services.disconnect import (
     is_protected,
     stop_after_seconds,
 )
+from manager.cluster.quorum import has_quorum_without, managers_in
 from manager.store.changes import Update
 from manager.store.decision import Decision
 from manager.store.state import State
@@ -78,14 +79,15 @@ def _needs_extension(node: Node, *, is_leaderless: bool, exiting_id: str = "") -
 
 def _will_lose_quorum(state: State, exiting_id: str = "") -> bool:
     """Whether there is no leader once the managers that are exiting have done so."""
-    managers = [node for node in state.nodes.values() if node.spec.role is Role.MANAGER]
+    managers = managers_in(state)
     exiting = {
         node.id
         for node in managers
         if (node.description.is_exiting or node.id == exiting_id) and not is_down(node)
     }
-    staying = sum(not (node.id in exiting or is_down_or_disconnected(node)) for node in managers)
-    return bool(exiting) and staying <= len(managers) // 2
+    return bool(exiting) and not has_quorum_without(
+        managers, lambda node: node.id in exiting or is_down_or_disconnected(node)
+    )
 
 
 def awaited_extensions(state: State, exiting_id: str) -> Iterator[Task]:

@@ -4,11 +4,11 @@ from collections.abc import Iterable, Sequence
 
 from common.model.service import Service
 from common.services.scaling import awake_replicas
+from manager.cluster.quorum import can_be_lost
 from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import PLAIN, Requirement, requirement_of_service
 from manager.store.state import State
-from manager.volumes.claims import can_be_lost
 from manager.volumes.groups import suits_all
 
 

@@ -9,7 +9,6 @@ from common.model.node import (
     Availability,
     Node,
     NodeState,
-    Role,
     is_down,
     is_down_or_removed,
     node_name,
@@ -33,8 +32,6 @@ from common.services.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
 
 DOWN, DRAINED = "down", "drained"
-MANAGERS_MIN = 3
-"""The fewest managers that survive the loss of one."""
 JOB_SLOT = 1
 """Holds the claim for all slots of a replicated job."""
 CLAIMS_PER_TASK_MAX = 64
@@ -258,12 +255,6 @@ def is_node_ready(state: State, node_id: str) -> bool:
     """Whether the node has a session. That is no evidence of its data: a dead host is Ready for some seconds."""
     node = state.nodes.get(node_id)
     return node is not None and node.status.state is NodeState.READY
-
-
-def can_be_lost(state: State, node: Node) -> bool:
-    """Whether the managers keep their quorum without the node, so that they can fail over from it."""
-    managers = (one for one in state.nodes.values() if one.spec.role is Role.MANAGER)
-    return node.spec.role is not Role.MANAGER or sum(1 for _ in managers) >= MANAGERS_MIN
 
 
 def same_directory(state: State, copy: VolumeCopy) -> VolumeCopy | None:

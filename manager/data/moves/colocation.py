@@ -8,6 +8,7 @@ from common.model.node import Node, Role, node_name
 from common.model.service import Service
 from common.model.volume import MoveCause, MovePhase, VolumeCopy
 from common.text.wording import and_more, named
+from manager.cluster.quorum import can_be_lost
 from manager.data.moves import transitions
 from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
 from manager.data.moves.planner import (
@@ -24,7 +25,6 @@ from manager.store.state import State
 from manager.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     active_move,
-    can_be_lost,
     has_data,
     name_of_node,
 )

@@ -9,7 +9,7 @@ from common.model.node import node_name
 from common.model.service import Service
 from common.services.service_volumes import volumes_of_service
 from common.text.wording import named
-from manager.cluster.quorum import why_no_quorum
+from manager.cluster.quorum import can_be_lost, why_no_quorum
 from manager.data.moves.colocation import Colocation
 from manager.data.protection.preview import Preview
 from manager.data.standbys import targets
@@ -17,7 +17,6 @@ from manager.services.protection_conflicts import conflict_of
 from manager.store.state import State
 from manager.volumes.claims import (
     LiveUser,
-    can_be_lost,
     follows_volumes,
     has_options,
     is_node_lost,
