@@ -36,6 +36,8 @@ class TaskState(IntEnum):
     ORPHANED = 832
 
 
+CONTAINER_RUNTIME = "container"
+"""What an empty ``TaskSpec.runtime`` means."""
 ATTACHMENT = "attachment"
 """``TaskSpec.runtime`` of a task that stands for a container's place on networks."""
 

@@ -12,6 +12,8 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
+DEFAULT_SWARM_PORT: Final = 2377
+DEFAULT_LISTEN_ADDR: Final = f"0.0.0.0:{DEFAULT_SWARM_PORT}"
 _ZONE: Final = re.compile(r"[\w.@+-]{1,15}")
 """The name or number of an interface."""
 

@@ -22,7 +22,6 @@ from common.model.service import Service, ServiceSpec
 from common.model.stack import Release
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
-from manager.api.parse.references import with_network_ids
 from manager.orchestrator import transitions
 from manager.security.audit.trail import trail_of
 from manager.store.changes import Change, Create, Update
@@ -105,6 +104,8 @@ class ClientStore:
             from manager.security.policy.admission import check_network_references  # noqa: PLC0415
 
             check_network_references(self._store.state, self.caller, spec)
+        from manager.api.parse.references import with_network_ids  # noqa: PLC0415
+
         own = engine.own_networks
         return with_network_ids(self.state, spec, lambda name: own.find(name) is not None)
 

@@ -6,8 +6,7 @@ from common.engine_api.filters import Filters
 from common.errors import InvalidInputError
 from common.model.node import Availability, Node
 from common.model.service import Global, GlobalJob, Mode, Replicated, ReplicatedJob, Service
-from common.model.task import Task, TaskState, task_name
-from manager.api.parse.service_spec import CONTAINER_RUNTIME
+from common.model.task import CONTAINER_RUNTIME, Task, TaskState, task_name
 
 SERVICE_FILTERS = ("id", "label", "mode", "name", "runtime")
 NODE_FILTERS = ("availability", "id", "label", "membership", "name", "node.label", "role")

@@ -1,21 +1,25 @@
 """Applies the column ``rollback`` of the label table: which present labels an earlier spec gets. Pure."""
 
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from common.labels.rollback import Rollback
 from common.labels.table import LABELS, Label
 from common.labels.validation import service_rows
 from common.model.service import ServiceSpec
 from manager.orchestrator.label_needs import can_have
-from manager.orchestrator.label_settings import Merged, merged
+
+if TYPE_CHECKING:
+    from manager.orchestrator.label_settings import Merged
 
 _LIKE_REPLICAS: Final = tuple(row for row in LABELS if row.rollback is Rollback.LIKE_REPLICAS)
 _KEPT_IF_TRUE: Final = tuple(row for row in LABELS if row.rollback is Rollback.KEPT_IF_TRUE)
 
 
-def restored(earlier: ServiceSpec, present: ServiceSpec) -> Merged:
+def restored(earlier: ServiceSpec, present: ServiceSpec) -> "Merged":
     """What a rollback to the earlier spec stores."""
+    from manager.orchestrator.label_settings import merged  # noqa: PLC0415 - rarely needed
+
     return merged(with_suspension(earlier, present), present, None)
 
 

@@ -30,7 +30,6 @@ from manager.volumes.claims import (
 from manager.volumes.histories import history_id, stale_data_at
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import InBackup, Inventory
-from manager.volumes.old_copies import current_copies, is_given_up, is_unavailable, unpinned_users
 from manager.volumes.set_aside import original_name
 
 CHECK_SECONDS: Final = 60.0
@@ -110,10 +109,20 @@ def judge(state: State, subject: Subject | Replacement) -> Confirmation:
     return Confirmation(worst.outcome, worst.reason, empty)
 
 
+def _is_given_up(state: State, copy: VolumeCopy) -> bool:
+    if copy.stale is None or not copy.stale.given_up_at:
+        return False
+    from manager.volumes.old_copies import is_given_up  # noqa: PLC0415 - only after node forget
+
+    return is_given_up(state, copy)
+
+
 def _is_reprieved(state: State, copy: VolumeCopy) -> bool:
     """Whether a copy that the user has given up may be in use after all."""
     if copy.stale is None or not copy.stale.given_up_at:
         return False
+    from manager.volumes.old_copies import is_given_up, unpinned_users  # noqa: PLC0415
+
     return not is_given_up(state, copy) or bool(unpinned_users(state, copy))
 
 
@@ -171,7 +180,9 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
                 one.name: inventory.of(one.name).holders(one.history.id, until)
                 for one in subject.volumes or subject.deleting
             }
-        case VolumeCopy() if is_given_up(state, subject):
+        case VolumeCopy() if _is_given_up(state, subject):
+            from manager.volumes.old_copies import current_copies, is_unavailable  # noqa: PLC0415
+
             # The user has accepted the loss of the writes that only it has, but not of the whole volume.
             current = current_copies(state, subject)
             is_whole = not any(is_unavailable(state, one) for one in current)

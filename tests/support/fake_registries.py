@@ -23,8 +23,8 @@ from worker.images.named_images import NamedImages
 from worker.images.pull import Puller
 from worker.images.pull_policy import ImageSupply
 from worker.images.push import Pusher
+from worker.images.registry.blob_push import PushedAs
 from worker.images.registry.client import Manifest
-from worker.images.registry.upload import PushedAs
 from worker.images.store import ImageStore
 
 PIECE_BYTES = 700

@@ -21,7 +21,7 @@ from worker.images.progress import (
     started,
     status,
 )
-from worker.images.registry.upload import PushedAs
+from worker.images.registry.blob_push import PushedAs
 from worker.images.spool import in_thread, pieces_of
 from worker.images.store import Image, ImageStore
 

@@ -4,9 +4,8 @@ import ipaddress
 from collections.abc import Mapping, Sequence
 
 from common.errors import InvalidInputError
-from common.network.addresses import ip_address
+from common.network.addresses import DEFAULT_SWARM_PORT, ip_address
 
-DEFAULT_SWARM_PORT = 2377
 LOOPBACK = "127.0.0.1"
 BROADCAST = "255.255.255.255"
 PORT_MAX = 65535

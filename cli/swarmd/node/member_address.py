@@ -12,8 +12,8 @@ from cli.swarmd.node.addresses import advertised, listening, port_of, without_po
 from cli.swarmd.node.member import MemberDependencies
 from cli.swarmd.node.state_directory import Membership
 from common.errors import ConflictError, InvalidInputError
+from common.network.addresses import DEFAULT_LISTEN_ADDR
 from manager.api.interfaces import AddressRequest, InitRequest, JoinRequest
-from manager.api.parse.cluster_spec import DEFAULT_LISTEN_ADDR
 from manager.raft.membership import MEMBER_ID_DIGITS
 
 

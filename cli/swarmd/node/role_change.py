@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Any
 
 from cli.swarmd.node.address_change import CHECK_SECONDS, follow_addresses, with_current_addresses
-from cli.swarmd.node.join import join_raft
 from cli.swarmd.node.lifecycle import Lifecycle, Running
 from cli.swarmd.node.member import LEAVE, Member
 from cli.swarmd.node.member_address import new_member_id
@@ -50,6 +49,8 @@ async def follow_role(lifecycle: Lifecycle, running: Running) -> None:
 async def _join_raft(lifecycle: Lifecycle, member: Member) -> Sequence[str] | SwarmdError | None:
     """All managers' addresses once this one is added, or the final error; None if its promotion was cancelled."""
     assert member.manager is not None, "only a manager joins the log"  # noqa: S101 - our own mistake
+    from cli.swarmd.node.join import join_raft  # noqa: PLC0415 - used once
+
     adding = lifecycle.background.spawn(
         _result_or_error(join_raft(member, member.manager, lifecycle.deps))
     )

@@ -6,10 +6,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from cli.swarmd.node import init as init_swarm
-from cli.swarmd.node import join as join_swarm
 from cli.swarmd.node.address_change import set_addresses
-from cli.swarmd.node.join import cancel_join
 from cli.swarmd.node.leave import leave_managers
 from cli.swarmd.node.lifecycle import Lifecycle
 from cli.swarmd.node.member import LEAVE, MemberDependencies
@@ -130,6 +127,8 @@ class SwarmNode:
             UnavailableError: the node is already part of a swarm.
             SystemFailureError: the disk failed, or an address is in use; nothing of the swarm is left.
         """
+        from cli.swarmd.node import init as init_swarm  # noqa: PLC0415 - used once
+
         return await self._change(lambda: init_swarm.init(self._lifecycle, request))
 
     async def restore(self, request: InitRequest, saved: SavedState) -> str:
@@ -141,6 +140,8 @@ class SwarmNode:
             UnavailableError: the node is already part of a swarm.
             SystemFailureError: the disk failed, or an address is in use; nothing of the swarm is left.
         """
+        from cli.swarmd.node import init as init_swarm  # noqa: PLC0415 - used once
+
         return await self._change(lambda: init_swarm.restore(self._lifecycle, request, saved))
 
     async def join(self, request: JoinRequest) -> None:
@@ -152,6 +153,8 @@ class SwarmNode:
             UnavailableError: already part of a swarm, no manager can be reached, or the join continues in background.
             SystemFailureError: the disk failed, or an address is in use; nothing of the swarm is left.
         """
+        from cli.swarmd.node import join as join_swarm  # noqa: PLC0415 - used once
+
         await self._change(lambda: join_swarm.join(self._lifecycle, request))
 
     async def unlock(self, key: str) -> None:
@@ -212,6 +215,8 @@ class SwarmNode:
         if member is not None and member.membership.is_joining:
             # A worker that is being promoted has tasks: the managers see it go down, as any other worker.
             if not member.membership.is_promoted:
+                from cli.swarmd.node.join import cancel_join  # noqa: PLC0415
+
                 await cancel_join(lifecycle.paths.certificates, member.membership)
         elif member is not None and member.manager is not None:
             await leave_managers(

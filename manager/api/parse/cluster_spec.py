@@ -10,6 +10,7 @@ from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, ClusterSpec, EncryptionConfig
 from common.model.engine_json import parse, render
 from common.model.node import Availability
+from common.network.addresses import DEFAULT_LISTEN_ADDR, DEFAULT_SWARM_PORT
 from manager.api.interfaces import AddressRequest, InitRequest, JoinRequest
 from manager.api.parse.raw import body_object, member
 from manager.cluster.node_ca.root_request import check_ca_config
@@ -20,8 +21,6 @@ DATA_PATH_PORT_MIN, DATA_PATH_PORT_MAX = 1024, 49_151
 DEFAULT_ADDR_POOL = ("10.0.0.0/8",)
 DEFAULT_SUBNET_SIZE = 24
 SUBNET_SIZE_MAX = 29
-DEFAULT_SWARM_PORT = 2377
-DEFAULT_LISTEN_ADDR = f"0.0.0.0:{DEFAULT_SWARM_PORT}"
 REMOTE_ADDRS_MAX = 64
 ADDR_POOLS_MAX = 128
 TOKEN_MAX_CHARACTERS = 256

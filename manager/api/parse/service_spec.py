@@ -20,6 +20,7 @@ from common.model.endpoint import (
 from common.model.engine_json import parse
 from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Global, GlobalJob, Mode, Replicated, ReplicatedJob, ServiceSpec
+from common.model.task import CONTAINER_RUNTIME
 from common.network.host_ports import LABEL as HOST_PORTS
 from common.network.host_ports import ports_at
 from common.routes.labels import routes_of
@@ -36,7 +37,6 @@ from manager.orchestrator.label_needs import check_needs
 
 SPEC_MAX_BYTES = 1024 * 1024
 """The largest encoded spec in the Raft log."""
-CONTAINER_RUNTIME = "container"
 PORT_MAX = 65_535
 
 

@@ -14,7 +14,15 @@ from common.model.network import Network
 from common.model.node import ManagerStatus, Node, NodeState
 from common.model.secret import Secret
 from common.model.service import Service, ServiceSpec, UpdateStatus
-from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, shown_slot, task_name
+from common.model.task import (
+    CONTAINER_RUNTIME,
+    NetworkAttachment,
+    Task,
+    TaskSpec,
+    TaskState,
+    shown_slot,
+    task_name,
+)
 from common.network.driver_options import VNI_OPTION
 from common.network.host_ports import ports_at_of
 from common.services.revisions import awaits_promotion, current_revision
@@ -23,7 +31,6 @@ from common.services.standby_labels import accepted_loss_of, interval_of, lease_
 from common.text.spans import exact_span
 from manager.allocator.service_networks import uses_ingress
 from manager.api.filters import desired_state_of
-from manager.api.parse.service_spec import CONTAINER_RUNTIME
 from manager.api.render.jobs import render_job, update_status_of_job
 from manager.api.render.scaling import render_scaling
 from manager.orchestrator.node_loss import why_not_replaced

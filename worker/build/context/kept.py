@@ -9,14 +9,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Hash
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from common.system.clock import Clock
 from worker.build.cache import ID_LENGTH, key_of
-from worker.build.context.files import Prepared
 from worker.build.interfaces import CacheRecord
 from worker.images.spool import in_thread
 from worker.kernel.fs.directory_trees import remove_tree
+
+if TYPE_CHECKING:
+    from worker.build.context.files import Prepared
 
 DIRECTORIES_MAX: Final = 8
 BYTES_MAX: Final = 512 * 1024 * 1024
@@ -26,7 +28,7 @@ BYTES_MAX: Final = 512 * 1024 * 1024
 @dataclass(slots=True, kw_only=True)
 class _Kept:
     place: Path
-    prepared: Prepared
+    prepared: "Prepared"
     created_at: float
     last_used_at: float = 0.0
     use_count: int = 0
@@ -54,14 +56,14 @@ class KeptFiles:
         """Whether a directory is one of them."""
         return any(one.place == place for one in self._kept.values())
 
-    def add(self, key: Hashable, place: Path, prepared: Prepared) -> None:
+    def add(self, key: Hashable, place: Path, prepared: "Prepared") -> None:
         """Keeps a directory, unless another build has brought the same files meanwhile."""
         self._kept.setdefault(
             key, _Kept(place=place, prepared=prepared, created_at=self._clock.now())
         )
 
     @asynccontextmanager
-    async def used(self, key: Hashable) -> AsyncIterator[Prepared]:
+    async def used(self, key: Hashable) -> AsyncIterator["Prepared"]:
         """The files while a build reads them; afterwards there are no more than may be kept."""
         kept = self._kept[key]
         kept.users += 1

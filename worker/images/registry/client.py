@@ -25,6 +25,7 @@ from common.images.registry_auth import ANONYMOUS, Credentials
 from common.system.clock import Clock
 from worker.images.registry.accounts import Accounts, credentials_for
 from worker.images.registry.authorization import Access
+from worker.images.registry.blob_push import Content, PushedAs
 from worker.images.registry.catalog import Catalog
 from worker.images.registry.challenge import pull_scope, push_scope
 from worker.images.registry.download import Download
@@ -35,7 +36,6 @@ from worker.images.registry.response_body import read_answer
 from worker.images.registry.responses import pull_error, push_error
 from worker.images.registry.settings import RegistrySettings
 from worker.images.registry.transport import Request, Timing, Transport
-from worker.images.registry.upload import Content, PushedAs, Upload
 
 if TYPE_CHECKING:
     from worker.images.registry.address_filter import AddressFilter
@@ -230,6 +230,8 @@ class Registries:
         Raises:
             RegistryError: the registry does not take it.
         """
+        from worker.images.registry.upload import Upload  # noqa: PLC0415 - only for a push
+
         access = _pushing(name, credentials)
 
         async def push(host: Host) -> PushedAs:

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from enum import Enum
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
@@ -13,6 +12,7 @@ from yarl import URL
 from common.images.oci import Descriptor
 from common.images.reference import Reference
 from worker.images.registry.authorization import Access, TokenRefusedError
+from worker.images.registry.blob_push import Content
 from worker.images.registry.challenge import pull_scope
 from worker.images.registry.errors import InvalidAnswerError, RegistryUnavailableError
 from worker.images.registry.hosts import Host
@@ -28,18 +28,8 @@ STORE_SECONDS_MAX: Final = 600.0
 PROGRESS_BYTES: Final = 1024 * 1024
 """After which earlier failures of an upload are forgotten."""
 
-Content = Callable[[int], AsyncGenerator[bytes, None]]
-"""Gives the bytes of a blob from an offset on."""
 _MIN_LENGTH: Final = "OCI-Chunk-Min-Length"
 _TAKEN: Final = frozenset({200, 201, 202, 204})
-
-
-class PushedAs(Enum):
-    """How a blob was pushed."""
-
-    EXISTS = "exists"
-    MOUNTED = "mounted"
-    UPLOADED = "uploaded"
 
 
 class Upload:

@@ -29,8 +29,7 @@ from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption import keys, peers
 from worker.network.encryption.in_kernel import KernelDevice, kernel_has_wireguard
 from worker.network.encryption.keys import SLOTS, SlotKey
-from worker.network.encryption.peers import Device, Peer
-from worker.network.encryption.userspace import PROGRAM, UserspaceDevice
+from worker.network.encryption.peers import PROGRAM, Device, Peer
 from worker.network.overlay.overlays import find_underlay
 
 LACKING: Final = (
@@ -359,6 +358,8 @@ class Encryption:
             return [KernelDevice(name) for name in names]
         if shutil.which(PROGRAM) is None:
             return []
+        from worker.network.encryption.userspace import UserspaceDevice  # noqa: PLC0415
+
         return [
             UserspaceDevice(name, port, self._exec_root / f"{name}.log", self._clock)
             for name, port in zip(names, WIREGUARD_PORTS, strict=True)

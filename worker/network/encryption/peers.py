@@ -10,6 +10,8 @@ from common.protocol.network_records import NetworkRecord, NodeRecord, Record
 from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption.keys import slot_of
 
+PROGRAM: Final = "wireguard-go"
+"""Runs a device if the kernel cannot."""
 KEEPALIVE_SECONDS: Final = 600
 """The persistent keepalive interval. The first keepalive follows at once, so that a peer drops its session with an
 earlier device."""

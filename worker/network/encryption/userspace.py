@@ -20,9 +20,8 @@ from worker.kernel.net import links
 from worker.kernel.net.netlink_socket import Message, NetlinkSocket, u32
 from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption.keys import public_of
-from worker.network.encryption.peers import KEEPALIVE_SECONDS, Change
+from worker.network.encryption.peers import KEEPALIVE_SECONDS, PROGRAM, Change
 
-PROGRAM: Final = "wireguard-go"
 SOCKETS: Final = Path("/var/run/wireguard")
 """Fixed in the program; not by namespace, so that names are unique on the machine."""
 START_SECONDS_MAX: Final = 10.0
