@@ -76,6 +76,11 @@ def is_unfinished(service: Service) -> bool:
     return is_under_way(service) or is_paused(service)
 
 
+def has_earlier_tasks(service: Service) -> bool:
+    """Whether tasks of earlier revisions may still run, also before an update has begun."""
+    return is_unfinished(service) or current_revision(service).outcome is Outcome.PENDING
+
+
 def is_rollback(service: Service) -> bool:
     """Whether a rollback is in progress or paused."""
     return service.update_status is not None and service.update_status.state in _ROLLBACK

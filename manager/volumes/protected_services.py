@@ -5,8 +5,9 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from common.model.protection import DEFAULT_MAX_LOSS_SECONDS, Protection, ServiceProtection
-from common.model.service import Service
+from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL
+from common.services.revisions import has_earlier_tasks, revisions_of, spec_of
 from common.services.service_volumes import NamedVolume, slot_of_volume, volumes_of_service
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.indexes import stack_of_claimed
@@ -58,12 +59,13 @@ class Services:
         volumes: dict[str, NamedVolume] = {}
         users: dict[str, Service] = {}
         writers: set[str] = set()
-        queue = [*self._volumes_of_stack(stack)]
+        updating = [*filter(has_earlier_tasks, self.state.services_by_protection.of(stack))]
+        queue = [*self._volumes_of_stack(stack, updating)]
         while queue:
             volume = queue.pop()
             if volumes.setdefault(volume.name, volume) is not volume:
                 continue
-            for service, mount in self._mounts(volume.name):
+            for service, mount in self._mounts(volume.name, updating):
                 if mount.writes:
                     writers.add(service.id)
                 if service.id not in users and (mount.writes or _follows(service, mount)):
@@ -108,14 +110,14 @@ class Services:
             others.update(name for one, _ in self._mounts(volume.name) for name in _stacks_of(one))
         return list(dict.fromkeys(filter(None, (*_stacks_of(service), *sorted(others)))))
 
-    def _volumes_of_stack(self, stack: str) -> Iterator[NamedVolume]:
+    def _volumes_of_stack(self, stack: str, updating: Sequence[Service]) -> Iterator[NamedVolume]:
         """Those that its services follow, and those that it has created and others follow."""
         stored = self.state.services_labelled(f"{STACK_LABEL}={stack}")
         for service in self._with_written(stored):
             if service.spec.labels.get(STACK_LABEL) == stack:
                 yield from self._followed(service)
         for copy in self.state.copies_by_stack.of(stack):
-            for service, mount in self._mounts(copy.name):
+            for service, mount in self._mounts(copy.name, updating):
                 if _follows(service, mount) and self._is_local(mount):
                     yield mount
 
@@ -123,13 +125,20 @@ class Services:
         kept = (one for one in stored if one.id not in self.written)
         return [*kept, *filter(None, self.written.values())]
 
-    def _mounts(self, name: str) -> Iterator[tuple[Service, NamedVolume]]:
-        for service in self._with_written(self.state.volumes.services_mounting(name)):
-            for volume in volumes_of_service(service, slot_of_volume(service, name) or 1):
-                if volume.name == name:
-                    yield service, volume
+    def _mounts(
+        self, name: str, updating: Sequence[Service] = ()
+    ) -> Iterator[tuple[Service, NamedVolume]]:
+        """No index has the mounts of earlier specs, so ``updating`` are searched too."""
+        for service in self._with_written((*self.state.volumes.services_mounting(name), *updating)):
+            for one in _with_earlier_specs(service):
+                for volume in volumes_of_service(one, slot_of_volume(one, name) or 1):
+                    if volume.name == name:
+                        yield service, volume
 
     def _mounted(self, service: Service) -> list[NamedVolume]:
+        return [volume for one in _with_earlier_specs(service) for volume in self._of_spec(one)]
+
+    def _of_spec(self, service: Service) -> list[NamedVolume]:
         found = volumes_of_service(service, 1)
         if any(one.is_per_slot for one in found):
             copies = self.state.volumes.of_service(service.spec.name)
@@ -179,6 +188,15 @@ def with_protection(state: State, changes: Sequence[Change]) -> list[Change]:
         return change
 
     return [*map(protected, changes)]
+
+
+def _with_earlier_specs(service: Service) -> Iterator[Service]:
+    """Old tasks keep their mounts until an update has replaced them, which a paused one never does."""
+    yield service
+    for revision in revisions_of(service)[-2::-1] if has_earlier_tasks(service) else ():
+        yield replace(service, spec=spec_of(service, revision))
+        if revision.outcome is Outcome.SUCCEEDED:
+            return
 
 
 def _follows(service: Service, volume: NamedVolume) -> bool:

@@ -8,6 +8,7 @@ from common.model.node import Node
 from common.model.service import Service
 from common.model.stack import Stack
 from common.model.volume import VolumeCopy
+from common.services.revisions import has_earlier_tasks
 from common.services.service_volumes import mounts_volumes
 from manager.store.changes import Update
 from manager.store.decision import Decision, NewId
@@ -71,7 +72,7 @@ def _outline(item: object) -> object:
         case Stack():
             return item.protection
         case Service() if item.protection or mounts_volumes(item.spec.task_template):
-            return item.spec, item.protection
+            return item.spec, item.protection, has_earlier_tasks(item)
         case VolumeCopy():
             return item.users, has_options(item), item.facts.stack if item.facts else ""
         case Cluster():
