@@ -3,15 +3,19 @@
 The problems themselves stay as they are, for programs. Nothing is stored: an incident lasts while it has a problem.
 """
 
+import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from common.model.node import Reachability, is_down_or_disconnected
+from common.model.service import Service
 from common.model.volume import VolumeCopy
 from manager.status.problems.incident_text import Facts, incident_of
+from manager.status.problems.jobs import failed_run
 from manager.status.problems.node_names import NodeNames
 from manager.status.problems.nodes import Managers
+from manager.status.problems.outages import NOTICE_SECONDS, RESUME_SECONDS, Outage, stack_copies
 from manager.status.problems.problem import Incident, ObjectType, Problem
 from manager.store.state import State
 from manager.volumes.claims import has_disappeared, is_node_lost
@@ -22,6 +26,10 @@ from manager.volumes.standbys import standbys_of
 _OF_LOST_COPY: Final = ("volume-lost", "volume-abandoned", "volume-rejoined", "failover-waiting")
 _OF_PROTECTION: Final = ("standby-missing", "standby-late", "failover-impossible")
 _OF_WAITING_SERVICE: Final = ("pending", "starting", "run-stalled", "runs-skipped")
+_OF_FAILED_TASKS: Final = ("crash-loop", "failed")
+_OF_SERVICE_WITHOUT_DATA: Final = (
+    *_OF_FAILED_TASKS, "unhealthy", "starting", "run-failed", "run-stalled", "runs-skipped", "run-replaced",
+)  # fmt: skip
 
 Restarts = Mapping[str, Mapping[str, set[str]]]
 """By lost node and service, the names of the nodes on which its tasks run instead."""
@@ -30,8 +38,11 @@ Restarts = Mapping[str, Mapping[str, set[str]]]
 class IncidentCheck:
     """Finds the incidents among the problems of a survey, in small steps."""
 
-    def __init__(self, state: State, managers: Managers, problems: Sequence[Problem]) -> None:
+    def __init__(
+        self, state: State, managers: Managers, problems: Sequence[Problem], now: float
+    ) -> None:
         self._state, self._managers, self._problems = state, managers, problems
+        self._now = now
         self._stale = stale_by_name(state)
         self._lost_copies = {one.id for one in problems if one.kind in _OF_LOST_COPY}
         # A node that is up has lost its data if a failover waits for it.
@@ -93,7 +104,11 @@ class IncidentCheck:
             case ObjectType.SWARM if problem.kind == "quorum-at-risk":
                 return self._lost_manager()
             case ObjectType.SERVICE:
-                return self._awaited_node(problem) or problem.lost_node_id
+                return (
+                    self._awaited_node(problem)
+                    or problem.lost_node_id
+                    or self._outage_node(problem)
+                )
             case ObjectType.VOLUME:
                 return self._cause_of_volume(problem)
             case _:
@@ -118,6 +133,31 @@ class IncidentCheck:
             return ""
         copies = self._state.volumes.of_service(problem.name)
         return min((one.node_id for one in copies if one.id in self._lost_copies), default="")
+
+    def _outage_node(self, problem: Problem) -> str:
+        """The node with whose data the service's stack was down when the problem arose."""
+        service = self._state.services.get(problem.id)
+        if service is None or problem.kind not in _OF_SERVICE_WITHOUT_DATA:
+            return ""
+        outages = sorted(set(self._outages(service)))
+        return next((key for key, one in outages if self._explains(one, service, problem.kind)), "")
+
+    def _outages(self, service: Service) -> Iterator[tuple[str, Outage]]:
+        for copy in stack_copies(self._state, service):
+            if copy.id in self._lost_copies:
+                start = (copy.lost_at or copy.updated_at) - NOTICE_SECONDS
+                yield copy.node_id, Outage(start, math.inf)
+            for old in self._stale.get(copy.name, ()):
+                if old.stale and old.stale.failover and old.node_id in self._left:
+                    start = old.stale.failover.data_at - NOTICE_SECONDS
+                    yield old.node_id, Outage(start, old.stale.since + RESUME_SECONDS)
+
+    def _explains(self, outage: Outage, service: Service, kind: str) -> bool:
+        if kind in _OF_FAILED_TASKS:
+            return outage.explains_failures(self._state, service)
+        status = service.job_status
+        run = failed_run(service, status) if status and kind == "run-failed" else None
+        return outage.covers(run.ended_at if run else self._now)
 
     def _cause_of_volume(self, problem: Problem) -> str:
         node_id = problem.id.rpartition("@")[2]

@@ -18,6 +18,7 @@ from common.services.jobs import (
 from common.services.revisions import revisions_of
 from common.text.wording import named
 from manager.orchestrator.slots import age, has_failed, is_running, is_unschedulable, is_wanted
+from manager.status.problems.outages import is_of_settled_outage
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.state import State
 from manager.volumes.migrations import is_undone
@@ -46,7 +47,12 @@ def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[
             yield problem("schedule-empty", "0 replicas", reason, "service update --replicas 1")
         return
     if last := failed_run(service, status):
-        yield problem("run-failed", f"run {last.number} failed", last.reason)
+        failed = problem("run-failed", f"run {last.number} failed", last.reason)
+        # The next scheduled run may be a day away, and the user has closed the incident that explains this one.
+        is_note = last.cause is RunCause.SCHEDULE and is_of_settled_outage(
+            state, service, last.ended_at
+        )
+        yield replace(failed, is_note=is_note)
     run = pending_run(service)
     if run is None:
         yield from _undone(service, status, state)

@@ -1,6 +1,6 @@
 """Detects restart loops, from the failure history of a service and the ended tasks that it still has."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from common.model.failure import FAILURES_MAX, Failure
@@ -32,7 +32,15 @@ class _End(NamedTuple):
 class RestartLoops:
     """The restart loops of one service with ``slots`` slots, and ``total`` failures so far."""
 
-    def __init__(self, failures: Sequence[Failure], total: int, slots: int) -> None:
+    def __init__(
+        self,
+        failures: Sequence[Failure],
+        total: int,
+        slots: int,
+        excused_until: Callable[[bool], float],
+    ) -> None:
+        """``excused_until`` returns the time up to which ends do not count, for a slot that serves or does not."""
+        self._excused_until = excused_until
         by_slot: dict[SlotKey, list[Failure]] = {}
         for failure in failures[-FAILURES_MAX:]:
             key = failure.node_id if failure.is_global else failure.slot
@@ -50,6 +58,9 @@ class RestartLoops:
     def reason(self, tasks: Sequence[Task], serving: Task | None, now: float) -> str:
         """Why the slot with these tasks, newest first, is in a loop; "" if it is not."""
         ends = list(self._short_runs(tasks))
+        if len(ends) >= self._ends_min:
+            until = self._excused_until(serving is not None)
+            ends = [end for end in ends if end.at > until]
         if len(ends) < self._ends_min or not any(map(is_wanted, tasks)):
             return ""
         if serving is not None:

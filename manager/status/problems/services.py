@@ -16,6 +16,7 @@ from manager.orchestrator.slots import age, is_wanted
 from manager.orchestrator.tasks import satisfies_placement
 from manager.orchestrator.waking import has_node_to_wake_on
 from manager.status.problems.jobs import job_problems
+from manager.status.problems.outages import RESUME_SECONDS, resumed_at
 from manager.status.problems.problem import (
     NAMED_MAX,
     ObjectType,
@@ -65,6 +66,7 @@ class ServiceCheck:
     def __init__(self, service: Service, state: State, now: float) -> None:
         self._service, self._state, self._now = service, state, now
         self._waits_for = cache(lambda: waits_for(service, state, now=now))
+        self._resumed_at = cache(lambda: resumed_at(state, service))
         self._affected: dict[str, dict[str, _Affected]] = {}
         """By kind and reason."""
         self._lost_nodes: dict[str, str] = {}
@@ -95,7 +97,9 @@ class ServiceCheck:
             return
         history = self._state.failure_histories.get(self._service.id)
         failures, total = (history.failures, history.total) if history else ((), 0)
-        loops = RestartLoops(failures, total, len(serving.keys() | others.keys()))
+        loops = RestartLoops(
+            failures, total, len(serving.keys() | others.keys()), self._excused_until
+        )
         for key in loops.recorded.keys() & serving.keys():
             others.setdefault(key, [])  # the task history may have no ended task
         while others:
@@ -140,6 +144,11 @@ class ServiceCheck:
             yield self._problem(
                 "no-tasks", state, (missing if self._slots else "it has no tasks yet",)
             )
+
+    def _excused_until(self, is_serving_now: bool) -> float:  # noqa: FBT001 - a callback
+        """Failures on a lost node, or for lack of its data, say nothing about the service after a failover."""
+        at = self._resumed_at()
+        return at + RESUME_SECONDS if at and is_serving_now else at
 
     def _still_serving(self) -> Iterator[str]:
         """Tasks that fail requests stay healthy, so a pause does not take them out."""

@@ -89,7 +89,7 @@ class Survey:
             return
         from manager.status.problems.incidents import IncidentCheck  # noqa: PLC0415 - rarely needed
 
-        check = IncidentCheck(self._state, self._managers, problems)
+        check = IncidentCheck(self._state, self._managers, problems, self._now)
         yield from check.steps(self._restarts)
         self.incidents = sorted(check.incidents, key=lambda one: natural(one.name))
 
