@@ -160,8 +160,9 @@ def with_pending(webhook: Webhook, notification: Notification) -> Webhook:
         replace(alert, state=alert.state if is_incident(alert) else "", reasons=(), command="")
         for alert in notification.appeared
     )
-    pending = notification if webhook.format is Format.JSON else for_people(notification)
-    return replace(webhook, announced=(*kept, *added), pending=pending if pending.size else None)
+    shown = for_people(notification)
+    pending = notification if webhook.format is Format.JSON else shown if shown.size else None
+    return replace(webhook, announced=(*kept, *added), pending=pending)
 
 
 def smaller(notification: Notification) -> Iterator[tuple[Notification, Notification]]:

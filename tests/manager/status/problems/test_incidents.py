@@ -52,6 +52,8 @@ class Receiver:
     def observe(self, debouncer, alerts):
         hook = self.hooks[debouncer]
         appeared, cleared = debouncer.observe(alerts, hook, self.one.made.clock.now())
+        if not (appeared or cleared):
+            return
         told = Notification(id="", appeared=tuple(appeared), cleared=tuple(cleared))
         self.hooks[debouncer] = hook = with_pending(hook, told)
         if hook.pending:

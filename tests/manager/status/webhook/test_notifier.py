@@ -110,10 +110,22 @@ async def test_a_problem_is_announced_once_across_a_failover(world):
         await world.advance(40)
         await world.set_state(NodeState.DOWN)
         await world.advance(60)
-        assert world.calls == ["+down"]
+        assert world.calls == ["+lost", "+down"]
         await world.set_state(NodeState.READY)
         await world.advance(30)
-        assert world.calls == ["+down", "-down"]
+        assert world.calls == ["+lost", "+down", "-lost", "-down"]
+
+
+async def test_no_incident_is_announced_while_an_older_manager_may_take_over(world, monkeypatch):
+    monkeypatch.setattr("manager.status.webhook.notifier.is_enabled", lambda *_: False)
+    async with world.running():
+        await world.set_state(NodeState.DOWN)
+        await world.advance(30)
+        assert world.calls == ["+down"]
+        assert "Problem: node w1: down" in world.accepted[-1]["text"]
+        assert not any(
+            one.incident for one in world.swarm.store.state.webhooks[WEBHOOK_ID].announced
+        )
 
 
 async def test_a_failed_call_is_retried_unchanged_by_the_next_leader(world):
@@ -128,7 +140,7 @@ async def test_a_failed_call_is_retried_unchanged_by_the_next_leader(world):
         await world.advance(10)
         assert all(body == world.attempts[0] for body in world.attempts)
         await world.advance(30)
-        assert world.calls == ["+down", "-down"]
+        assert world.calls == ["+lost", "+down", "-lost", "-down"]
         assert "webhook-failing" not in await world.kinds()
 
 
@@ -195,7 +207,7 @@ async def test_a_message_that_is_refused_in_any_size_does_not_hold_later_ones(wo
         assert "webhook-failing" in await world.kinds()
         await world.set_state(NodeState.DOWN)
         await world.advance(30)
-        assert world.calls == ["+down"]
+        assert world.calls == ["+lost", "+down"]
 
 
 @pytest.mark.parametrize("status", [401, 403, 404, 429, 500, 503])
