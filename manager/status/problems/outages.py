@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeCopy
+from manager.orchestrator.slots import has_failed
 from manager.status.problems.restarts import SHORT_RUN_SECONDS
 from manager.store.state import State
 
@@ -29,6 +30,9 @@ class Outage(NamedTuple):
         """Whether the service had not been failing just before, and has not failed since."""
         history = state.failure_histories.get(service.id)
         times = [one.at for one in history.failures] if history else []
+        times += (
+            one.status.applied_at for one in state.tasks_of_service(service.id) if has_failed(one)
+        )
         return all(self.covers(at) or at < self.start - SHORT_RUN_SECONDS for at in times)
 
 

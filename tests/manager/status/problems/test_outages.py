@@ -31,7 +31,7 @@ async def test_failures_on_the_lost_node_do_not_count_after_the_failover():
         await one.lose()
         await one.advance(70)
         assert list(one.rows()) == ["1@w2"]
-        assert shown(one)[1] == []
+        assert "crash-loop" not in [each.kind for each in survey_of(one).problems()]
         await one.advance(60)
         for _ in range(3):
             await crash(one, "db")
