@@ -6,13 +6,13 @@ from dataclasses import replace
 from typing import Final
 
 from cli.swarmd.node.address_history import followed, lost_addresses
-from cli.swarmd.node.addresses import DEFAULT_SWARM_PORT
 from cli.swarmd.node.lifecycle import Lifecycle
 from cli.swarmd.node.manager_client import RefusedError, ask
 from cli.swarmd.node.member import Member
 from cli.swarmd.node.member_address import readdressed
 from cli.swarmd.node.state_directory import Membership
 from common.errors import SwarmdError, SystemFailureError, UnavailableError
+from common.network.addresses import DEFAULT_SWARM_PORT
 from manager.api.interfaces import AddressRequest
 from manager.raft.replicated_log import ReplicatedLog
 

@@ -11,6 +11,8 @@ from tests.support.protected import SHOP, protect
 from tests.support.restoring import is_running
 from tests.support.standby_site import site
 
+STAYS = {"swarmd.disconnect.replace": "false"}
+
 
 def template(found, name, **container):
     old = found.state.services[name].spec.task_template
@@ -36,10 +38,9 @@ async def test_old_tasks_stay_protected_while_an_update_that_drops_their_mount_i
         assert found.state.services["web"].protection is None
 
 
-@pytest.mark.parametrize(
-    "label", [{"swarmd.disconnect.replace": "false"}, {"swarmd.disconnect.stop-after": "1h"}]
-)
+@pytest.mark.parametrize("label", [STAYS, {"swarmd.disconnect.stop-after": "1h"}])
 async def test_an_automatic_rollback_to_a_conflicting_label_leaves_the_failover_working(label):
+    """A rollback does not restore the lease, but the old task still has that label."""
     async with site(SHOP | label) as found:
         await protect(found.world)
         assert conflict_of(found.state, found.state.services["db"])
@@ -53,7 +54,7 @@ async def test_an_automatic_rollback_to_a_conflicting_label_leaves_the_failover_
         await found.advance(90)
         db = found.state.services["db"]
         assert db.update_status.state is UpdateState.ROLLBACK_COMPLETED
-        print(db.spec.labels)
+        assert ("swarmd.disconnect.replace" in db.spec.labels) == (label == STAYS)
         await found.lose()
         await found.advance(90)
         assert found.rows() == {"1@w2": ["a data 1", "a wal 1"]}, found.reasons()
