@@ -18,6 +18,7 @@ from common.services.disconnect import (
     is_protected,
     stop_after_seconds,
 )
+from common.services.standby_labels import lease_of
 from manager.cluster.quorum import has_quorum_without, managers_in
 from manager.store.changes import Update
 from manager.store.decision import Decision
@@ -33,7 +34,9 @@ def first_lease(service: Service, task: Task) -> TaskLease | None:
 def _wanted_seconds(service: Service, task: Task) -> float:
     if service.protection is None or not service.protection.lease_seconds:
         return 0.0
-    return stop_after_seconds(task.service_labels) or service.protection.lease_seconds
+    # The task may have a longer lease from a label that its service no longer has, which a failover would wait for.
+    own = stop_after_seconds(task.service_labels)
+    return min(own, lease_of(service) or own) if own else service.protection.lease_seconds
 
 
 def decide(state: State, service: Service) -> Decision:
