@@ -1,6 +1,5 @@
 """With a clean status a failover happens as soon as the old writers have stopped. All loops run in virtual time."""
 
-from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
@@ -10,12 +9,16 @@ from common.model.node import NodeState
 from common.model.resources import ResourceRequirements, Resources
 from common.model.service import Global, Outcome, Replicated, ReplicatedJob
 from common.model.task import may_run
+from common.operation import OperationState
 from common.services.disconnect import silence_seconds_until_stopped
 from manager.data.moves import requests
 from manager.data.recovery.plan import recovery_of
 from manager.services.one_off.job import Command, one_off_job
+from manager.status.progress.kind import Status
+from manager.status.progress.last_syncs import after_last_syncs
 from manager.store.changes import Create, Delete, Update
 from tests.manager.data.recovery.test_node_recovery import MIGRATION, OLD
+from tests.manager.data.standbys.test_one_instant import shop
 from tests.stories.volume_commands import mount_of
 from tests.support.protected import SHOP, protect
 from tests.support.standby_site import FAILOVER, site
@@ -180,7 +183,7 @@ async def test_a_node_to_which_the_readers_can_follow_gets_the_standby():
 
 # ---------------------------------------------------------------------------------------------- room
 
-HELD = "w2 holds room for the failover of service db"
+RESERVED = "w2 reserves room for the failover of service db"
 
 
 async def crowded(one):
@@ -195,11 +198,14 @@ async def test_a_stateless_replacement_does_not_take_the_room():
         await crowded(one)
         seconds = fence(one)
         await one.lose()
-        assert HELD in one.made.reasons("web").pop()
+        await one.world.abdicate()  # a new leader reserves the room too
+        await one.world.lead()
+        await one.advance(1)
+        assert RESERVED in one.made.reasons("web").pop()
         await one.advance(seconds + SWITCH_SECONDS)
         assert (one.rows(), hosts(one, "web")) == ({"1@w2": OLD}, ["w2"])
         await one.advance(10)
-        assert HELD not in one.made.reasons("web").pop()
+        assert RESERVED not in one.made.reasons("web").pop()
 
 
 async def test_nor_its_host_port():
@@ -292,19 +298,6 @@ async def test_a_service_that_keeps_crashing():
 PROTECTED_FENCE_SECONDS = 27.1
 
 
-@asynccontextmanager
-async def shop():
-    """A protected database, and a service with a volume of its own."""
-    async with site(SHOP) as one:
-        await protect(one.world)
-        await one.made.create("files", "uploads", labels=SHOP)
-        await one.advance(30)
-        assert [standby.names for standby in one.state.standbys.values()] == [
-            ("data", "uploads", "wal")
-        ]
-        yield one
-
-
 async def stop(one, name, *, removes):
     if removes:
         await one.world.store.propose([Delete(table="service", id=name)])
@@ -312,7 +305,7 @@ async def stop(one, name, *, removes):
         await one.world.change_spec(name, mode=Replicated(replicas=0))
 
 
-@pytest.mark.parametrize("stopped", [["files"], ["files", "db"]])
+@pytest.mark.parametrize("stopped", [["app"], ["app", "db"]])
 @pytest.mark.parametrize("removes", [False, True])
 async def test_the_stop_of_one_service_does_not_keep_a_protected_stack_down(stopped, removes):
     async with shop() as one:
@@ -335,14 +328,36 @@ async def test_a_protected_service_that_is_renamed_after_the_loss_fails_over():
         assert one.rows("store") == {"1@w2": OLD}
 
 
-async def test_a_one_off_command_neither_holds_the_volumes_to_its_node_nor_hangs():
+@pytest.mark.parametrize("has_client", [True, False])
+async def test_a_one_off_command_neither_prevents_a_failover_nor_hangs(has_client):
     async with site(FAILOVER) as one:
         now, seconds = one.made.clock.now(), fence(one)
         job = one_off_job(one.state, one.state.services["db"], Command(), "job", now)
         attached = replace(job.job_status.one_off, is_attached=True)
         job = replace(job, job_status=replace(job.job_status, one_off=attached))
         await one.world.store.propose([Create(object=job)])
-        await one.advance(15)
+        await one.advance(5)
         assert (hosts(one, "job"), one.reasons()) == (["w1"], {})
-        await fails_over(one, seconds)
-        assert one.state.services["job"].job_status.runs[-1].outcome is Outcome.FAILED
+        await one.lose()
+        for _ in range(int(seconds + SWITCH_SECONDS) + 1):
+            if has_client:
+                await one.world.store.propose([Update(object=one.state.services["job"])])
+            await one.advance(1)
+        assert one.rows() == {"1@w2": OLD}
+        job = one.state.services.get("job")
+        assert job.job_status.runs[-1].outcome is Outcome.FAILED if has_client else job is None
+
+
+async def test_the_stop_of_a_protected_service_warns_that_the_rest_may_fail_over():
+    async with shop() as one:
+        await one.lose()
+        await stop(one, "app", removes=False)
+        await one.advance(1)
+        succeeded, now = (
+            Status("rollout", "app", state=OperationState.SUCCEEDED),
+            one.made.clock.now(),
+        )
+        (warning,) = after_last_syncs(
+            one.state, succeeded, one.state.standbys.values(), now, now
+        ).warnings
+        assert warning.endswith("a failover of the rest of its stack would lose them")
