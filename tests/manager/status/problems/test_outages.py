@@ -87,7 +87,7 @@ async def test_a_stack_that_fails_over_is_one_row_and_clean_once_it_is_forgotten
 async def test_a_service_that_was_failing_before_or_is_of_another_stack_stays_apart():
     async with site(SHOP) as one:
         await protect(one.world)
-        await one.made.create("old", labels=SHOP, image="crash:5", on="node.hostname==w2")
+        await one.made.create("old", labels=SHOP, image="crash:25", on="node.hostname==w2")
         await one.advance(100)
         await one.lose()
         await one.made.create("other", image="missing", on="node.hostname==w2")
