@@ -34,9 +34,11 @@ def first_lease(service: Service, task: Task) -> TaskLease | None:
 def _wanted_seconds(service: Service, task: Task) -> float:
     if service.protection is None or not service.protection.lease_seconds:
         return 0.0
-    # The task may have a longer lease from a label that its service no longer has, which a failover would wait for.
     own = stop_after_seconds(task.service_labels)
-    return min(own, lease_of(service) or own) if own else service.protection.lease_seconds
+    if own and own > service.protection.max_loss_seconds / 2:
+        # If the service no longer has that label, nothing has checked that it leaves time for a failover.
+        return min(own, lease_of(service) or own)
+    return own or service.protection.lease_seconds
 
 
 def decide(state: State, service: Service) -> Decision:
