@@ -21,7 +21,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_warnings
 from cli.swarmctl.output.tasks import show_tasks
-from cli.swarmctl.prompt import confirm
+from cli.swarmctl.prompt import ask
 
 _COLUMNS = {
     "_ID": "ID",
@@ -160,7 +160,7 @@ def confirm_empty_starts(name: str, key: str, done: str) -> None:
         f"To keep it, first run `swarmctl node recover {name}`, or drain the node while it is up.",
         err=True,
     )
-    confirm(f"Node {name} was not {done}.", err=True)
+    ask(f"Node {name} was not {done}.", err=True)
 
 
 def _is_interactive() -> bool:
