@@ -20,7 +20,7 @@ from manager.security.policy.ownership import stack_of
 from manager.services.stacks import summary
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import ObjectType
-from manager.status.problems.survey import Survey
+from manager.status.problems.survey import DRILL_STEPS_PER_REFRESH, Survey
 from manager.store.state import State
 
 TASKS_MAX: Final = 20_000
@@ -57,7 +57,9 @@ class Summarizer:
         self, state: State, managers: Managers, now: float, *, has_quorum: bool
     ) -> Iterator[None]:
         """Computes ``tables``, and yields after each small step; the state may change in between."""
-        survey = Survey(state, managers, now, has_quorum=has_quorum)
+        survey = Survey(
+            state, managers, now, has_quorum=has_quorum, drill_steps_max=DRILL_STEPS_PER_REFRESH
+        )
         yield from survey.steps()
         problems = survey.problems()
         kinds: dict[str, list[str]] = {}

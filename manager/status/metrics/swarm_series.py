@@ -20,7 +20,7 @@ from manager.services.one_off.loop import is_one_off
 from manager.status.metrics.exposition import Families, Labels
 from manager.status.problems.jobs import failed_run
 from manager.status.problems.nodes import Managers
-from manager.status.problems.survey import Survey
+from manager.status.problems.survey import DRILL_STEPS_PER_REFRESH, Survey
 from manager.store.state import State
 from manager.volumes.claims import name_of_node
 
@@ -36,7 +36,9 @@ class SwarmSeries:
     def __init__(self, state: State, managers: Managers, now: float) -> None:
         """The caller has confirmed the quorum."""
         self._state, self._managers, self._now = state, managers, now
-        self._survey = Survey(state, managers, now, has_quorum=True)
+        self._survey = Survey(
+            state, managers, now, has_quorum=True, drill_steps_max=DRILL_STEPS_PER_REFRESH
+        )
         self.families = Families()
         self._gauge = self.families.gauge
 

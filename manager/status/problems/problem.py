@@ -13,6 +13,8 @@ from common.text.wording import abridged
 NAMED_MAX: Final = 3
 """The most tasks that a reason names."""
 COMMAND_CHARACTERS_MAX: Final = 250
+FAILOVER_IMPOSSIBLE: Final = "failover-impossible"
+"""The only kind that takes a drill to find."""
 
 
 class ObjectType(StrEnum):

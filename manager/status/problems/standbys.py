@@ -1,7 +1,7 @@
 """Standbys that are missing, late or slow, and failovers that cannot happen."""
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -11,10 +11,17 @@ from common.model.volume import copy_id
 from common.services.standby_labels import accepted_loss_of
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
-from manager.data.standbys import failover, idle, placement, stops, syncs, targets
+from manager.data.standbys import failover, idle, placement, syncs, targets
+from manager.status.problems.drill import loss
 from manager.status.problems.drill.report import NodeResult, ServiceResult
 from manager.status.problems.nodes import Managers
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import (
+    FAILOVER_IMPOSSIBLE,
+    ObjectType,
+    Problem,
+    Severity,
+    swarmctl,
+)
 from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -27,7 +34,6 @@ from manager.volumes.claims import (
 from manager.volumes.groups import VolumeGroup, group_of
 from manager.volumes.locks import is_being_recovered
 from manager.volumes.standbys import (
-    complete_standby,
     copied_group,
     is_available,
     standbys_of,
@@ -49,16 +55,29 @@ class StandbyCheck:
         self._seen: set[str] = set()
         self._failures: dict[str, list[tuple[NodeResult, ServiceResult]]] = {}
         """By service id, the losses that it would not survive."""
+        self._unready: Container[str] = ()
         self._has_one_manager = False
+        self.lacks_drill = False
+        """No drill is complete yet, so failovers that cannot happen are unknown."""
+        self.rest_of_drill: Iterable[None] = ()
 
-    def drill(self, services: Iterable[Service], managers: Managers) -> Iterator[None]:
+    def drill(
+        self, services: Iterable[Service], managers: Managers, steps_max: int | None
+    ) -> Iterator[None]:
         """Precedes ``service_problems``; yields after each small step."""
         if not any(map(accepted_loss_of, services)):
             return
-        from manager.status.problems.drill.forecast import forecast  # noqa: PLC0415 - only with failovers
+        from manager.status.problems.drill import forecast  # noqa: PLC0415 - only with failovers
 
-        self._has_one_manager = len(managers) == 1
-        for node in (yield from forecast(unfiltered(self._state), managers, self._now)):
+        state, self._has_one_manager = unfiltered(self._state), len(managers) == 1
+        outcome = yield from forecast.forecast(state, managers, self._now, steps_max)
+        self.lacks_drill, self.rest_of_drill = outcome is None, forecast.remaining_steps(state)
+        if outcome is None:
+            return
+        self._unready = outcome.unready
+        for node in outcome.nodes:
+            if not node.keeps_quorum and loss.keeps_quorum(managers, node.id):
+                continue  # a manager has returned since the drill
             for result in node.services:
                 if result.is_failure and not result.lacks_only_router:
                     self._failures.setdefault(result.id, []).append((node, result))
@@ -168,7 +187,7 @@ class StandbyCheck:
                 if is_own
                 else f"service {result.name} would stop if node {node.name} were lost: {why}"
             )
-            problem = _problem(group, "failover-impossible", "no failover", reason)
+            problem = _problem(group, FAILOVER_IMPOSSIBLE, "no failover", reason)
             if unfiltered(self._state) is self._state:
                 problem = replace(problem, command=swarmctl("node drill", node.id))
             # One manager with the data on workers is a choice: the data survives the loss of its node.
@@ -176,14 +195,10 @@ class StandbyCheck:
             return
 
     def _is_ready_for_failover(self, group: VolumeGroup) -> bool:
-        """A missing standby is a problem of its own, and a move or a last sync in progress is none."""
+        """Both for the drill, and now."""
         state = unfiltered(self._state)  # a hidden writer would seem to have been removed
-        standby = complete_standby(state, group.copies[0])
-        if standby is None or any(copy.move_id for copy in group.copies):
-            return False
-        if stops.unsynced_services(stops.noted(state, standby, self._now)):
-            return bool(standby.failures) or not is_available(state, standby)
-        return is_available(state, standby) and copied_group(state, standby) is not None
+        was_ready = group.copies[0].id not in self._unready
+        return was_ready and loss.is_ready_for_failover(state, group, self._now)
 
     def _visible(self, reason: str) -> str:
         """The drill sees all stacks, but a client may not."""

@@ -18,7 +18,13 @@ from manager.status.problems.nodes import (
     quorum_problems,
     upgrade_problems,
 )
-from manager.status.problems.problem import Incident, ObjectType, Problem, natural
+from manager.status.problems.problem import (
+    FAILOVER_IMPOSSIBLE,
+    Incident,
+    ObjectType,
+    Problem,
+    natural,
+)
 from manager.status.problems.services import ServiceCheck
 from manager.status.problems.stacks import stack_problems
 from manager.status.problems.volumes import copy_problems, failover_problems, last_copy_problems
@@ -28,14 +34,29 @@ from manager.store.state import State
 
 LISTED_PER_TYPE_MAX: Final = 500
 """Per type, so that many nodes that are down do not hide the services. All problems are counted."""
+DRILL_STEPS_PER_REFRESH: Final = 2000
+"""For a survey that is repeated. It takes under half a second, and completes the drill of a small swarm."""
 
 
 class Survey:
     """One pass over the state. The state may change between steps; each object is checked as it is at its turn."""
 
-    def __init__(self, state: State, managers: Managers, now: float, *, has_quorum: bool) -> None:
+    def __init__(
+        self,
+        state: State,
+        managers: Managers,
+        now: float,
+        *,
+        has_quorum: bool,
+        drill_steps_max: int | None = None,
+    ) -> None:
+        """If a drill takes more than ``drill_steps_max``, the survey uses the results of the previous one."""
         self._state, self._managers, self._now = state, managers, now
-        self._has_quorum = has_quorum
+        self._has_quorum, self._drill_steps_max = has_quorum, drill_steps_max
+        self.unknown_kinds: set[str] = set()
+        """It could not check for these."""
+        self.rest_of_drill: Iterable[None] = ()
+        """Steps that a later survey would otherwise have to take."""
         self._listed: dict[ObjectType, list[Problem]] = {kind: [] for kind in ObjectType}
         self.counts: Counter[tuple[ObjectType, str]] = Counter()
         """All problems by type and kind."""
@@ -151,7 +172,9 @@ class Survey:
 
         check = StandbyCheck(self._state, self._now)
         if self._has_quorum:
-            yield from check.drill(asking, self._managers)
+            yield from check.drill(asking, self._managers, self._drill_steps_max)
+            self.rest_of_drill = check.rest_of_drill
+            self.unknown_kinds = {FAILOVER_IMPOSSIBLE} if check.lacks_drill else set()
         for service in asking:
             self._add(check.service_problems(service))
             yield

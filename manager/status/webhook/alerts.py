@@ -109,10 +109,11 @@ class Debouncer:
     def observe(
         self, alerts: Iterable[Alert], webhook: Webhook, now: float, *, unsure: Container[str] = ()
     ) -> tuple[list[Alert], list[Alert]]:
-        """The problems to announce, and those to clear. The list may be incomplete for the types in ``unsure``."""
+        """The problems to announce and to clear. The list may be incomplete for the types and kinds in ``unsure``."""
         current = {key_of(alert): alert for alert in alerts}
         announced = {key_of(alert): alert for alert in webhook.announced}
-        gone = [key for key in announced if key not in current and key[0] not in unsure]
+        absent = (key for key in announced if key not in current)
+        gone = [key for key in absent if key[0] not in unsure and key[2] not in unsure]
         self._present, self._absent = (
             _since(self._present, current, now),
             _since(self._absent, gone, now),

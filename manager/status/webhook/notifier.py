@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -29,6 +29,8 @@ CHECK_SECONDS_MAX: Final = 10.0
 CHECKS_PER_DELAY: Final = 4
 PAUSE_PER_SURVEY: Final = 50
 """The pause is at least this many times as long as the survey, which bounds its CPU use in a large swarm."""
+DRILL_SHARE: Final = 0.1
+"""Of the pause between two checks. A drill runs only there, so that no alert waits for it."""
 STEPS_PER_TURN: Final = 500
 RETRY_SECONDS: Final = 1.0
 RETRY_SECONDS_MAX: Final = 300.0
@@ -77,7 +79,9 @@ class Notifier:
     def __init__(self, deps: NotifierDependencies) -> None:
         self._deps, self._store, self._clock = deps, deps.store, deps.clock
         self._debouncer, self._leads_since = Debouncer(), math.inf
-        self._survey_seconds = 0.0
+        self._survey_seconds = 0.0, 0.0
+        """Of the last two. One that was slow by accident, as on a host busy with a failover, must delay no alert."""
+        self._rest_of_drill: Iterable[None] = ()
         self._retry_at, self._retries = -math.inf, 0
         self._failing: tuple[str, Format] | None = None
         self._finished: tuple[str, _Result] | None = None
@@ -95,20 +99,32 @@ class Notifier:
 
     async def _report(self) -> None:
         while (webhook := self._stored()) is not None:
+            pause = min(webhook.delay_seconds / CHECKS_PER_DELAY, CHECK_SECONDS_MAX)
             try:
                 await self._report_quorum(webhook)
                 await self._report_problems()
             except SwarmdError as error:  # a conflict, or a change of the leader
                 log.debug("postponed a check for the webhook", extra={"reason": error})
-            pause = min(webhook.delay_seconds / CHECKS_PER_DELAY, CHECK_SECONDS_MAX)
-            await self._clock.sleep(max(pause, PAUSE_PER_SURVEY * self._survey_seconds))
+            pause = max(pause, PAUSE_PER_SURVEY * min(self._survey_seconds))
+            await self._drill(DRILL_SHARE * pause)
+            await self._clock.sleep(pause)
+
+    async def _drill(self, seconds: float) -> None:
+        steps, self._rest_of_drill = self._rest_of_drill, ()
+        ends = self._clock.monotonic() + seconds
+        for count, _ in enumerate(steps, 1):
+            if count % STEPS_PER_TURN == 0:
+                await asyncio.sleep(0)
+                if self._clock.monotonic() >= ends:
+                    return
 
     def _stored(self) -> Webhook | None:
         return self._store.state.webhooks.get(WEBHOOK_ID)
 
     async def _report_problems(self) -> None:
         if not self._deps.leads():
-            self._debouncer, self._leads_since, self._survey_seconds = Debouncer(), math.inf, 0.0
+            self._debouncer, self._leads_since = Debouncer(), math.inf
+            self._survey_seconds = 0.0, 0.0
             return
         self._leads_since = min(self._leads_since, self._clock.monotonic())
         alerts, unsure = await self._survey()
@@ -133,16 +149,19 @@ class Notifier:
         await self._store.propose([Update(object=queued)], only_this_epoch=True)
 
     async def _survey(self) -> tuple[list[Alert], set[str]]:
-        """The problems, and the types for which the list may be incomplete."""
+        """The problems, and the types and kinds for which the list may be incomplete."""
         state, clock = self._store.state, self._clock
-        survey = Survey(state, self._deps.managers(), clock.now(), has_quorum=True)
+        survey = Survey(
+            state, self._deps.managers(), clock.now(), has_quorum=True, drill_steps_max=0
+        )
         busy = -clock.monotonic()
         for count, _ in enumerate(survey.steps(), 1):
             if count % STEPS_PER_TURN == 0:
                 busy += clock.monotonic()
                 await asyncio.sleep(0)
                 busy -= clock.monotonic()
-        self._survey_seconds = min(busy + clock.monotonic(), 1.0)
+        self._survey_seconds = self._survey_seconds[1], min(busy + clock.monotonic(), 1.0)
+        self._rest_of_drill = survey.rest_of_drill
         is_settling = clock.monotonic() - self._leads_since < SETTLE_SECONDS and any(
             node.status.state is NodeState.UNKNOWN for node in state.nodes.values()
         )
@@ -158,7 +177,7 @@ class Notifier:
             unsure.add(INCIDENT)
         # Until then an older manager may take over, which would call every incident resolved.
         incidents = survey.incidents if is_enabled(state.cluster(), PROTECTION) else ()
-        return alerts_of(problems, incidents), unsure
+        return alerts_of(problems, incidents), unsure | survey.unknown_kinds
 
     async def _send_pending(self) -> bool:
         """Returns whether a part of the notification was delivered, and the rest is due."""
@@ -199,6 +218,10 @@ class Notifier:
             self._quorum, delay_seconds=max(webhook.delay_seconds, LEADERLESS_SECONDS_MIN)
         )
         changes = self._quorum_debouncer.observe(alerts, quorum, self._clock.monotonic())
+        if quorum.pending and quorum.pending.appeared and not is_lost:
+            # It was cut off from the receiver too, so the others may well have kept their quorum.
+            self._quorum = replace(quorum, announced=(), pending=None)
+            return
         if quorum.pending is None and any(changes):
             self._quorum = quorum = with_pending(quorum, self._notification(*changes))
         if quorum.pending and self._is_due(webhook):

@@ -179,3 +179,27 @@ async def test_a_lease_beyond_the_virtual_time_is_unknown(monkeypatch):
     monkeypatch.setattr(drill_module, "SECONDS_MAX", 10.0)
     async with site(FAILOVER) as one:
         assert drilled(one, "w1")["db"].fate == "unknown"
+
+
+async def test_a_survey_with_a_limit_reports_the_previous_drill_until_the_next_is_complete():
+    def limited(one):
+        survey = Survey(one.state, {}, one.made.clock.now(), has_quorum=True, drill_steps_max=0)
+        list(survey.steps())
+        list(survey.rest_of_drill)
+        return survey.unknown_kinds, [problem.kind for problem in survey.problems()]
+
+    async with site(FAILOVER) as one:
+        assert [limited(one), limited(one)] == [({"failover-impossible"}, []), (set(), [])]
+        await one.made.create("other", "data", labels=LEASE)
+        assert [limited(one)[1], limited(one)[1]] == [[], ["failover-impossible"]]
+
+
+async def test_a_drill_from_before_the_first_sync_is_not_held_against_the_standby():
+    async with site(FAILOVER, ()) as one:
+        assert drilled(one, "w1")["db"].is_failure
+        assert surveyed(one) == []
+        await one.join("w2")
+        await one.advance(20)
+        survey = Survey(one.state, {}, one.made.clock.now(), has_quorum=True, drill_steps_max=0)
+        list(survey.steps())
+        assert survey.problems() == []

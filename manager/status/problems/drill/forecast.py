@@ -1,8 +1,8 @@
 """The drill behind ``status``: only for the nodes that protected volumes depend on, and only after a change."""
 
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from itertools import repeat
-from typing import Final
+from itertools import islice, repeat
+from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from common.errors import UnavailableError
@@ -19,6 +19,7 @@ from manager.status.problems.drill.drill import Drill
 from manager.status.problems.drill.report import NodeResult
 from manager.store.indexes import host_ports_of
 from manager.store.state import State
+from manager.volumes.groups import groups_on
 
 SURVEY_STEPS_PER_STEP: Final = 20
 """A step of a drill costs about as much as this many of a survey."""
@@ -27,20 +28,46 @@ AGE_TOLERANCE_SHARE: Final = 0.1
 """Syncs vary. The age of a standby has changed if it differs by more than both."""
 
 
+class Outcome(NamedTuple):
+    """Of a complete drill."""
+
+    nodes: Sequence[NodeResult]
+    unready: frozenset[str]
+    """The ids of the copies that were not ``loss.is_ready_for_failover`` when it began."""
+
+
 class _Forecast:
     """One drill, which concurrent surveys advance together."""
 
-    def __init__(self, state: State, managers: loss.Managers, now: float) -> None:
+    def __init__(
+        self, state: State, managers: loss.Managers, now: float, previous: Outcome | None
+    ) -> None:
         self._inputs, self._ages = _inputs(state, managers), _ages(state, now)
+        self._node_ids, self._previous = _nodes_that_matter(state, managers), previous
         drill = Drill(state, managers, now)
-        self.results: Sequence[NodeResult] = drill.results
-        self._node_ids = _nodes_that_matter(state, managers)
-        self._steps = drill.steps(self._node_ids)
+        groups = (group for key in self._node_ids for group in groups_on(state, key))
+        unready = (one for one in groups if not loss.is_ready_for_failover(state, one, now))
+        self._own = Outcome(
+            drill.results, frozenset(copy.id for one in unready for copy in one.copies)
+        )
+        self._steps = self._run(drill)
+        self.has_ended = False
+
+    def _run(self, drill: Drill) -> Iterator[None]:
+        try:
+            yield from drill.steps(self._node_ids)
+        finally:
+            self.has_ended = True
 
     @property
     def is_complete(self) -> bool:
         """Not after an error in the steps of another survey."""
-        return len(self.results) == len(self._node_ids)
+        return self.has_ended and len(self._own.nodes) == len(self._node_ids)
+
+    @property
+    def outcome(self) -> Outcome | None:
+        """Until it is complete, that of an earlier drill."""
+        return self._own if self.is_complete else self._previous
 
     def is_current(self, state: State, managers: loss.Managers, now: float) -> bool:
         """Whether another drill would have the same result."""
@@ -51,9 +78,9 @@ class _Forecast:
             for key, age in _ages(state, now).items()
         )
 
-    def steps(self) -> Iterator[None]:
-        """Completes ``results``. A survey that is cancelled leaves the rest to the next."""
-        for _ in self._steps:
+    def steps(self, count_max: int | None) -> Iterator[None]:
+        """A survey that is cancelled, or reaches its limit, leaves the rest to the next."""
+        for _ in islice(self._steps, count_max):
             yield from repeat(None, SURVEY_STEPS_PER_STEP)
 
 
@@ -62,18 +89,28 @@ _LATEST: Final[WeakKeyDictionary[State, _Forecast]] = WeakKeyDictionary()
 
 
 def forecast(
-    state: State, managers: loss.Managers, now: float
-) -> Generator[None, None, Sequence[NodeResult]]:
-    """Yields after each small step, and returns the results. Only one drill runs at a time."""
+    state: State, managers: loss.Managers, now: float, steps_max: int | None = None
+) -> Generator[None, None, Outcome | None]:
+    """Yields after each small step. Only one drill runs at a time.
+
+    If a drill needs more than ``steps_max``, it returns the outcome of the last complete one, if there is any.
+    """
     if (latest := _LATEST.get(state)) is not None:
-        yield from latest.steps()
+        yield from latest.steps(steps_max)
+        if not latest.has_ended:
+            return latest.outcome
     if _LATEST.get(state) is latest and not (latest and latest.is_current(state, managers, now)):
-        _LATEST[state] = _Forecast(state, managers, now)
+        _LATEST[state] = _Forecast(state, managers, now, latest.outcome if latest else None)
     latest = _LATEST[state]
-    yield from latest.steps()
-    if not latest.is_complete:
+    yield from latest.steps(steps_max)
+    if latest.has_ended and not latest.is_complete:
         raise UnavailableError("the drill has failed", hint="see swarmd's log")
-    return latest.results
+    return latest.outcome
+
+
+def remaining_steps(state: State) -> Iterator[None]:
+    """Those that ``forecast`` has left."""
+    return _LATEST[state].steps(None)
 
 
 def _nodes_that_matter(state: State, managers: loss.Managers) -> list[str]:

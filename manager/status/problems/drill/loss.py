@@ -5,11 +5,13 @@ from dataclasses import replace
 
 from common.model.node import ManagerStatus, Reachability
 from common.model.standby import Standby
+from manager.data.standbys import stops
 from manager.data.standbys.syncs import shortest_interval
 from manager.store.changes import Change, Update
 from manager.store.state import State
+from manager.volumes.groups import VolumeGroup
 from manager.volumes.history_notes import rolled_back_at
-from manager.volumes.standbys import copied_group, wanted_interval
+from manager.volumes.standbys import complete_standby, copied_group, is_available, wanted_interval
 
 Managers = Mapping[str, ManagerStatus]
 
@@ -19,6 +21,16 @@ def keeps_quorum(managers: Managers, node_id: str) -> bool:
     others = (one for key, one in managers.items() if key != node_id)
     reachable = sum(one.reachability is Reachability.REACHABLE for one in others)
     return node_id not in managers or reachable > len(managers) // 2
+
+
+def is_ready_for_failover(state: State, group: VolumeGroup, now: float) -> bool:
+    """A missing standby is a problem of its own, and a move or a last sync in progress is none."""
+    standby = complete_standby(state, group.copies[0])
+    if standby is None or any(copy.move_id for copy in group.copies):
+        return False
+    if stops.unsynced_services(stops.noted(state, standby, now)):
+        return bool(standby.failures) or not is_available(state, standby)
+    return is_available(state, standby) and copied_group(state, standby) is not None
 
 
 def worst_age(state: State, standby: Standby, now: float) -> float:

@@ -4,6 +4,7 @@ import asyncio
 import json
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,12 +13,14 @@ from common.model.node import NodeState, NodeStatus
 from common.model.service import Outcome
 from common.model.stack import Release, Stack
 from common.model.webhook import WEBHOOK_ID, Alert, Notification, Webhook
+from manager.status.problems.drill.drill import Drill
 from manager.status.webhook.delivery import StatusError
 from manager.status.webhook.notifier import Notifier, NotifierDependencies
 from manager.status.webhook.releases import cursor_of
-from manager.store.changes import Delete, Update
+from manager.store.changes import Create, Delete, Update
 from tests.support.builders import numbered_ids
 from tests.support.fake_swarm import standing
+from tests.support.standby_site import FAILOVER, site
 
 MANAGERS = ("m1", "m2", "m3")
 
@@ -248,3 +251,44 @@ async def test_a_heartbeat_that_fails_twice_is_a_problem(world):
             world.is_receiving = is_receiving
             await world.advance(seconds)
             assert ("heartbeat-failing" in await world.kinds()) is expected
+
+
+async def test_a_manager_that_was_cut_off_does_not_report_that_after_its_return(world):
+    async with world.running():
+        world.leader, world.is_receiving = "", False
+        await world.advance(60)
+        assert "no-quorum" in str(world.attempts)
+        world.leader, world.is_receiving = "m2", True
+        await world.advance(300)
+        assert world.calls == []
+
+
+async def test_a_slow_drill_delays_no_alert(monkeypatch):
+    class SlowClock:
+        """Each step of a drill takes 10 ms."""
+
+        def __init__(self, clock):
+            self.now, self.sleep, self.busy = clock.now, clock.sleep, 0.0
+            self.monotonic = lambda: clock.monotonic() + self.busy
+
+    def endless(*_):
+        while True:
+            clock.busy += 0.01
+            yield
+
+    monkeypatch.setattr(Drill, "steps", endless)
+    async with site(FAILOVER) as one, asyncio.TaskGroup() as group:
+        clock, store = SlowClock(one.made.clock), one.world.store
+        world = World(SimpleNamespace(store=store, clock=one.made.clock))
+        world.swarm.clock = clock
+        known = Alert(type="volume", id="v", kind="failover-impossible")
+        hook = Webhook(id=WEBHOOK_ID, url="http://a.test/", delay_seconds=5, announced=(known,))
+        await store.propose([Create(object=hook)])
+        running = group.create_task(world.notifier("m1").run())
+        await one.advance(3)
+        await one.set_state("w1", NodeState.DOWN)
+        await one.advance(8)
+        running.cancel()
+        assert "+down" in world.calls
+        assert "-failover-impossible" not in world.calls
+        assert clock.busy > 1
