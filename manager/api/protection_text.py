@@ -44,7 +44,7 @@ def notes(preview: Preview) -> list[str]:
         usual, late = (_fence(preview, writers, leader_died=one) for one in (False, True))
         found += [
             f"Lease:     services that write stop after {exact_span(lease)} without a manager",
-            f"Downtime:  about {usual} after a host is lost ({late} if it was the leader), plus their start",
+            f"Downtime:  usually {usual} ({late} if the leader is lost), plus their start; a drill shows the worst",
             f"Data loss: about {exact_span(interval)} of writes; no failover if it could exceed {exact_span(limit)}",
         ]
     return [*found, *[text for one in covered for text in _own_labels(one)][:WARNINGS_MAX]]

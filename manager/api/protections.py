@@ -113,8 +113,10 @@ def wanted_protection(state: State, stack: str, text: str) -> Protection | None:
     """
     try:
         seconds = VOLUME_FAILOVER_MAX_LOSS.type.parse(text) if text else 0.0
-    except ValueError as error:
-        raise InvalidInputError(f"--max-loss: {error}") from None
+    except ValueError:  # its text offers "off" and 1s, which the command and the checks refuse
+        raise InvalidInputError(
+            f'invalid --max-loss "{text}"', hint="use a duration of up to 12h, such as 5m"
+        ) from None
     if seconds is None:
         return None
     require_feature(state, "the protection of a stack", PROTECTION)

@@ -35,3 +35,29 @@ def test_the_command_prints_each_fate_and_fails_for_a_protected_service(tmp_path
         assert f"the protected service db might not survive the loss of {host}" in text
         assert site.swarmctl("node", "drill", target)[0] == 0
         assert "node w9 not found" in site.swarmctl("node", "drill", "w9")[1]
+
+
+def test_stack_protect_fails_where_a_drill_would_and_for_a_misspelling(tmp_path):
+    create = ("service", "create", "-d", "--label", "com.docker.stack.namespace=blog", "--name")
+    with operated_swarm(0, tmp_path) as site:
+        data = ("--mount", "source=data,target=/data", "--constraint", "node.role==worker")
+        assert site.swarmctl(*create, "db", *data, "ok:1")[0] == 0
+        site.wait(5)
+        code, text = site.swarmctl("stack", "protect", "blog")
+        assert (code, "Downtime:  usually" in text) == (0, True), text
+        assert "a loss at the worst moment" in site.swarmctl("node", "drill")[1]
+
+        assert site.swarmctl(*create, "web", "--constraint", "node.hostname==w1", "ok:1")[0] == 0
+        site.wait(5)
+        code, text = site.swarmctl("stack", "protect", "blog")
+        assert (code, "service web might not survive the loss of w1" in text) == (1, True), text
+
+        for value in ("5", "9999h", "OFF"):
+            code, text = site.swarmctl("stack", "protect", "--max-loss", value, "blog")
+            assert (code != 0, "such as 5m" in text, "or off" in text) == (True, True, False), text
+        assert site.swarmctl("stack", "protect", "--off", "blgo")[0] == 1
+        for result in ("is no longer protected", "is not protected"):
+            assert site.swarmctl("stack", "protect", "--off", "blog") == (
+                0,
+                f"Stack blog {result}.\n",
+            )

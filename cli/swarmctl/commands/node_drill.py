@@ -96,6 +96,8 @@ def _show_advice(nodes: Sequence[Json], rows: Sequence[Json]) -> None:
             hosts.setdefault(note, []).append(node["Name"])
     for note, names in hosts.items():
         echo(f"Note: {and_more(names)}: {note}", err=True)
+    if any(row["Nodes"] and row["Outcome"] != "keeps-running" for row in rows):
+        echo("Note: times are for a loss at the worst moment; they are usually shorter", err=True)
     down = sorted((row for row in rows if row["Command"]), key=lambda row: not row["Fails"])
     if commands := list(dict.fromkeys(row["Command"] for row in down))[:_COMMANDS_MAX]:
         echo("\n  ".join(["\nNext:", *commands]), err=True)

@@ -76,6 +76,8 @@ def _step_lines(step: Step) -> Iterator[str]:
     suffix = f": new content, as {step.spec['Name']}" if step.action is Action.REPLACE else ""
     if step.action is Action.RESUME:
         suffix = ": resume its paused or failed update"
+    if step.noun == "stack" and any(one.new is None for one in step.differences):
+        suffix = ": end its automatic failover, and delete the standbys that no label asks for"
     yield f"{_SIGNS[step.action]} {step.noun} {step.name}{suffix}"
     yield from difference_lines(step.differences)
 

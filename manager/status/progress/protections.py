@@ -16,7 +16,8 @@ from common.text.wording import named
 from manager.data.moves.colocation import disagreements, plan_colocations
 from manager.data.protection.checks import placed_groups
 from manager.data.protection.preview import Preview
-from manager.data.standbys import targets
+from manager.data.standbys import stops, targets
+from manager.data.standbys.covers import needed_names
 from manager.status.progress.kind import OperationKind, Query
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -40,7 +41,7 @@ def protection_status(state: State, query: Query, now: float) -> Status:
     plans = plan_colocations(preview, preview.covered, now)
     moving = {copy.id for plan in plans for part in plan.moves for copy in part.copies}
     groups = placed_groups(preview)
-    rows = [_of_group(preview, one, must_move=one.copies[0].id in moving) for one in groups]
+    rows = [_of_group(preview, one, now, must_move=one.copies[0].id in moving) for one in groups]
     rows += (row for service in preview.covered for row in _of_service(preview, service))
     status = status._replace(rows=tuple(rows))
     left = [row for row in rows if row.state is not _DONE]
@@ -58,7 +59,7 @@ def protection_status(state: State, query: Query, now: float) -> Status:
     return status._replace(look_again_at=deadline)
 
 
-def _of_group(state: State, group: VolumeGroup, *, must_move: bool) -> Row:
+def _of_group(state: State, group: VolumeGroup, now: float, *, must_move: bool) -> Row:
     name = named("volume", group.names)
     if is_node_lost(state, group.node_id):
         return Row(name, f"node {name_of_node(state, group.node_id)} is down")
@@ -68,16 +69,18 @@ def _of_group(state: State, group: VolumeGroup, *, must_move: bool) -> Row:
         return Row(name, "waiting for the move")
     if not any(copy.is_created for copy in group.copies):
         return Row(name, "waiting for the first task")
-    return _of_standby(state, group, name)
+    return _of_standby(state, group, name, now)
 
 
-def _of_standby(state: State, group: VolumeGroup, name: str) -> Row:
+def _of_standby(state: State, group: VolumeGroup, name: str, now: float) -> Row:
     standbys = _standbys(state, group)
     if not standbys:
         return Row(name, "waiting for a standby", error=targets.why_unplaced(state, group))
     whole = (one for one in standbys if is_available(state, one) and _is_whole(group, one))
     if best := next(whole, None):
         source, target = (name_of_node(state, one) for one in (group.node_id, best.target_id))
+        if stops.unsynced_services(stops.noted(state, best, now)):
+            return Row(name, f"syncing the last writes to {target}", error=best.error)
         return Row(name, f"on {source}, standby on {target}", _DONE)
     first = standbys[0]
     return Row(name, f"copying to {name_of_node(state, first.target_id)}", error=first.error)
@@ -89,7 +92,9 @@ def _standbys(state: State, group: VolumeGroup) -> list[Standby]:
 
 
 def _is_whole(group: VolumeGroup, standby: Standby) -> bool:
-    return standby.is_complete and not lacking_volumes(group, standby)
+    """By name: a volume that has just been moved is not among the ``lacking_volumes`` until its node reports it."""
+    has_all = needed_names(group) <= set(standby.names)
+    return standby.is_complete and has_all and not lacking_volumes(group, standby)
 
 
 def _progress(state: State, group: VolumeGroup, now: float) -> Iterator[float]:

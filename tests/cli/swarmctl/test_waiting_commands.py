@@ -54,6 +54,7 @@ OTHER_SLEEPS = {
     "service_images.insist": "repeats a lookup in a registry",
     "access.job_token._from_github": "repeats a request to the CI provider's token service",
     "compose.volumes._remove": "repeats the removal of a volume that is in use on its node",
+    "commands.stack_protect._lasting_failures": "repeats a drill that has failed",
     "containers.stats.stats": "redraws statistics",
 }
 """Everything that may sleep, apart from the dashboard's server and the ssh commands of ``cluster``."""
@@ -89,6 +90,7 @@ ANSWERS: dict[str, Any] = {
     "GET /services/s1": SERVICE,
     "GET /services/web": SERVICE,
     "GET /swarm": SWARM,
+    "GET /swarmd/drill": {"Nodes": []},
     "GET /swarmd/releases/r1": RELEASE,
     "GET /swarmd/stacks/shop": {"Releases": [], "InUse": [], "KeptForRollback": []},
     "POST /nodes/w1/update": {},

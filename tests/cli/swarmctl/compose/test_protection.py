@@ -102,6 +102,7 @@ async def test_a_deploy_protects_before_it_creates_services_or_changes_nothing(s
     assert "stack shop stays protected" in capsys.readouterr().err
     assert await run() == await run(protect=True) == {"shop": "2m"}
     assert shop.service.protection.lease_seconds == 20
+    assert "~ stack shop: end its automatic failover" in await run(protect=False, plans=True)
     assert await run(protect=False, labels=REPLACE) == {}
     assert REPLACE.items() <= shop.service.spec.labels.items()
 

@@ -12,6 +12,7 @@ from common.model.protection import Protection
 from common.operation import OperationState
 from manager.api.protections import plan
 from manager.services.stacks import releases
+from manager.status.problems.drill.drill import Drill
 from manager.status.progress.kind import Query
 from manager.status.progress.protections import protection_status
 from manager.store.changes import Delete, Update
@@ -150,3 +151,26 @@ async def test_only_a_claimed_copy_makes_a_volume_that_of_a_stack():
         for one, covered in ((reported, []), (labelled, ["db"])):
             found.state.copies_by_stack.note(None, one)
             assert list(Services(found.state).covered_by("shop")) == covered
+
+
+async def test_it_succeeds_only_when_a_drill_would_fail_all_over_together():
+    """Each state counts, also that between the end of the move and the next report of its target."""
+    async with site(SHOP | STANDBY, ("w2", "w3")) as found:
+        await found.made.create("web", "uploads", labels=SHOP)
+        await found.made.write("b")
+        seen, put = [], found.state.put
+
+        def put_and_check(*given):
+            put(*given)
+            is_protected = "shop" in found.state.protected_stacks.keys()  # noqa: SIM118 - an index
+            if is_protected and not seen and status(found).state is OperationState.SUCCEEDED:
+                drill = Drill(found.state, {}, found.made.clock.now())
+                list(drill.steps(list(found.state.nodes)))
+                results = (one for node in drill.results for one in node.services)
+                seen.append({(one.fate, one.nodes) for one in results})
+
+        found.state.put = put_and_check
+        await protect(found.world)
+        await found.advance(40)
+        [[(fate, nodes)]] = seen
+        assert (fate, len(nodes)) == ("fails-over", 1)
