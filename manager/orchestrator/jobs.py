@@ -311,6 +311,8 @@ class _Look:
         attempts = sum(map(ended_by_itself, slot.tasks))
         if not ended_by_itself(last):
             said = last.status.err or last.status.message if has_ended(last) else ""
+            if last.status.state is TaskState.ORPHANED:  # it may not even have reached its node
+                said = "its node was lost"
             why = last.why_stopped or said or "its node can no longer run it"
             return _Failure(f"task {self._name(last)} was interrupted: {why}", last)
         why = last.status.err or last.status.message or last.status.state.name.lower()

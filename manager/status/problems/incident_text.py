@@ -61,8 +61,9 @@ def incident_of(state: State, facts: Facts) -> Incident:
         *_volumes(others),
         *_restarts({key: hosts for key, hosts in facts.restarts.items() if key not in switched}),
         *_kept(facts, old),
-        *_node(of_type[ObjectType.NODE], of_type[ObjectType.SWARM]),
     ]
+    subject = f"{facts.name} is down: " if reasons else ""  # alone, it follows the state
+    reasons += _node(of_type[ObjectType.NODE], of_type[ObjectType.SWARM], subject)
     if (more := len(reasons) - REASONS_MAX) > 0:
         reasons[REASONS_MAX:] = [f"and {more} more: `swarmctl status --format json` lists them"]
     return Incident(
@@ -160,8 +161,9 @@ def _kept(facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[str]:
         yield f"earlier data is also kept as {named('volume', sorted(names))}"
 
 
-def _node(of_node: Sequence[Problem], of_swarm: Sequence[Problem]) -> Iterator[str]:
-    yield from (text for one in of_node for text in one.reasons)
+def _node(of_node: Sequence[Problem], of_swarm: Sequence[Problem], subject: str) -> Iterator[str]:
+    for one in of_node:
+        yield from (f"{subject}{text}" if one.kind == "down" else text for text in one.reasons)
     for quorum in of_swarm:
         yield f"{quorum.state} are reachable: {'; '.join(quorum.reasons)}"
     yield from (one.state for one in of_node if one.kind == "unreachable" and not of_swarm)
@@ -171,10 +173,11 @@ def _advice(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[s
     """How to save the writes that were given up, and how to end the incident."""
     names = sorted(one.name for one in old if _may_have_lost_writes(one))
     if names and facts.node_id in state.nodes:
-        volume = "VOLUME" if names[1:] else names[0]
-        export = swarmctl("volume export --node", facts.reference, volume)
+        first, *others = names
+        export = swarmctl(f"volume export -o {first}.tar --node", facts.reference, first)
+        likewise = f"; likewise for {and_more(others)}" if others else ""
         when = "" if is_node_ready(state, facts.node_id) else f"if {facts.name} returns, "
-        yield f"{when}`{export} >FILE` saves an old copy with those writes"
+        yield f"{when}`{export}` saves an old copy with those writes{likewise}"
     if not all(map(is_decided_against, facts.left_behind)):
         who = "an administrator can run" if isinstance(state, FilteredState) else "run"
         forget = swarmctl("node forget", facts.reference)

@@ -13,7 +13,7 @@ from manager.status.problems.node_names import NodeNames
 from manager.status.problems.survey import LISTED_PER_TYPE_MAX, Survey
 from manager.status.webhook.alerts import Debouncer, alerts_of, with_pending
 from manager.status.webhook.formats import message_of
-from manager.store.changes import Create
+from manager.store.changes import Create, Update
 from manager.store.filtered import FilteredState
 from tests.manager.data.recovery.test_forgetting import forget
 from tests.support.builders import node
@@ -86,7 +86,10 @@ async def test_a_lost_host_is_one_incident_and_one_alert_until_its_copies_are_gi
             "db with volumes data and wal failed over to w2; it gave up at most 1m8s of writes"
         )
         assert incident.advice == (
-            "if w1 returns, `swarmctl volume export --node w1 VOLUME >FILE` saves an old copy with those writes",
+            (
+                "if w1 returns, `swarmctl volume export -o data.tar --node w1 data` saves an old copy with those "
+                "writes; likewise for wal"
+            ),
             "once you no longer need the old copies, run `swarmctl node forget w1`",
         )
         assert one.ids["w1"] not in str((incident.reasons, incident.command))
@@ -217,3 +220,11 @@ async def test_many_lost_nodes_are_bounded():
             await one.world.store.propose([Create(object=each) for each in down[start:][:200]])
         survey = survey_of(one)
         assert (len(survey.incidents), survey.counts.total()) == (LISTED_PER_TYPE_MAX, 600)
+
+
+async def test_the_message_of_the_node_has_a_subject_among_other_reasons():
+    async with site(FAILOVER) as one:
+        node = one.state.nodes[one.ids["w1"]]
+        status = replace(node.status, state=NodeState.DOWN, message="heartbeat failure")
+        await one.world.store.propose([Update(object=replace(node, status=status))])
+        assert shown(one)[0].reasons[-1] == "w1 is down: heartbeat failure"

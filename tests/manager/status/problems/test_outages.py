@@ -71,6 +71,7 @@ async def test_a_stack_that_fails_over_is_one_row_and_clean_once_it_is_forgotten
             incident, others = shown(one)
             assert others == []
             seen.update((each.name, each.kind) for each in incident.problems)
+            assert "stopped by its node" not in str(incident.reasons)
         assert ("web", "crash-loop") in seen
         assert "report" in dict(seen)
         assert list(one.rows()) == ["1@w2"]
