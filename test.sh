@@ -22,11 +22,13 @@ usage: ./test.sh                                  lint, the unit tests, and each
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
                                                   long runs: random faults, simulations, time bounds, the real
                                                   installation, and upgrades from 0.1.0 (integration/README.md)
+       ./test.sh apps [STEP…] [--rounds N] [--keep]
+                                                  WordPress and Gitea under writes: release, backup, drain, lost hosts
        ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor, arm64
 
   A run ends with its CPU time by area, and with what it left out and why. With CI=true, leaving something out fails.
-  Integration tests, bench and chaos need root: they create their own network namespaces, mounts and cgroups, and clean
-  up after themselves. In "all", the test of ./quickstart.sh acts on this host itself (bridge swarmd0, nftables table
+  Integration tests, bench, chaos and apps need root: they create their own network namespaces, mounts and cgroups, and
+  clean up after themselves. In "all", the test of ./quickstart.sh acts on this host itself (bridge swarmd0, nftables table
   swarmd) and undoes it; it is left out if swarmd is already running.
   The script installs Debian packages, and Python packages in $venv. To undo: rm -r $venv
 END
@@ -59,6 +61,7 @@ check_code() {
     "$venv/bin/lint-imports" --no-cache >"$report/imports" 2>&1 || { cat "$report/imports"; exit 1; }
     if has_or_leave_out "lint of shell scripts" shellcheck; then
         shellcheck -x quickstart.sh test.sh install.sh scripts/*.sh .ci/run examples/*/*.sh examples/hello/serve examples/site/index.cgi \
+            integration/apps/stand_ins/*/usr/local/bin/* \
             cli/swarmctl/cluster/remote/*.sh integration/real_hosts/*.sh
     fi
     if has_page_tools; then
@@ -145,6 +148,15 @@ vm() {
     "$venv/bin/python" -m integration.real_hosts "$@"
 }
 
+apps() {
+    need_clusters
+    grep -qsx VERSION_CODENAME=bookworm /etc/os-release || die "apps builds its images from the packages of Debian 12, so it runs only there"
+    # shellcheck disable=SC2086 # a list of words
+    need $cluster_needs git haproxy mkfs.ext4 restic
+    need_python
+    "$venv/bin/python" -m integration.apps "$@"
+}
+
 what=${1:-default}
 [ $# -eq 0 ] || shift
 no_clusters=$(why_no_clusters)
@@ -183,7 +195,7 @@ case $what in
         need $cluster_needs $integration_needs $extracted
         SWARMD_EXHAUSTIVE=1 "$venv/bin/python" -m "integration.$what" "$@"
         ;;
-    vm) vm "$@" ;;
+    apps | vm) "$what" "$@" ;;
     -h | --help | help) usage ;;
     *) usage >&2; exit 2 ;;
 esac

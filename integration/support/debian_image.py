@@ -87,10 +87,15 @@ def build_of(
         config: What containers are given.
         folders: Empty folders that belong to the user 1 (daemon).
     """
+    layers = layers_of(packages, folders)
+    return layout.name(layout.image(layers, config=config, compression="zstd"), name)
+
+
+def layers_of(packages: Sequence[str], folders: Sequence[str] = ()) -> list[bytes]:
+    """Two layers: the base, and these packages with the libraries that they need."""
     found = _fetch_all(packages)
     more = [path for package, path in found.items() if package not in BASE]
-    layers = [_base(found), _Layer().add_packages(more).add_folders(folders).end()]
-    return layout.name(layout.image(layers, config=config, compression="zstd"), name)
+    return [_base(found), _Layer().add_packages(more).add_folders(folders).end()]
 
 
 def root_of(packages: Sequence[str]) -> bytes:
