@@ -29,11 +29,15 @@ class Forecast:
 
     def __init__(self, trial: Trial, host: str) -> None:
         self._trial, self._host, self._before = trial, host, _tasks(trial)
-        lines = trial.swarm.ctl("node", "drill", "--format", "json", host).splitlines()
-        self._rows = {row["Service"]: row for row in map(json.loads, lines)}
+        # A wrong answer must not end the run: the real loss shows what is right.
+        output = trial.swarm.ctl("node", "drill", "--format", "json", host, check=False)
+        self._rows = {row["Service"]: row for row in map(json.loads, output.splitlines())}
 
     def summary(self, application: Application) -> str:
-        row = self._rows[f"{application.stack}_db"]
+        service = f"{application.stack}_db"
+        if (outcome := self._outcome(service)) != "fails-over":
+            return f"drill: {outcome}"
+        row = self._rows[service]
         return f"drill: after {row['Seconds']:.0f} s, losing up to {row['LossSeconds']:.0f} s"
 
     def _outcome(self, service: str) -> str:
@@ -51,7 +55,8 @@ class Forecast:
 
     def differences(self) -> list[str]:
         """After the loss: where the drill was wrong."""
-        found = self.misjudged()
+        if found := self.misjudged():
+            return found
         for service, tasks in _tasks(self._trial).items():
             if self._outcome(service) == "keeps-running":
                 if tasks != self._before[service]:
