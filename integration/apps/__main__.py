@@ -31,6 +31,8 @@ def main() -> int:
             for archive in archives:
                 trial.swarm.lab("load", archive)
             _run(trial, [name for name in STEPS if name in chosen])
+        for traceback in sorted(trial.swarm.tracebacks()):
+            trial.fail(f"a traceback in the log of {traceback}")
     finally:
         print(f"\n{table(trial.rows)}\n", *(f"FAILED: {one}" for one in trial.faults), sep="\n")
     if trial.faults:

@@ -23,6 +23,7 @@ HOSTS = ("m1", "m2", "m3")
 WAIT_SECONDS_MAX = 600.0
 """Only ends a run that is stuck: no result depends on it."""
 POLL_SECONDS = 0.5
+_LOGGED_NEWLINE = r"\n"
 _STARTED = time.monotonic()
 
 
@@ -71,6 +72,15 @@ class Swarm:
         ca = self.directory / "ca.pem"
         ca.write_text(self.ctl("route", "ca"))
         return Outside(self.name, [node["Status"]["Addr"] for node in self.get("/nodes")], ca)
+
+    def tracebacks(self) -> set[str]:
+        """The last line of each traceback that a daemon has logged, once the lab has ended."""
+        return {
+            f"{host}: {line.rpartition(_LOGGED_NEWLINE)[2]}"
+            for host in HOSTS
+            for line in (self.directory / f"{host}.log").read_text(errors="replace").splitlines()
+            if "Traceback (most recent call last)" in line
+        }
 
     def lab(self, command: str, *arguments: str | Path) -> None:
         self._run("lab", command, "--name", self.name, *arguments)
