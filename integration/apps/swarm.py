@@ -135,11 +135,13 @@ class Swarm:
         return leaders[0]
 
     def problems(self) -> list[str]:
-        """What ``status`` reports."""
-        return [
-            f"{one['Kind']} {one['Name']}: {'; '.join(one['Reasons'])}"
-            for one in self.get("/swarmd/problems")["Problems"]
-        ]
+        """The rows of ``status``, where an incident stands for its problems."""
+        answer = self.get("/swarmd/problems")
+        incidents = {one["ID"]: one for one in answer.get("Incidents", ())}
+        shown = (incidents.get(one.get("Incident"), one) for one in answer["Problems"])
+        return sorted(
+            {f"{one['Kind']} {one['Name']}: {'; '.join(one['Reasons'])}" for one in shown}
+        )
 
     def copies(self, stack: str) -> list[Any]:
         """The copies of a stack's volumes."""
