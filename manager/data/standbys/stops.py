@@ -72,7 +72,9 @@ def without_accidents(state: State, group: VolumeGroup, standby: Standby) -> Sta
     ):
         return replace(standby, stops={})
     removed = {name for name, key in interrupted.items() if key not in state.services}
-    if sum(_is_successor(one, standby) for one in services.values()) < len(removed):
+    successors = [one for one in services.values() if _is_successor(one, standby)]
+    # One is enough in a protected stack: a deploy creates the services that depend on it only once it runs.
+    if len(successors) < len(removed) and not any(one.protection for one in successors):
         return standby
     left = {name: stop for name, stop in standby.stops.items() if name not in removed}
     return replace(standby, stops=left)
