@@ -4,6 +4,7 @@ import shlex
 from dataclasses import dataclass, replace
 
 from common.model.volume import StaleReason, VolumeCopy, VolumeUser
+from common.services.standby_labels import accepted_loss_of
 from common.text.spans import span
 from manager.store.filtered import FilteredState
 from manager.store.state import State
@@ -111,6 +112,12 @@ def is_awaited(state: State, copy: VolumeCopy) -> bool:
 def awaited_text(state: State, copy: VolumeCopy) -> str:
     """What a task waits for if its volume ``is_awaited``."""
     fate = "was given up" if is_abandoned(state, copy) else "is down"
+    is_automatic = any(accepted_loss_of(one.service) for one in waiting_users(state, copy))
+    if is_automatic and not is_abandoned(state, copy):
+        return (
+            f"volume {copy.name} is on node {host_of(state, copy)}, which is down, and waits for its failover: "
+            f"if `swarmctl status` shows an obstacle, run `{recovery_command(state, copy)}`"
+        )
     return (
         f"volume {copy.name} is on node {host_of(state, copy)}, which {fate}: run "
         f"`{recovery_command(state, copy)}`, with --empty {copy.name} to start without the data"

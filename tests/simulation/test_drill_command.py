@@ -56,8 +56,6 @@ def test_stack_protect_fails_where_a_drill_would_and_for_a_misspelling(tmp_path)
             code, text = site.swarmctl("stack", "protect", "--max-loss", value, "blog")
             assert (code != 0, "such as 5m" in text, "or off" in text) == (True, True, False), text
         assert site.swarmctl("stack", "protect", "--off", "blgo")[0] == 1
-        for result in ("is no longer protected", "is not protected"):
-            assert site.swarmctl("stack", "protect", "--off", "blog") == (
-                0,
-                f"Stack blog {result}.\n",
-            )
+        for result in ("is no longer protected. That ends its failover", "is not protected."):
+            code, text = site.swarmctl("stack", "protect", "--off", "blog")
+            assert (code, result in text) == (0, True), text

@@ -58,7 +58,12 @@ def protect(
         if not (was_protected or _service_ids(client, stack)):
             raise failure(f"nothing found in stack: {stack}")
         result = "would no longer be" if dry_run else "is no longer"
-        echo(f"Stack {stack} {result if was_protected else 'is not'} protected.")
+        effect = " That ends its failover, and the standbys that no label asks for."
+        echo(
+            f"Stack {stack} {result} protected.{effect}"
+            if was_protected
+            else f"Stack {stack} is not protected."
+        )
         return
     plan = post(**{"dry-run": "1"})
     for line in plan_lines(plan):

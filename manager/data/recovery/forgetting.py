@@ -67,6 +67,8 @@ class GivenUp:
         reason = stale.reason if stale else None
         if reason is StaleReason.MOVED:
             return "the source of an earlier move"
+        if reason is StaleReason.RECOVERED:
+            return "data with the writes that a recovery lost"
         return "a kept standby" if reason is StaleReason.STANDBY else "data that was replaced"
 
 

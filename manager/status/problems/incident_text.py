@@ -11,6 +11,7 @@ from common.model.volume import Failover, VolumeCopy
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
 from manager.status.problems.problem import (
+    FAILOVER_IMPOSSIBLE,
     Incident,
     ObjectType,
     Problem,
@@ -53,17 +54,19 @@ def incident_of(state: State, facts: Facts) -> Incident:
         for one in of_type[ObjectType.VOLUME]
         if one.kind not in ("failover-waiting", "volume-failover", "volume-last-copy")
     ]
+    risks = [one for one in others if one.kind == FAILOVER_IMPOSSIBLE]
     reasons = [
         *_waiting_failovers(state, waiting),
         *_services(of_type[ObjectType.SERVICE], Severity.CRITICAL, "is down"),
         *_switches(state, facts.name, old),
         *_services(of_type[ObjectType.SERVICE], Severity.WARNING, "is degraded"),
-        *_volumes(others),
+        *_volumes([one for one in others if one.kind != FAILOVER_IMPOSSIBLE]),
         *_restarts({key: hosts for key, hosts in facts.restarts.items() if key not in switched}),
         *_kept(facts, old),
     ]
     subject = f"{facts.name} is down: " if reasons else ""  # alone, it follows the state
     reasons += _node(of_type[ObjectType.NODE], of_type[ObjectType.SWARM], subject)
+    reasons += _volumes(risks)  # they are about the loss of another node
     if (more := len(reasons) - REASONS_MAX) > 0:
         reasons[REASONS_MAX:] = [f"and {more} more: `swarmctl status --format json` lists them"]
     return Incident(

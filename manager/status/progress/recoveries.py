@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from common.errors import NotFoundError
+from common.features import PROTECTION, is_enabled
 from common.model.node import Node, Role, node_name
 from common.model.recovery import RecoveredGroup, Recovery
 from common.model.restore import Restore, VolumeRestore
@@ -127,6 +128,8 @@ def _summary(state: State, recovery: Recovery) -> str:
     name = shlex.quote(node_name(node)) if is_unique else node.id
     demote = f"`swarmctl node demote {name}` and " if node.spec.role is Role.MANAGER else ""
     removal = f"with {demote}`swarmctl node rm {name}`."
+    if is_enabled(state.cluster(), PROTECTION):
+        removal += f" `swarmctl node forget {name}` deletes its old copies."
     if not (names := sorted(set(_only_on(state, inventory, node.id)))):
         return f"{text} Remove the node {removal}"
     return (

@@ -87,6 +87,13 @@ async def test_a_node_that_is_down_shows_what_is_still_to_come():
         assert drilled(one, "w1") == {}
 
 
+async def test_a_node_that_is_down_and_cannot_fail_over_is_to_be_recovered():
+    async with site(FAILOVER) as one:
+        await one.made.create("other", "data", labels=LEASE)
+        await one.set_state("w1", NodeState.DOWN)
+        assert drilled(one, "w1")["db"].command == f"swarmctl node recover {one.ids['w1']}"
+
+
 async def test_status_reports_a_quorum_that_the_data_depends_on():
     async with site(FAILOVER, ("w2", "w3")) as one:
         assert surveyed(one, managers(one, "w1", "w2", "w3")) == []
@@ -95,7 +102,7 @@ async def test_status_reports_a_quorum_that_the_data_depends_on():
         assert problem.reasons[0].startswith("service db would stop if node w2 were lost")
         assert problem.command == f"swarmctl node drill {one.ids['w2']}"
         [problem] = surveyed(one, managers(one, "w1", "w2", "w3", unreachable="w3"))
-        assert "the reachable managers have no quorum" in problem.reasons[0]
+        assert "the remaining managers would have no quorum" in problem.reasons[0]
         assert [problem.is_note for problem in surveyed(one, managers(one, "w1"))] == [False]
         assert [problem.is_note for problem in surveyed(one, managers(one, "w3"))] == [True]
 

@@ -159,7 +159,7 @@ class Drill:
             return "the swarm has no other manager (it takes three to lose one)", command
         if count < 3:  # noqa: PLR2004 - as in the text
             return "the other manager has no quorum (it takes three to lose one)", command
-        return "the reachable managers have no quorum", swarmctl("node ls")
+        return "the remaining managers would have no quorum", swarmctl("node ls")
 
     def _notes(self, node: Node, other_routers: int | None, *, has_quorum: bool) -> Iterator[str]:
         if len(self._state.nodes) == 1:

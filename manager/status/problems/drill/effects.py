@@ -44,6 +44,7 @@ class Effects:
     def __init__(self, state: State, node_id: str, lost_at: float) -> None:
         self._state, self._node_id, self._lost_at = state, node_id, lost_at
         self._affected: dict[str, _Affected] = {}
+        self._was_down = is_down(state.nodes[node_id])
         self.progress_at = lost_at
         """When an affected service last came closer to running."""
         for task in state.tasks_of_node(node_id):
@@ -152,6 +153,7 @@ class Effects:
         reason, command = "", ""
         if group is not None:
             reason, command = self._why_stranded(service, group, now)
+            command = swarmctl("node recover", self._node_id) if self._was_down else command
         elif missing:
             reason, command = self._why_not_running(service, now)
         # The replicas on other nodes do not stand in for one with data of its own.

@@ -17,8 +17,9 @@ from manager.services.one_off.job import Command, one_off_job
 from manager.status.progress.kind import Status
 from manager.status.progress.last_syncs import after_last_syncs
 from manager.store.changes import Create, Delete, Update
+from manager.volumes.losses import awaited_text
 from tests.manager.data.recovery.test_node_recovery import MIGRATION, OLD
-from tests.manager.data.standbys.test_one_instant import shop
+from tests.manager.data.standbys.test_one_instant import deploy, shop
 from tests.stories.volume_commands import mount_of
 from tests.support.protected import SHOP, protect
 from tests.support.standby_site import FAILOVER, site
@@ -324,8 +325,26 @@ async def test_a_protected_service_that_is_renamed_after_the_loss_fails_over():
         await one.lose()
         await stop(one, "db", removes=True)
         await one.made.create("store", "data", "wal", labels=SHOP)
+        copy = one.state.volumes.copy("data", one.ids["w1"])
+        assert "waits for its failover" in awaited_text(one.state, copy)
         await one.advance(PROTECTED_FENCE_SECONDS - 10 + SWITCH_SECONDS)
         assert one.rows("store") == {"1@w2": OLD}
+
+
+async def test_a_removed_stack_fails_over_as_a_deploy_creates_one_service_after_another():
+    async with shop() as one:
+        await one.advance(20)
+        one.kill()
+        for name in ("app", "db"):
+            await stop(one, name, removes=True)
+        await one.lose()
+        await one.made.create("store", "data", "wal", labels=SHOP)
+        await one.advance(90)
+        assert one.rows("store") == {"1@w2": OLD}
+        await deploy(one, web="files")
+        left = one.state.volumes.copy("files", one.ids["w1"])
+        data = one.state.volumes.copy("data", one.ids["w1"])
+        assert (hosts(one, "web"), left.stale.failover) == (["w2"], data.stale.failover)
 
 
 @pytest.mark.parametrize("has_client", [True, False])

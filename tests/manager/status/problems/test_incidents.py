@@ -158,7 +158,8 @@ async def test_other_problems_stay_apart_and_a_service_is_told_its_own():
         await one.advance(20)
         incident, others = shown(one, managers)
         assert others == [("stuck", "pending")]
-        assert incident.reasons[-2:] == (
+        assert "(no failover)" in incident.reasons[-1]
+        assert incident.reasons[-3:-1] == (
             f"web restarted on {'w3' if host == 'w2' else 'w2'}",
             "2/3 managers are reachable: if one more is lost, the swarm cannot accept changes",
         )
