@@ -20,8 +20,11 @@ Why the fence holds. Each side uses its own clock: times of two machines are nev
 4. The lease of a protected task can change. Until the node has acknowledged a change by its number, it enforces the new
    lease or an earlier one, so managers assume the longest of them, and no lease if one of them is none. The node
    acknowledges once the lease is on its disk and in its supervisor.
+5. Agents up to release 0.3.0 allow a protected task its whole grace period. So does the fence, for such a node and for
+   an extended lease: the swarmd that has exited may return as one of them, and be unable to report that.
 
-This assumes clocks within ``CLOCK_DRIFT``, and a supervisor and a kernel that kill within ``KILL_SECONDS``.
+This assumes clocks within ``CLOCK_DRIFT``, a supervisor and a kernel that kill within ``KILL_SECONDS``, and that no
+node is rolled back to 0.3.0 within a lease of its last contact, unless it has obtained the extension.
 """
 
 from collections.abc import Iterable, Mapping
@@ -173,12 +176,17 @@ def silence_seconds_until_stopped(task: Task, node: Node | None = None) -> float
     """After how long without contact to its node the task has certainly stopped; None if never certain."""
     if (lease := certain_lease(task)) is None:
         return None
+    return fence_seconds(lease, task.spec.container_spec, protected=_has_short_stop(task, node))
+
+
+def _has_short_stop(task: Task, node: Node | None) -> bool:
+    """Whether its node is known to limit the grace period of the task. An acknowledgement outlasts a rollback."""
+    if task.lease is None or not task.lease.seconds or task.lease.is_extended:
+        return False
+    if node is None:
+        return is_acknowledged(task)
     # A task that was assigned to a silent node is never acknowledged, but came with its lease if it came at all.
-    is_first = task.lease is not None and task.lease.number == 1
-    is_known = is_acknowledged(task) or (
-        is_first and node is not None and supports(node, PROTECTION)
-    )
-    return fence_seconds(lease, task.spec.container_spec, protected=is_known and is_protected(task))
+    return supports(node, PROTECTION) and (is_acknowledged(task) or task.lease.number == 1)
 
 
 def lease_wait(tasks: Iterable[Task]) -> str:

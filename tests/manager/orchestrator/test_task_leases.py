@@ -90,6 +90,15 @@ def test_only_a_node_that_bounds_the_stop_gets_the_short_fence():
     assert silence_seconds_until_stopped(task, node("w1", features=("standby",))) > 40
 
 
+def test_a_node_that_may_have_been_rolled_back_gets_the_fence_of_its_release():
+    """An agent of 0.3.0 has the task killed after its lease, its whole grace period of 10 s, and 3 s."""
+    status = TaskStatus(state=TaskState.RUNNING, acknowledged_lease=1)
+    task = replace(running(PROTECTED), status=status)
+    assert silence_seconds_until_stopped(task, node("w1", features=("standby",))) > 20 + 13
+    restarting = replace(task, lease=TaskLease(seconds=60, is_extended=True))
+    assert silence_seconds_until_stopped(restarting, node("w1")) > 60 + 13
+
+
 async def test_a_running_task_is_leased_only_by_the_acknowledgement_of_its_present_lease():
     store = await stored(PROTECTED, node("w1"), running(PLAIN))
     assert not is_leased(await acknowledge(store, 2)), "in advance"
