@@ -5,6 +5,7 @@ import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from typing import Final, Never
 
@@ -51,6 +52,7 @@ from manager.dispatcher.status_reports import observations, registration
 from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
 from manager.images.resolver import AskRegistry, ask_no_registry
 from manager.images.sharing import ImageSharing
+from manager.store.changes import Change
 from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import Changed, Watch, WatchLaggedError
@@ -266,6 +268,8 @@ class Dispatcher:
         if isinstance(seen, Task):
             if item.new is None or seen.status.state > TaskState.RUNNING:
                 self._endpoint_drain.forget(seen.id)
+            if seen.lease is not None:
+                self._end_slow_session(seen.node_id)
             self._touch(seen.id, seen.node_id)
         elif isinstance(seen, Node):
             self._notify_node(seen, is_gone=item.new is None)
@@ -278,6 +282,12 @@ class Dispatcher:
                 session.wake()
         elif isinstance(seen, Cluster):
             self.notify_nodes(self._sessions)
+
+    def _end_slow_session(self, node_id: str) -> None:
+        """A lease for a shorter heartbeat period could expire before the next heartbeat. The agent reconnects now."""
+        session, longest = self._sessions.get(node_id), self._liveness.period_seconds * (1 + JITTER)
+        if session is not None and session.period_seconds > longest:
+            session.end()
 
     def _touch(self, task_id: str, node_id: str = "") -> None:
         task = self._store.state.tasks.get(task_id)
@@ -355,9 +365,14 @@ class Dispatcher:
     async def _register(self, node_id: str, register: Register, address: str) -> None:
         """Returns once the node is registered in the store, and this manager surely leads."""
         update = registration(node_id, register.description, address)
-        is_known = update.change(self._store.state) is None
-        await self._writer.write([update])
-        if is_known:
+        written: Change | None = None
+
+        def change(state: State) -> Change | None:
+            nonlocal written
+            return (written := update.change(state))
+
+        await self._writer.write([replace(update, change=change)])
+        if written is None:  # only a commit of its own confirms the leadership since its arrival
             await self._leadership_check.wait()
 
     async def _first_message(self, channel: Channel) -> Register | None:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS
+from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS, DispatcherConfig
 from common.model.container_spec import ContainerSpec, Mount
 from common.model.node import Availability
 from common.model.placement import Placement
@@ -22,7 +22,8 @@ from common.model.protection import Protection
 from common.model.service import Replicated, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Stack
 from common.model.task import Task, TaskSpec, TaskState
-from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL, is_leased
+from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL, certain_lease, is_leased
+from common.system.lag import ALLOWANCE_SECONDS_MAX
 from manager.dispatcher.fence_times import ELECTION_SECONDS_MAX, time_to_fence
 from manager.store.changes import Create, Update
 from tests.simulation.leases import LeasedCluster, leased_cluster
@@ -286,8 +287,36 @@ async def test_the_silent_loss_of_the_leader_stops_nothing_however_old_the_conta
             worker.cut()
             await cluster.clock.advance(ELECTION_SECONDS_MAX)
             await cluster.lead()
-            cluster.forget_old()
             worker.heal()
             await cluster.clock.advance(12)
         assert task().status.state is TaskState.RUNNING
         assert worker.containers.running()
+
+
+async def test_the_wait_for_a_leader_that_has_lagged_leaves_time_to_find_the_next(tmp_path):
+    async with protected_writer(tmp_path) as (cluster, worker, task):
+        for pause in (6.0, 8.5):
+            cluster.leader.dispatcher.allowance = lambda: ALLOWANCE_SECONDS_MAX
+            await cluster.clock.advance(pause)
+            worker.cut()
+            await cluster.clock.advance(ELECTION_SECONDS_MAX)
+            await cluster.lead()
+            worker.heal()
+            await cluster.clock.advance(20)
+            assert task().status.state is TaskState.RUNNING
+
+
+async def set_heartbeat(cluster, seconds):
+    stored = cluster.store.state.cluster()
+    spec = replace(stored.spec, dispatcher=DispatcherConfig(heartbeat_period_seconds=seconds))
+    await cluster.store.propose([Update(object=replace(stored, spec=spec))])
+
+
+async def test_a_lease_that_shrinks_with_the_heartbeat_period_does_not_expire(tmp_path):
+    async with protected_writer(tmp_path) as (cluster, _, task):
+        await set_heartbeat(cluster, 40.0)
+        await cluster.clock.advance(26)
+        assert task().lease.seconds == 160
+        await set_heartbeat(cluster, DEFAULT_HEARTBEAT_SECONDS)
+        await cluster.clock.advance(22)
+        assert (task().status.state, certain_lease(task())) == (TaskState.RUNNING, 20)

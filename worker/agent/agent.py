@@ -98,6 +98,7 @@ class Agent:
         self._records: Mapping[str, Record] = {}
         self._lease = Lease(lease_file(deps.state_path), deps.boot_clock)
         self._lease.before_renewal = self._stop_expired_tasks
+        self._lease.tasks = lambda: (one.task for one in self._runners.values() if one.is_leased)
         self._limits: Mapping[str, tuple[float, float]] = {}
         self._leased = asyncio.Event()  # some task must stop when no manager answers for some time
         self._table = PortTable(deps.ports, deps.clock)

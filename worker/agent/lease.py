@@ -6,7 +6,8 @@ of the machine ends the boot, too.
 """
 
 import logging
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -55,6 +56,8 @@ class Lease:
         self._has_logged_failure = False
         self.before_renewal: Callable[[], None] = lambda: None
         """Called before the moment moves on: what ran out while everything was frozen is not renewed."""
+        self.tasks: Callable[[], Iterable[Task | None]] = tuple
+        """Gives the tasks of this node that have a lease."""
 
     def load(self) -> None:
         """Takes up what an earlier agent wrote in this start of the machine.
@@ -114,6 +117,11 @@ class Lease:
         if self._last_contact is None:
             return -float("inf")
         return self._last_contact + after - self._clock.seconds()
+
+    def spare_seconds(self) -> float:
+        """Until the next lease expires."""
+        left = filter(None, map(self.left_seconds, self.tasks()))
+        return min((one for one in left if one > 0), default=math.inf)
 
     def limits(self, task: Task | None) -> tuple[float, float] | None:
         """When the supervisor stops and kills the task unless the limits are extended; None: never."""

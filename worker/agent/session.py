@@ -67,6 +67,8 @@ BACKOFF_LONGEST_SECONDS: Final = 8.0
 BACKOFF_BOUND_SECONDS_MIN: Final = 1.0
 FAILOVER_SHARE: Final = 0.1
 """Of a heartbeat's period: the time over which nodes that have lost their manager together come back."""
+LEASE_PAUSE_SHARE: Final = 0.25
+"""Of what is left of a lease: the longest pause between two attempts to connect."""
 OPEN_SECONDS_MAX: Final = 10.0
 """How long a manager may take to open a session."""
 SILENCE_PERIODS_MAX: Final = 3
@@ -157,10 +159,11 @@ class SessionLoop:
                 if session.has_timed_out:
                     continue
                 await clock.sleep(rng.uniform(0.0, FAILOVER_SHARE * self._period_seconds))
-            await clock.sleep(next(waits))
+            pause = next(waits)
             if self.allowance_seconds:  # a slow manager serves fewer handshakes in a second
-                longest = min(self.allowance_seconds, self._period_seconds)
-                await clock.sleep(rng.uniform(0.0, longest))
+                pause += rng.uniform(0.0, min(self.allowance_seconds, self._period_seconds))
+            affordable = LEASE_PAUSE_SHARE * self._deps.lease.spare_seconds()
+            await clock.sleep(min(pause, max(BACKOFF_BOUND_SECONDS_MIN, affordable)))
 
     def _backoff(self) -> Iterator[float]:
         bound = max(BACKOFF_BOUND_SECONDS_MIN, self._period_seconds)
@@ -343,10 +346,14 @@ class _Session:
             alarm.cancel()
 
     async def _end_unless_answered(self) -> None:
-        """Closes the channel if a heartbeat is not answered: another manager may answer."""
+        """Closes the channel if a heartbeat is not answered: another manager may answer.
+
+        Lag extends the wait to half of what was left of a lease at most: slower answers could not keep that anyway.
+        """
         limit = max(ANSWER_SECONDS_MIN, self._period_seconds)
         await _sleep_awake(self._deps.clock, limit)
-        if allowance := self._keeper.allowance_seconds:
+        affordable = max(0.0, self._deps.lease.spare_seconds() - limit) / 2
+        if allowance := min(self._keeper.allowance_seconds, affordable):
             await _sleep_awake(self._deps.clock, allowance)
         self._time_out(f"the manager has not answered a heartbeat within {limit + allowance:.1f} s")
 

@@ -556,6 +556,29 @@ async def test_a_node_that_was_about_to_register_when_the_leader_changed_is_foun
         assert world.node().status.state is NodeState.DOWN
 
 
+async def test_the_commit_of_an_earlier_registration_confirms_no_leadership_for_a_later_one(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def never() -> None:
+        raise NoLeaderError
+
+    async def late(changes):
+        await acknowledged.wait()
+        return await propose(changes)
+
+    acknowledged, propose = asyncio.Event(), world.store.propose
+    async with world.leading():
+        await settle()
+        monkeypatch.setattr(world.store, "propose", late)
+        monkeypatch.setattr(world.store, "up_to_date", never)
+        await world.knock("n1")
+        await settle()
+        agent = await world.knock("n1")
+        await settle()
+        acknowledged.set()
+        assert await agent.hear() == []
+
+
 async def test_a_node_that_is_removed_while_changes_are_missed_loses_its_session(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
