@@ -1,7 +1,7 @@
 """The files of one standby on its target. Everything here blocks."""
 
 from collections.abc import Container, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -81,6 +81,18 @@ class StandbyDirectory:
         """Stores the labels before any tree is written."""
         if _read(self.draft) is None:
             replace_durably(self.draft, encode(draft))
+
+    def forget_departed(self, kept: Container[str]) -> None:
+        """Removes the volumes without a tree from the record, except those whose loss is damage."""
+        if (found := _read(self.record)) is None:
+            return
+        trees = {
+            name: one
+            for name, one in found.trees.items()
+            if name in kept or self.tree(name).is_dir()
+        }
+        if trees != found.trees:
+            replace_durably(self.record, encode(replace(found, trees=trees)))
 
     def invalidate(self) -> None:
         """Marks the trees as damaged, durably, if they were a generation. The next sync repairs them."""

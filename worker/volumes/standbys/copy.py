@@ -72,6 +72,11 @@ class StandbyCopy:
         if not (present == set(names) if kept is None else present >= set(kept)):
             raise ConflictError("the standby is a copy of other volumes")
 
+    async def forget_departed(self, kept: Collection[str]) -> None:
+        """Removes the volumes without a tree from the generation, except these. Their names may join again."""
+        await self.recover()
+        await run_whole(on_disk(self._directory.forget_departed, kept))
+
     async def receive(
         self,
         stream: ByteStream,

@@ -130,6 +130,8 @@ class StandbyTarget(StandbyAttempt):
 
         await self._copy.check_updatable(requested.volumes, _synced_volumes(requested))
         await keep_other_trees(self._copy, requested.volumes, self._volumes, self._clock)
+        if requested.joining:
+            await self._copy.forget_departed(_synced_volumes(requested))
         await self._while_requested(self._pull(requested), is_requested)
 
     async def _pull(self, requested: AssignedStandby) -> None:

@@ -78,7 +78,7 @@ class Pair:
             yield source
 
     def receive(self, connection, sync_id="new"):
-        trees = dict.fromkeys(NAMES, TreeRecord(labels={}))
+        trees = dict.fromkeys(self.volumes, TreeRecord(labels={}))
         with self._trees() as found, closing_fd(os.open(self.path, os.O_RDONLY)) as disk:
             receiver = receiving.SyncReceiver(
                 Peer(connection, "source"), found, SpaceGuard(disk), self.on_caught_up
@@ -87,7 +87,7 @@ class Pair:
 
     @contextmanager
     def _trees(self):
-        with open_indexes(self.target / "index", NAMES) as indexes:
+        with open_indexes(self.target / "index", self.volumes) as indexes:
             yield Trees(self.directory, indexes)
 
     def recover(self):
@@ -249,6 +249,27 @@ def test_a_failure_at_any_step_of_the_target_leaves_one_generation(pair, error, 
             pair.recover()
         outcomes.append(pair.recover())
         assert pair.copy() == states[outcomes[-1]]
+    assert [key for key, _ in groupby(outcomes)] == ["old", "new"]
+
+
+def test_a_crash_at_any_step_of_a_join_leaves_one_generation(pair):
+    wal = pair.volumes.pop("wal")
+    (pair.db / "rows").write_text("old")
+    pair.run_sync()
+    states = {"old": {"db": describe(pair.db)}}
+    pair.volumes["wal"] = wal
+    (pair.db / "rows").write_text("new")
+    sent = pair.record_sync(lambda: (wal / "log").write_text("entry"))
+    states["new"] = dict(zip(NAMES, pair.original(), strict=True))
+    outcomes, is_done = [], False
+    while not is_done:
+        pair.rewind()
+        with suppress(CrashedError, SwarmdError), failing_from(len(outcomes), CrashedError()):
+            pair.receive(playing(sent))
+            is_done = True
+        outcomes.append(pair.recover())
+        names = pair.directory.tree_names(pair.directory.generation().trees)
+        assert {one: describe(pair.directory.tree(one)) for one in names} == states[outcomes[-1]]
     assert [key for key, _ in groupby(outcomes)] == ["old", "new"]
 
 

@@ -314,6 +314,20 @@ async def test_volumes_join_and_leave_a_standby_without_another_copy(tmp_path, s
         assert (b.read("cache"), b.read("db")) == ("new", "one")
 
 
+async def test_a_name_that_joins_again_before_the_next_sync_does_not_damage_the_standby(tmp_path):
+    async with swarm(tmp_path) as leader:
+        volumes = leader.standby.volumes
+        leader.a.freezer.before = lambda: shutil.rmtree(tmp_path / "none")
+        assert (await leader.run_sync(volumes={"db": volumes["db"]})).error
+        failed = await leader.run_sync(volumes=volumes, joining=("wal",))
+        assert (bool(failed.error), failed.has_data, failed.is_damaged) == (True, True, False)
+
+        leader.a.freezer.before = lambda: leader.write("two")
+        assert (await leader.run_sync()).error == ""
+        [kept] = leader.b.volumes.all()
+        assert (leader.copied(), leader.b.read(kept.name)) == ({"two"}, "one")
+
+
 async def test_a_move_copies_in_full_if_the_standby_is_damaged(tmp_path):
     async with swarm(tmp_path) as leader:
         shutil.rmtree(leader.directory.tree("db"))
