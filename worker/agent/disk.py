@@ -19,6 +19,8 @@ from common.system.descriptors import closing_fd
 from worker.kernel.fs.reserve import Reserve
 
 T = TypeVar("T")
+Progress = tuple[int, int]
+"""A block device, and the reads and writes that it has completed."""
 
 LOOK_SECONDS: Final = 20.0
 CONFIRMATIONS: Final = 4
@@ -27,7 +29,7 @@ CONFIRM_SECONDS: Final = 1.0
 ANSWER_SECONDS_MAX: Final = 30.0
 """A disk that takes longer to write a block is reported. It has not failed yet."""
 STALL_SECONDS_MAX: Final = 60.0
-"""It has failed once its device has completed no request for this long; without statistics, for twice as long."""
+"""It has failed once its device completes none of its requests for this long; twice that for an unknown device."""
 STALL_STEP_SECONDS: Final = 10.0
 FREE_BYTES_MIN: Final = 1 << 30
 FREE_SHARE_MIN: Final = 0.05
@@ -37,6 +39,7 @@ ALMOST_FULL: Final = "almost full"
 NO_ANSWER: Final = "the disk is not responding"
 EMPTIED: Final = "the file system is not mounted, or has lost its content"
 _FAILURES: Final = (errno.EIO, errno.EROFS, errno.EUCLEAN, errno.EBADMSG, errno.ENXIO, errno.ENODEV)
+DISKSTATS: Final = Path("/proc/diskstats")
 _PROBE: Final = "disk-probe"
 _BLOCK: Final = bytes(4096)
 _log = logging.getLogger(__name__)
@@ -110,16 +113,16 @@ class Disk:
 
     async def _await_answer(self) -> None:
         """Counts steps, so that a suspension of this process counts as one at most."""
-        waited, stalled, before = 0.0, 0.0, completed_requests(self._device)
+        waited, stalled, stuck = 0.0, 0.0, set[Progress]()
         while not self.failure:
             await self._clock.sleep(STALL_STEP_SECONDS)
-            count = completed_requests(self._device)
+            busy, is_own = busy_devices(self._device)
+            stalled = stalled if stuck & busy else 0.0
+            stuck = stuck & busy or busy
+            stalled += STALL_STEP_SECONDS if stuck else 0.0
             waited += STALL_STEP_SECONDS
-            stalled = stalled + STALL_STEP_SECONDS if count == before else 0.0
-            before = count
             if waited >= ANSWER_SECONDS_MAX:
-                limit = STALL_SECONDS_MAX * (2 if count is None else 1)
-                self._note(NO_ANSWER, flips=stalled >= limit)
+                self._note(NO_ANSWER, flips=stalled >= STALL_SECONDS_MAX * (1 if is_own else 2))
 
     def _note(self, found: str, *, flips: bool) -> None:
         fault = f"{self.directory}: {found}" if found else ""
@@ -143,19 +146,26 @@ async def in_own_thread(work: Callable[[], T]) -> T:
         except Exception as error:  # noqa: BLE001 - raised by the caller
             future.set_exception(error)
 
-    threading.Thread(target=run, name="disk probe", daemon=True).start()
+    try:
+        threading.Thread(target=run, name="disk probe", daemon=True).start()
+    except RuntimeError:  # the host has no process id or memory left for now
+        return await asyncio.to_thread(work)
     return await asyncio.wrap_future(future)
 
 
-def completed_requests(device: int | None) -> int | None:
-    """The reads and writes that a block device has completed; None for a file system without one."""
-    if device is None:
-        return None
+def busy_devices(device: int | None) -> tuple[set[Progress], bool]:
+    """The block devices with requests in flight, and whether only that of the file system was looked at.
+
+    One that is frozen for a snapshot has none. Btrfs and ZFS do not tell their devices, so all count for them.
+    """
     try:
-        fields = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_bytes()
+        rows = [line.split() for line in DISKSTATS.read_bytes().splitlines()]
     except OSError:
-        return None
-    return sum(map(int, fields.split()[0:5:4]))
+        return set(), False
+    found = {os.makedev(int(row[0]), int(row[1])): row for row in rows}
+    own = {key: row for key, row in found.items() if key == device}
+    busy = {(key, int(row[3]) + int(row[7])) for key, row in (own or found).items() if int(row[11])}
+    return busy, bool(own)
 
 
 def write_block(directory: Path) -> bool:

@@ -7,6 +7,7 @@ import shutil
 import tempfile
 import threading
 from contextlib import asynccontextmanager
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -143,15 +144,31 @@ async def test_a_transient_error_fails_a_sync_and_loses_nothing(watched):
 
 
 @pytest.mark.parametrize(
-    ("counts", "seconds"),
-    [(lambda: 7, STALL_SECONDS_MAX), (lambda: None, 2 * STALL_SECONDS_MAX), (object, None)],
-    ids=["hangs", "hangs without statistics", "is slow"],
+    ("is_own", "requests", "seconds"),
+    [
+        (True, (0, 2), STALL_SECONDS_MAX),
+        (False, (0, 2), 2 * STALL_SECONDS_MAX),
+        (True, (1, 2), None),
+        (False, (1, 2), None),
+        (True, (0, 0), None),
+        (False, (0, 0), None),
+    ],
+    ids=["hangs", "btrfs hangs", "is slow", "btrfs is slow", "is frozen", "btrfs is frozen"],
 )
-async def test_a_disk_that_completes_nothing_has_failed(watched, monkeypatch, counts, seconds):
-    monkeypatch.setattr(disk, "completed_requests", lambda _: counts())
+async def test_a_disk_that_completes_none_of_its_requests_has_failed(
+    watched, monkeypatch, tmp_path, is_own, requests, seconds
+):
+    progress, in_flight = requests
+    device, writes = tmp_path.stat().st_dev, count(7, progress)
+    numbers = f"{os.major(device)} {os.minor(device) + (not is_own)}"
+
+    def read_bytes():
+        return f"{numbers} sda 5 0 40 1 {next(writes)} 0 56 1 {in_flight} 2 2\n".encode()
+
+    monkeypatch.setattr(disk, "DISKSTATS", SimpleNamespace(read_bytes=read_bytes))
     async with watched("volumes") as one:
         one.gate.clear()
-        await one.advance((seconds or 600) - 1)
+        await one.advance((seconds or 200) - 1)
         assert one.node.volumes.failures == {}
         await one.advance(DETECTION_SECONDS)
         assert bool(one.node.volumes.failures) is (seconds is not None)
@@ -242,3 +259,13 @@ async def test_a_sync_is_not_committed_after_a_disk_error(tmp_path):
         leader.write("broken")
         assert (await leader.run_sync()).error
         assert leader.copied() == {"one"}
+
+
+async def test_a_host_that_has_no_thread_left_is_still_probed(monkeypatch):
+    def refuse(_):
+        raise RuntimeError("can't start new thread")
+
+    await asyncio.to_thread(int)
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        assert await disk.in_own_thread(lambda: "probed") == "probed"
