@@ -133,11 +133,12 @@ class ClientStore:
 
     def _protected(self, changes: Sequence[Change]) -> Sequence[Change]:
         """Gives the written services their protection, and refuses those that exclude it."""
-        from manager.services.protection_conflicts import check_writes  # noqa: PLC0415 - only with protection
+        from manager.services import protection_conflicts as conflicts  # noqa: PLC0415 - only with protection
         from manager.volumes import protected_services  # noqa: PLC0415 - likewise
 
         written = protected_services.written_services(changes)
-        self.unfiltered(lambda state: check_writes(state, written), "a protected volume")
+        conflicts.check_reach(self._store.state, self.state, self.caller, written)
+        self.unfiltered(lambda state: conflicts.check_writes(state, written), "a protected volume")
         return protected_services.with_protection(self._store.state, changes)
 
     def _signed(self, change: Change, *, is_first: bool) -> Change:

@@ -27,7 +27,12 @@ from manager.api.version_check import update_in_sequence
 from manager.data.moves import colocation
 from manager.data.protection import checks
 from manager.data.protection.preview import Preview
-from manager.services.protection_conflicts import check_writes, conflict_of_writes
+from manager.services.protection_conflicts import (
+    SHARED_VOLUME,
+    check_reach,
+    check_writes,
+    conflict_of_writes,
+)
 from manager.services.stacks.history import services_of
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.filtered import unfiltered
@@ -180,6 +185,7 @@ def for_deploy(
         covered = Preview(state, stack, wanted, written).covered if wanted else ()
         answer = plan(state, caller, stack, wanted, written, now)
         return answer, {one.id: one.protection for one in covered}
+    check_reach(state, visible_state(state, caller), caller, written)
     if error := conflict_of_writes(state, written):
         check_writes(visible_state(state, caller), written)
         raise hidden_conflict(error, "a protected volume")
@@ -192,7 +198,7 @@ def _check_own(state: State, caller: Caller, preview: Preview) -> None:
     visible = visible_state(state, caller)
     for service in preview.covered if caller.is_confined else ():
         if service.id in state.services and service.id not in visible.services:
-            raise needs_admin(caller, "the protection of a volume that another stack mounts")
+            raise needs_admin(caller, SHARED_VOLUME)
 
 
 def _change(state: State, stack: str, wanted: Protection | None) -> Json:

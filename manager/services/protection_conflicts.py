@@ -2,7 +2,9 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Final
 
+from common.access.caller import Caller, needs_admin
 from common.errors import InvalidInputError
 from common.labels.needs import Condition
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
@@ -13,6 +15,8 @@ from manager.orchestrator.label_needs import unmet_needs
 from manager.services.setting_warnings import missed_loss_seconds
 from manager.store.state import State
 from manager.volumes.protected_services import Services
+
+SHARED_VOLUME: Final = "the protection of a volume that another stack mounts"
 
 
 def conflict_of(state: State, service: Service) -> InvalidInputError | None:
@@ -43,6 +47,21 @@ def check_writes(state: State, written: Mapping[str, Service | None]) -> None:
     """Raises the result of ``conflict_of_writes``."""
     if error := conflict_of_writes(state, written):
         raise error
+
+
+def check_reach(
+    state: State, visible: State, caller: Caller, written: Mapping[str, Service | None]
+) -> None:
+    """Refuses writes that bring a service which the caller may not see under a protection: a lease can stop it."""
+    if not caller.is_confined:
+        return
+    before, after = Services(state), Services(state, written)
+    derived = after.protections([*filter(None, written.values())]).values()
+    for stack in {one.stack for one in derived if one}:
+        added = after.covered_by(stack).keys() - before.covered_by(stack).keys()
+        stored = filter(None, map(state.services.get, added))
+        if any(one.protection is None and one.id not in visible.services for one in stored):
+            raise needs_admin(caller, SHARED_VOLUME)
 
 
 def conflict_of_writes(

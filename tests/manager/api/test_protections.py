@@ -1,6 +1,6 @@
 """Who may protect a stack, and what the request refuses."""
 
-from tests.support.two_stacks import VIEWER, spec, two_stacks, volume
+from tests.support.two_stacks import VIEWER, deployer, spec, two_stacks, volume
 from tests.support.volume_builders import new_node
 
 SHOP, BILLING = (f"/swarmd/stacks/{name}/protect" for name in ("shop", "billing"))
@@ -22,6 +22,21 @@ async def test_a_credential_protects_and_sees_only_its_own_stack():
             assert (status, "spy" in message) == (403, False), message
         swarm.caller = VIEWER
         assert (await swarm.call("POST", SHOP))[0] == 403
+
+
+async def test_a_later_mount_does_not_extend_its_protection_to_another_stack():
+    async with two_stacks() as swarm:
+        await swarm.root.add(new_node("w1"), new_node("w2"))
+        swarm.caller = deployer("--allow-volume billing_data")
+        assert (await swarm.call("POST", f"{SHOP}?deploy=1"))[0] == 200
+        reader = spec(
+            container={"Mounts": [{"Source": "billing_data", "Target": "/d", "ReadOnly": True}]}
+        )
+        status, message = await swarm.create(reader)
+        assert (status, "billing_web" in str(message)) == (403, False), message
+
+        await swarm.as_root("/services/create", reader)
+        assert (await swarm.update(reader | {"Mode": {"Replicated": {"Replicas": 2}}}))[0] == 200
 
 
 async def test_invalid_requests_change_nothing(swarm):
