@@ -395,5 +395,9 @@ def protecting_stack(service: Service) -> tuple[str, ...]:
 
 
 def stack_of_claimed(copy: VolumeCopy) -> str:
-    """The stack that has created a claimed copy. Any worker could report an unclaimed one, to be sent a standby."""
-    return copy.facts.stack if copy.users and copy.facts else ""
+    """The stack that has created a claimed copy, if its name or the managers' record agrees.
+
+    A worker can report any copy with any label, to be sent a standby or to draw the stack's volumes to itself.
+    """
+    stack = copy.facts.stack if copy.users and copy.facts else ""
+    return stack if copy.name.startswith(f"{stack}_") or copy.standby_stack == stack else ""

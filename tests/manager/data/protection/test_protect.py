@@ -141,12 +141,15 @@ async def test_off_ends_the_standbys_that_no_label_asks_for(is_removed):
         assert [one.names for one in found.state.standbys.values()] == [("own-1",)]
 
 
-async def test_only_a_claimed_copy_makes_a_volume_that_of_a_stack():
+async def test_only_a_claimed_copy_with_its_name_makes_a_volume_that_of_a_stack():
     async with site({}) as found:
         await protect(found.world)
-        copy = found.state.volumes.copy("data", found.ids["w1"])
+        await found.made.create("outsider", "shop_left")
+        await found.advance(5)
+        (copy,), (other,) = map(found.state.volumes.named, ("shop_left", "data"))
+        forged = replace(other, facts=replace(other.facts, stack="shop"))
         labelled = replace(copy, facts=replace(copy.facts, stack="shop"))
         reported = replace(labelled, id="other", node_id=found.ids["w2"], users=())
-        for one, covered in ((reported, []), (labelled, ["db"])):
+        for one, covered in ((reported, []), (labelled, ["outsider"]), (forged, ["outsider"])):
             found.state.copies_by_stack.note(None, one)
             assert list(Services(found.state).covered_by("shop")) == covered
