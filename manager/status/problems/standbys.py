@@ -190,7 +190,7 @@ class StandbyCheck:
         whole = unfiltered(self._state)
         words = (one.rstrip(".") for one in re.findall(r"[\w.-]+", reason))
         for name in {part for word in words for part in (word, word.rpartition(".")[0])}:
-            if whole.service_named(name) and not self._state.service_named(name):
+            if _has_name(whole, name) and not _has_name(self._state, name):
                 return "a service of another stack prevents it"
         return reason
 
@@ -200,6 +200,10 @@ class StandbyCheck:
             return
         if isinstance(why := failover.failover_plan(state, group, self._now), str):
             yield _problem(group, "failover-waiting", "not failed over", why)
+
+
+def _has_name(state: State, name: str) -> bool:
+    return bool(state.service_named(name) or any(state.volumes.named(name)))
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:

@@ -10,6 +10,7 @@ from manager.control_loops import control_loops
 from manager.status.problems.drill import drill as drill_module
 from manager.status.problems.drill import forecast
 from manager.status.problems.drill.drill import Drill
+from manager.status.problems.standbys import StandbyCheck
 from manager.status.problems.survey import Survey
 from manager.store.changes import Update
 from manager.store.decision import Decision
@@ -145,6 +146,14 @@ async def test_a_confined_client_learns_no_name_of_another_stack():
         view = FilteredState(one.state, lambda item: item.id != "other")
         [problem] = surveyed(one, state=view)
         assert problem.reasons[0].endswith("a service of another stack prevents it")
+
+
+async def test_a_confined_client_learns_no_name_of_a_hidden_volume():
+    async with site(FAILOVER) as one:
+        view = FilteredState(one.state, lambda item: not item.id.startswith("wal@"))
+        check = StandbyCheck(view, one.made.clock.now())
+        assert check._visible("volume data is missing") == "volume data is missing"
+        assert "wal" not in check._visible("volume wal is missing")
 
 
 class Restless:
