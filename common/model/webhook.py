@@ -37,6 +37,8 @@ class Alert:
     reasons: tuple[str, ...] = ()
     severity: str = ""
     command: str = ""
+    incident: str = ""
+    """The id of the lost node whose incident people are shown instead. Needs the feature ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
