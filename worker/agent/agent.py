@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
@@ -60,6 +60,10 @@ REFUSAL_SECONDS: Final = 1.0
 _log = logging.getLogger(__name__)
 
 
+async def _inline(work: Callable[[], None]) -> None:
+    work()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentDependencies:
     """The parts of the worker that the agent uses."""
@@ -86,6 +90,8 @@ class AgentDependencies:
     """Of the assignment kinds other than tasks; the caller runs them."""
     lag: Lag = field(default_factory=Lag)
     """Measured while the agent runs."""
+    run_blocking: Callable[[Callable[[], None]], Awaitable[None]] = _inline
+    """For the write after each heartbeat: a busy or frozen disk must not hold up the next one."""
 
 
 class Agent:
@@ -101,6 +107,7 @@ class Agent:
         self._lease.tasks = lambda: (one.task for one in self._runners.values() if one.is_leased)
         self._limits: Mapping[str, tuple[float, float]] = {}
         self._leased = asyncio.Event()  # some task must stop when no manager answers for some time
+        self._has_unsaved_contact = asyncio.Event()
         self._table = PortTable(deps.ports, deps.clock)
         self._reporter = Reporter(partial(with_image_volumes, deps.containers.get))
         self._dataplane_sync = DataplaneSync(deps.dataplane, deps.clock)
@@ -176,6 +183,7 @@ class Agent:
                 group.create_task(self._dataplane_sync.run())
                 group.create_task(self._table.run())
                 await self._send_run_limits()  # an earlier release may have set later ones
+                group.create_task(self._save_contacts())
                 group.create_task(self._end_leases())
                 group.create_task(self._write_retry.run(self._save_refused))
                 group.create_task(SessionLoop(self._session_deps, self, assignments).run())
@@ -242,11 +250,18 @@ class Agent:
             if records is not self._records:  # the newer assignment set saves the records
                 steps = self._state_file.save_refused()
 
+    async def _save_contacts(self) -> Never:
+        while True:
+            await self._has_unsaved_contact.wait()
+            self._has_unsaved_contact.clear()
+            await self._deps.run_blocking(self._lease.save)
+
     async def _end_leases(self) -> Never:
         """Stops the tasks whose lease has expired, and keeps the time of the last contact on disk."""
         while True:
             await self._leased.wait()
-            self._lease.save()
+            if not self._lease.is_saved:
+                self._has_unsaved_contact.set()
             await self._send_run_limits()
             leased = [runner for runner in self._runners.values() if runner.is_leased]
             self._stop_expired_tasks()

@@ -90,12 +90,17 @@ class Lease:
             self.before_renewal()
             self._last_contact = sent_at
 
+    @property
+    def is_saved(self) -> bool:
+        """Whether the disk has the time of the last contact."""
+        return self._last_contact == self._written
+
     def save(self) -> None:
-        """Writes the time to disk.
+        """Writes the time to disk. It may run in another thread.
 
         If the disk is full, the next agent reads an older time and stops its tasks sooner.
         """
-        if self._last_contact is None or self._last_contact == self._written:
+        if self._last_contact is None or self.is_saved:
             return
         answered = Answered(boot_id=self._boot_id, at=self._last_contact)
         fresh = self._file.with_name(self._file.name + NEW_SUFFIX)
@@ -107,7 +112,7 @@ class Lease:
                 _log.exception("cannot save the time of the last contact with a manager")
             self._has_logged_failure = True
             return
-        self._written, self._has_logged_failure = self._last_contact, False
+        self._written, self._has_logged_failure = answered.at, False
 
     def left_seconds(self, task: Task | None) -> float | None:
         """How long the task may still run if no manager answers; less than 0: it is over. None: for ever."""

@@ -12,6 +12,7 @@ from common.model.task import Task
 from common.system.clock import Clock
 from worker.agent.agent import Agent, AgentDependencies
 from worker.agent.container_config import SERVICE_ID_LABEL
+from worker.agent.disk import in_own_thread
 from worker.agent.interfaces import AssignmentHandler
 from worker.agent.lease import lease_file
 from worker.agent.session import Connect
@@ -99,6 +100,7 @@ class AgentParts:
                 connections=Established(self._clock),
                 handlers=handlers,
                 lag=self._engine.lag,
+                run_blocking=in_own_thread,
             )
             images.requests.expect_session()
             self._agent = agent = Agent(node_id, connect, deps)
