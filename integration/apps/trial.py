@@ -107,7 +107,7 @@ class Trial:
 
         def check(one: Application) -> None:
             job = f"{one.stack}_cron"
-            last = max((run["Run"] for run in self.swarm.runs(job)), default=0)
+            last = max((run["Run"] for run in self.swarm.runs(job)), default=-1)
             if (
                 self.swarm.get(f"/services/{job}")["Spec"]["Labels"]["swarmd.schedule"]
                 != "* * * * *"
