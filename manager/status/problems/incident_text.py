@@ -1,5 +1,6 @@
 """Describes the loss of a node: what stays down, what has failed over, what was given up, and what to do."""
 
+import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -177,7 +178,8 @@ def _advice(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[s
     names = sorted(one.name for one in old if _may_have_lost_writes(one))
     if names and facts.node_id in state.nodes:
         first, *others = names
-        export = swarmctl(f"volume export -o {first}.tar --node", facts.reference, first)
+        export = swarmctl("volume export --node", facts.reference, first)
+        export += f" -o {shlex.quote(first)}.tar"
         likewise = f"; likewise for {and_more(others)}" if others else ""
         when = "" if is_node_ready(state, facts.node_id) else f"if {facts.name} returns, "
         yield f"{when}`{export}` saves an old copy with those writes{likewise}"

@@ -9,6 +9,7 @@ from common.model.engine_json import rfc3339
 from common.model.node import Availability, NodeState
 from common.model.volume import StaleReason
 from manager.api.volumes import forget_on_removed_node
+from manager.data.recovery import forgetting
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import recovery_of
 from manager.status.progress.kind import Query
@@ -248,3 +249,12 @@ async def test_a_forgotten_copy_stays_forgotten_when_a_recovery_sets_it_aside(so
         await recover_and_forget("w2")
         assert sum("-replaced-" in name for name in one.on_disk("w1")) == 2
         assert (one.rows(), one.reasons()) == ({"1@w1": OLD}, {})
+
+
+async def test_a_recovery_names_the_command_that_deletes_the_old_copies():
+    async with site() as one:
+        await one.lose()
+        await one.recover()
+        assert summary(one).endswith("`swarmctl node forget w1` deletes its old copies.")
+        contents = {each.content for each in forgetting.plan(one.state, one.ids["w1"]).copies}
+        assert contents == {"data with the writes that a recovery lost"}

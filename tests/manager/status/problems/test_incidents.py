@@ -87,7 +87,7 @@ async def test_a_lost_host_is_one_incident_and_one_alert_until_its_copies_are_gi
         )
         assert incident.advice == (
             (
-                "if w1 returns, `swarmctl volume export -o data.tar --node w1 data` saves an old copy with those "
+                "if w1 returns, `swarmctl volume export --node w1 data -o data.tar` saves an old copy with those "
                 "writes; likewise for wal"
             ),
             "once you no longer need the old copies, run `swarmctl node forget w1`",
