@@ -18,7 +18,7 @@ UNCONFIRMED = {
     "worker/volumes/disk.py": "the primitives",
     "worker/volumes/records.py": "the primitives",
     "worker/volumes/standby_store.py:remove": "a primitive",
-    "worker/volumes/local.py:remove": "the user's request",
+    "worker/volumes/local.py:_remove": "the user's request",
     "worker/volumes/local.py:release": "anonymous volumes go with their container",
     "worker/volumes/local.py:_remove_unheld": "anonymous volumes go with their container",
     "worker/volumes/staging.py:directory": "an unfinished transfer",

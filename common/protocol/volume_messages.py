@@ -75,6 +75,8 @@ class AssignedVolume:
     """``VolumeFacts.is_unconfirmed`` of the record: unless the volume exists, it is missing."""
     history_note: HistoryNote | None = None
     """The agent merges it with what it remembers, and reports the result."""
+    admits_readers: bool = False
+    """It is stale, and a service that follows no volume mounts it read-only: such tasks may still start on it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,7 +130,7 @@ class AssignedMove:
     """The target has this standby of the same volumes, so only the difference is sent."""
     leftovers: Leftovers = Leftovers.DELETE
     keeps_as: Mapping[str, str] = field(default_factory=dict)
-    """The volumes of which the target has an old copy, each with the name under which it keeps that."""
+    """The volumes of which the target has an old copy or a reader's, each with the name under which it keeps that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

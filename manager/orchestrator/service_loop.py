@@ -66,7 +66,7 @@ class ServiceLoop:
     """
 
     name = "service orchestrator"
-    kinds = (Cluster, Node, Release, Service, Task, VolumeCopy, VolumeMove, *LOCK_KINDS)
+    kinds = (Cluster, Node, Release, Service, Task, VolumeCopy, *LOCK_KINDS)
     settle_seconds = 0.0
 
     def __init__(
@@ -105,12 +105,14 @@ class ServiceLoop:
                 old = changed.old
                 is_news = isinstance(old, Cluster) and old.features != cluster.features
                 return self.keys(state) if is_news else ()
-            case VolumeCopy() | VolumeMove():
+            case VolumeCopy():
                 return self._note_users(state, affected_users(state, changed))
             case other:
                 locked = list(locked_services(state, changed))
                 for service_id in locked:
                     self._changed.note_service(service_id)
+                if isinstance(other, VolumeMove):
+                    locked += self._note_users(state, affected_users(state, changed))
                 is_recovery = isinstance(other, Recovery)
                 return self._and_waiting(locked, RECOVERIES_KEY) if is_recovery else locked
 

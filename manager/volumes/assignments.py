@@ -38,7 +38,8 @@ from manager.volumes.claims import (
 from manager.volumes.deletion import is_due, judge
 from manager.volumes.history_notes import assigned_history_note
 from manager.volumes.needs import copies_with_changed_needs, needs_of
-from manager.volumes.set_aside import name_after_move
+from manager.volumes.readers import belongs_to_readers, unpinned_services
+from manager.volumes.set_aside import name_after_move, set_aside_name
 from manager.volumes.sleeping_services import (
     nodes_of_changed_sleeping_service,
     sleeping_services_on,
@@ -199,6 +200,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         history_note=assigned_history_note(state, copy)
         if services or stale or is_claimed
         else None,
+        admits_readers=stale is not None and bool(unpinned_services(state, copy, writes=False)),
     )
 
 
@@ -222,7 +224,13 @@ def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:
 
 def _keeps_as(state: State, move: VolumeMove) -> dict[str, str]:
     copies = filter(None, (state.volumes.copy(name, move.target_id) for name in move.volumes))
-    return {copy.name: name for copy in copies if (name := name_after_move(copy))}
+    names = {
+        copy.name: set_aside_name(copy.name, move.created_at)
+        if belongs_to_readers(state, copy)
+        else name_after_move(copy)
+        for copy in copies
+    }
+    return {name: kept for name, kept in names.items() if kept}
 
 
 def _leftovers(state: State, move: VolumeMove) -> Leftovers:

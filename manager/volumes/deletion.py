@@ -30,6 +30,7 @@ from manager.volumes.claims import (
 from manager.volumes.histories import history_id, stale_data_at
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import InBackup, Inventory
+from manager.volumes.readers import unpinned_services
 from manager.volumes.set_aside import original_name
 
 CHECK_SECONDS: Final = 60.0
@@ -121,9 +122,7 @@ def _is_reprieved(state: State, copy: VolumeCopy) -> bool:
     """Whether a copy that the user has given up may be in use after all."""
     if copy.stale is None or not copy.stale.given_up_at:
         return False
-    from manager.volumes.old_copies import is_given_up, unpinned_users  # noqa: PLC0415
-
-    return not is_given_up(state, copy) or bool(unpinned_users(state, copy))
+    return not _is_given_up(state, copy) or bool(unpinned_services(state, copy, writes=True))
 
 
 def _judge_holder(state: State, subject: Subject, holder: VolumeCopy) -> Confirmation:

@@ -39,6 +39,11 @@ class VolumeGroup:
         """The services that use them."""
         return list({user.service.id: user.service for user in self.users}.values())
 
+    @property
+    def has_single_writer(self) -> bool:
+        """Whether a user writes to one of them, and wants that one copy."""
+        return any(user.wants_one_copy and user.volume.writes for user in self.users)
+
 
 def group_of(state: State, first: VolumeCopy) -> VolumeGroup:
     """The group that a copy belongs to."""

@@ -14,7 +14,7 @@ from common.model.restore import Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
 from common.model.standby import FailoverOutlook, Standby
 from common.model.task import Task, may_run
-from common.model.volume import VolumeCopy, VolumeUser
+from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 from common.services.service_volumes import (
     NamedVolume,
     node_volumes_of_task,
@@ -26,6 +26,7 @@ from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import (
     active_move,
+    follows_volumes,
     host_of,
     live_users,
     name_of_node,
@@ -33,8 +34,7 @@ from manager.volumes.claims import (
     user_of,
 )
 
-LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery, Standby)
-"""Besides moves, which the orchestrator and the scheduler watch for their claims."""
+LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery, Standby, VolumeMove)
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,9 @@ class VolumeLocks:
 
 def may_have_locks(state: State) -> bool:
     """A quick check, which is false while there is no object of ``LOCK_KINDS``."""
-    return bool(state.restores or state.backup_parts or state.recoveries or state.standbys)
+    return bool(
+        state.restores or state.backup_parts or state.recoveries or state.standbys or state.moves
+    )
 
 
 def running_users(state: State, node_id: str, names: Collection[str]) -> list[Task]:
@@ -80,16 +82,17 @@ def running_writers(state: State, node_id: str, names: Collection[str]) -> list[
 
 def locks_of(state: State, service: Service) -> VolumeLocks | None:
     """The locks of a service; None if no operation concerns it."""
-    if not (may_have_locks(state) or state.moves):
+    if not may_have_locks(state):
         return None
     name = service.spec.name
     parts, volumes = _stopping(state, service.id), state.restore.of_service(name)
+    names = _names_of(state, service) if state.standbys or state.moves else ()
     locks = [
-        *filter(None, (lock_of_move(state, copy) for copy in state.volumes.of_service(name))),
+        *_of_moves(state, names),
         *_of_parts(parts),
         *_of_restores(state, volumes),
         *(one for one in _of_recoveries(state) if any(user.service == name for user in one.users)),
-        *_of_activations(state, _names_of(state, service) if state.standbys else ()),
+        *_of_activations(state, names),
     ]
     if not (locks or parts or volumes):
         return None
@@ -107,6 +110,15 @@ def lock_of_move(state: State, copy: VolumeCopy) -> VolumeLock | None:
     if move is None or not move.stops_users:
         return None
     return VolumeLock(copy.name, copy.node_id, moving_text(state, copy, move.target_id))
+
+
+def _of_moves(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
+    """On both nodes: the target replaces a copy that readers may have mounted."""
+    for name in names:
+        for move in state.volumes.moves_of(name):
+            source = state.volumes.copy(name, move.source_id) if move.stops_users else None
+            if source is not None and (lock := lock_of_move(state, source)):
+                yield from (lock, VolumeLock(name, move.target_id, lock.reason))
 
 
 def _of_parts(parts: Iterable[BackupPart]) -> Iterator[VolumeLock]:
@@ -209,10 +221,18 @@ def why_locked_out(state: State, task: Task) -> str:
     others = [*_of_recoveries(state), *_of_parts(_stopping(state, task.service_id))]
     for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
         restores = _of_restores(state, state.restore.named(volume.name))
-        for lock in (*restores, *others, *_of_activations(state, (volume.name,))):
+        moves = () if _is_unclaimed(state, task, volume) else _of_moves(state, (volume.name,))
+        for lock in (*restores, *others, *moves, *_of_activations(state, (volume.name,))):
             if lock.name == volume.name and _awaits(state, task, volume, lock):
                 return lock.reason
     return _why_locked_out_by_template(state, task)
+
+
+def _is_unclaimed(state: State, task: Task, volume: NamedVolume) -> bool:
+    """Whether the task has yet to choose a copy to follow. Its location then accounts for moves."""
+    service = state.services.get(task.service_id)
+    follows = service is not None and follows_volumes(service) and volume.is_pinned
+    return follows and not _destination(state, task, volume)
 
 
 def _why_locked_out_by_template(state: State, task: Task) -> str:
@@ -236,6 +256,8 @@ def changes_locks(old: object, new: object) -> bool:
             return before.stops_users != part.stops_users
         case VolumeRestore() as earlier, VolumeRestore() as volume:
             return earlier.progress == volume.progress or earlier.phase is not volume.phase
+        case VolumeMove() as moving, VolumeMove() as move:
+            return moving.stops_users != move.stops_users
         case Standby() as former, Standby() as standby:
             return former.outlook is not standby.outlook
         case _:
@@ -259,6 +281,9 @@ def locked_services(state: State, changed: Changed) -> Iterable[str]:  # noqa: P
                 service.id for service in filter(None, map(state.service_named, sorted(names)))
             )
             return [*users, *_mounting(state, _from_standbys(groups))]
+        case VolumeMove(volumes=volumes):
+            both_moves = (one for one in (changed.old, changed.new) if isinstance(one, VolumeMove))
+            return _mounting(state, volumes) if any(one.stops_users for one in both_moves) else ()
         case Standby() as standby:
             both = (one for one in (changed.old, standby) if isinstance(one, Standby))
             locking = (one for one in both if one.outlook is FailoverOutlook.IMMINENT)

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from common.features import PROTECTION, VOLUMES, is_enabled, supports
 from common.model.node import Availability, Node, node_name
 from common.model.service import Service
-from common.model.task import TaskState, may_run
+from common.model.task import Task, TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeMove
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -21,6 +21,7 @@ from manager.volumes.deletion import Replacement, judge
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.inventory import Inventory
 from manager.volumes.needed_features import features_to_run, features_to_store
+from manager.volumes.readers import belongs_to_readers, only_reads, stops_readers
 from manager.volumes.set_aside import name_after_move
 
 
@@ -59,16 +60,29 @@ def why_cannot_take_volumes(state: State, group: VolumeGroup, target: Node) -> s
         name = arriving.name
         if any(_arrives(move, group, target) for move in state.volumes.moves_of(name)):
             return f"another copy of volume {name} is moving there"
-        if user := next(filter(may_run, tasks_mounting(state, target.id, (name,))), None):
-            return f"service {user.service_name} runs there with its own copy of volume {name}"
         copy = state.volumes.copy(name, target.id)
+        # Readers and replicas have no better claim to the node than those that are there.
+        may_displace = group.has_single_writer or not (
+            copy and not copy.stale and (copy.users or has_data(copy))
+        )
+        for task in filter(may_run, tasks_mounting(state, target.id, (name,))):
+            if not (may_displace and _gives_way(state, task, (name,))):
+                return f"service {task.service_name} runs there with its own copy of volume {name}"
         if copy is None or judge(state, Replacement(copy, arriving)).may_delete:
             continue
         if _is_set_aside(state, copy, target):
             continue
+        if may_displace and stops_readers(state, target.id) and belongs_to_readers(state, copy):
+            continue
         if copy.users or copy.stale or copy.move_id or has_data(copy) or has_options(copy):
             return occupied_text(state, copy)
     return ""
+
+
+def _gives_way(state: State, task: Task, names: Iterable[str]) -> bool:
+    """Whether a move stops the task for its final pass. It interrupts no job."""
+    is_reader = task.job_iteration is None and all(only_reads(task, name) for name in names)
+    return is_reader and stops_readers(state, task.node_id)
 
 
 def _is_set_aside(state: State, copy: VolumeCopy, target: Node) -> bool:
@@ -95,7 +109,7 @@ def _arrives(move: VolumeMove, group: VolumeGroup, target: Node) -> bool:
 
 
 def _other_user(state: State, group: VolumeGroup, node: Node) -> str:
-    """A job that must finish first, or a task that neither follows the volume nor leaves the node by itself."""
+    """A job that must finish first, or a writer that neither follows the volume nor leaves the node by itself."""
     is_drained = node.spec.availability is Availability.DRAIN
     for task in tasks_mounting(state, node.id, group.names):
         service = state.services.get(task.service_id)
@@ -103,7 +117,7 @@ def _other_user(state: State, group: VolumeGroup, node: Node) -> str:
             continue
         if service.job_status is not None and task.desired_state is TaskState.RUNNING:
             return f"job {service.spec.name} is using it"
-        if is_drained:
+        if is_drained or _gives_way(state, task, group.names):
             continue
         if not any(volume.name in group.names for volume in pinned_volumes(service, task)):
             return f"service {service.spec.name} uses it too, and does not follow its volumes"

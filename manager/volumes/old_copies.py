@@ -12,7 +12,6 @@ from manager.store.state import State
 from manager.volumes.claims import host_of, is_missing, is_node_lost
 from manager.volumes.histories import history_id, history_of
 from manager.volumes.history_notes import rolled_back_at
-from manager.volumes.needs import NeedKind, needs_of
 from manager.volumes.set_aside import original_name, set_aside_at
 
 _NOT_OF_A_LOSS: Final = (StaleReason.MOVED, StaleReason.LEFTOVER, StaleReason.ABANDONED)
@@ -68,16 +67,6 @@ def current_copies(state: State, copy: VolumeCopy) -> list[VolumeCopy]:
 def is_unavailable(state: State, copy: VolumeCopy) -> bool:
     """Whether no task could read the copy now."""
     return is_node_lost(state, copy.node_id) or is_missing(copy)
-
-
-def unpinned_users(state: State, copy: VolumeCopy) -> list[str]:
-    """The services that use whichever copy their node has, stale or not, as global ones do."""
-    needs = needs_of(state, copy.name, copy.node_id)
-    return [
-        need.service.spec.name
-        for need in needs
-        if need.kind is NeedKind.SERVICE and not need.follows
-    ]
 
 
 def _is_replaced(copy: VolumeCopy) -> bool:

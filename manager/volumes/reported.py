@@ -77,6 +77,9 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     if earlier is not None and name_after_move(earlier) == facts.name:
         history, lost_at = history_of(earlier), earlier.lost_at
         return changed(copy, history=history, lost_at=lost_at, stale=earlier.stale)
+    if earlier and earlier.facts and earlier.facts.created_at == facts.created_at:
+        is_same = reason is StaleReason.RECOVERED  # a move has set a reader's copy aside
+        copy = changed(copy, history=history_of(earlier)) if is_same else copy
     knows_all_marks = is_enabled(state.cluster(), PROTECTION)
     if reason is StaleReason.LEFTOVER and not knows_all_marks:
         reason = StaleReason.STANDBY

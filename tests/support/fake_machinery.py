@@ -325,7 +325,9 @@ class FakeVolumes:
         self.hold(name, container_id)
         return VolumePlace(name=name, path=f"/volumes/{name}/_data")
 
-    def hold(self, name: str, container_id: str, *, is_task: bool = False) -> None:
+    def hold(
+        self, name: str, container_id: str, *, is_task: bool = False, read_only: bool = False
+    ) -> None:
         self.held.add((name, container_id))
 
     def writing(self, names: Collection[str]) -> nullcontext[None]:

@@ -329,7 +329,10 @@ class Assembler:
         for point in container.mounts:
             if point.name:
                 self._backends.volumes.hold(
-                    point.name, container.id, is_task=bool(container.config.task_id)
+                    point.name,
+                    container.id,
+                    is_task=bool(container.config.task_id),
+                    read_only=point.read_only,
                 )
 
     async def remove_leftovers(self, running: Sequence[Container]) -> None:

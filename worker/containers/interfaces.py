@@ -306,7 +306,9 @@ class Volumes(Protocol):
         """The driver options of a volume; empty for a plain directory."""
         ...
 
-    def hold(self, name: str, container_id: str, *, is_task: bool = False) -> None:
+    def hold(
+        self, name: str, container_id: str, *, is_task: bool = False, read_only: bool = False
+    ) -> None:
         """Registers, after a restart, that a container uses a volume."""
         ...
 

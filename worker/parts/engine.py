@@ -3,7 +3,6 @@
 import random  # noqa: TID251 - only named as a type
 import re
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING
 
 from common.errors import SystemFailureError, brief_os_errors
@@ -100,7 +99,7 @@ class EngineParts:
             size_max=lambda: cache_size(options.build_cache_size, disk_bytes(options.data_root)),
         )
         self.images.store.pruner.sleeping_services = lambda: self.volumes.assigned.sleeping_services
-        self.volumes.remove_container = partial(self.containers.remove, force=False)
+        self.volumes.remove_container = self.containers.remove
         self.sampler = Sampler(self.containers.all, self.runtime.cgroups, options.data_root, clock)
 
     def prepare(self) -> None:

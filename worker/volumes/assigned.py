@@ -170,6 +170,11 @@ class AssignedVolumes:
         found = self.get(name)
         return found.stale if found else ""
 
+    def admits_readers(self, name: str) -> bool:
+        """Whether tasks may mount the volume read-only although it is stale."""
+        found = self.get(name)
+        return found is not None and found.admits_readers
+
     def history_note(self, name: str, created_at: float) -> HistoryNote | None:
         """What this node remembers about the volume with this name and creation time."""
         found = self._state.history_notes.get(name)

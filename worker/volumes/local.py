@@ -81,6 +81,8 @@ class LocalVolumes:
         self._running: dict[str, set[str]] = {}  # name -> ids of containers that run with it
         self._counting = asyncio.Semaphore(SIZES_AT_A_TIME)
         self._tasks: set[str] = set()  # the holders that are containers of tasks
+        self._writable: dict[str, set[str]] = {}  # container id -> names that it may write to
+        self._being_removed = Counter[str]()  # name -> removals that no new holder may disturb
         self._writes = Counter[str]()  # name -> copies into it that are in progress
         self._backed_up: set[str] = set()  # the volumes that a backup or a standby holds now
         self._holder_left = Broadcast(clock)
@@ -91,7 +93,7 @@ class LocalVolumes:
         self.changed = self._records.changed
         """Notified when a named volume, the assignments, or the users of a moving or stale volume change."""
         self.remove_container: Callable[[str], Awaitable[None]] | None = None
-        """Removes a container that does not run."""
+        """Removes a container, and kills it if it runs."""
         self.has_service: Callable[[str], bool] = lambda _: False
         """Whether this node has a task or a container of the service with this id."""
         self.has_standby: Callable[[str], bool] = lambda _: False
@@ -177,6 +179,14 @@ class LocalVolumes:
     def is_idle(self, name: str) -> bool:
         """Whether no container runs with the volume, and nothing is being copied into it."""
         return name not in self._running and name not in self._writes
+
+    def has_only_readers(self, name: str) -> bool:
+        """Whether the volume is idle except for tasks that have mounted it read-only."""
+        is_read = all(self._is_reader(name, one) for one in self.running(name))
+        return is_read and name not in self._writes
+
+    def _is_reader(self, name: str, container_id: str) -> bool:
+        return self.is_task(container_id) and name not in self._writable.get(container_id, ())
 
     def is_being_written(self, name: str) -> bool:
         """Whether files are being copied into the volume, or a container is being given it."""
@@ -266,16 +276,25 @@ class LocalVolumes:
             return self._records.by_name[wanted.name]
 
     async def remove(self, name: str, *, only_if: Callable[[Volume], bool] | None = None) -> None:
-        """Removes a volume with its content; a stale or missing one together with the ended tasks that hold it.
+        """Removes a volume with its content; a stale or missing one together with its readers and ended tasks.
 
         Raises:
             NotFoundError: "get x: no such volume".
             ConflictError: containers, a sleeping service or a move use it, or ``only_if`` is false for it.
             SystemFailureError: the disk failed.
         """
-        holders = self.users(name)
-        is_obsolete = self.assigned.stale(name) or self.is_missing(name)
-        if self.remove_container and is_obsolete and holders <= self._tasks and self.is_idle(name):
+        self._being_removed += Counter((name,))
+        try:
+            await self._remove(name, only_if)
+        finally:
+            self._being_removed -= Counter((name,))
+            self._holder_left.notify()
+
+    async def _remove(self, name: str, only_if: Callable[[Volume], bool] | None) -> None:
+        holders, is_stale = self.users(name), bool(self.assigned.stale(name))
+        is_obsolete = is_stale or self.is_missing(name)
+        is_free = self.has_only_readers(name) if is_stale else self.is_idle(name)
+        if self.remove_container and is_obsolete and holders <= self._tasks and is_free:
             self._records.refuse_moving(name, "remove")
             for container_id in sorted(holders):
                 await self.remove_container(container_id)
@@ -345,17 +364,21 @@ class LocalVolumes:
         if slot is not None and not mount.source:
             wanted = await slot_volume(self._records, wanted, slot, mount.target)
         name = wanted.name
+        # The successor of a reader that a removal has ended gets a new volume.
+        await self._holder_left.until(lambda: name not in self._being_removed)
         # Only its first holder may fill it. Others must not wait: an update creates a task before it stops the old one.
         lock = self._records.lock(name) if self.users(name) else self._locked_for_use(name)
         async with lock:
-            self.hold(name, container_id, is_task=is_task)
+            self.hold(name, container_id, is_task=is_task, read_only=mount.read_only)
             if mount.source or slot is not None:
                 await self._check_usable(name, container_id)
             if guard is not None and (existing := self._records.find(name)) is not None:
                 check_guard(guard, existing, options)
             if name not in self._records.by_name:
                 await self._records.create(wanted, source, mount.target)
-            elif self.users(name) == {container_id} and not self.assigned.is_frozen(name):
+            elif self.users(name) == {container_id} and not (
+                self.assigned.is_frozen(name) or (is_task and self.assigned.stale(name))
+            ):
                 await self._fill_empty(name, source, mount.target)
         return VolumePlace(name=name, path=self.path(name))
 
@@ -378,17 +401,23 @@ class LocalVolumes:
         volume = self._records.find(name)
         if volume is not None and volume.move_id:
             raise _being_moved(name)
+        if self.assigned.admits_readers(name) and self._is_reader(name, container_id):
+            return
         if volume is not None and self.is_task(container_id) and (why := self.assigned.stale(name)):
             raise ConflictError(
                 f"volume {name} on this node is stale: {why}",
                 hint="remove it, or select it with 'swarmctl volume use'",
             )
 
-    def hold(self, name: str, container_id: str, *, is_task: bool = False) -> None:
+    def hold(
+        self, name: str, container_id: str, *, is_task: bool = False, read_only: bool = False
+    ) -> None:
         """Registers, after a restart, that a container uses a volume."""
         self._held.setdefault(name, set()).add(container_id)
         if is_task:
             self._tasks.add(container_id)
+        if is_task and not read_only:
+            self._writable.setdefault(container_id, set()).add(name)
 
     @contextmanager
     def writing(self, names: Collection[str]) -> Iterator[None]:
@@ -498,6 +527,7 @@ class LocalVolumes:
                 await self._remove_unheld(name)
             self._announce_users(name)
         self._tasks.discard(container_id)
+        self._writable.pop(container_id, None)
 
     async def sweep(self, running: Collection[str] = ()) -> None:
         """After a crash: removes empty unused anonymous volumes, and mounts of containers that do not run.

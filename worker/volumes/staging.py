@@ -25,6 +25,10 @@ class VolumeUsers(Protocol):
         """Whether no container runs with the volume, and nothing is being copied into it."""
         ...
 
+    def has_only_readers(self, name: str) -> bool:
+        """Whether the volume is idle except for tasks that have mounted it read-only."""
+        ...
+
 
 class Staging:
     """A tree is written to a ``directory``, and becomes a volume through ``install``."""
@@ -68,8 +72,10 @@ class Staging:
         if existing.options:
             raise ConflictError(f"volume {name} already exists and has driver options")
 
-    async def check_install(self, volume: Volume, *, replaces: bool = False) -> None:
-        """Checks that ``install`` would accept the volume now.
+    async def check_install(
+        self, volume: Volume, *, replaces: bool = False, ignores_readers: bool = False
+    ) -> None:
+        """Checks that ``install`` would accept the volume now, or once the readers have stopped.
 
         Raises:
             InvalidInputError: the name is invalid.
@@ -80,7 +86,7 @@ class Staging:
         self.check_replaceable(volume)
         if self._records.find(name) is None:
             return
-        if not self._users.is_idle(name):
+        if not (self._users.has_only_readers if ignores_readers else self._users.is_idle)(name):
             raise ConflictError(
                 f"volume {name} is in use - [{', '.join(self._users.running(name))}]"
             )

@@ -40,8 +40,9 @@ def forget(node: str, *, dry_run: bool, yes: bool) -> None:
     if not yes:
         confirm("Nothing was given up.", "This cannot be undone. Continue?")
     _post(node, {"Confirm": plan["Confirm"]})
-    count = len(plan["Copies"])
-    echo(f"Gave up {count} {'copy' if count == 1 else 'copies'}.")
+    kept = sum(bool(copy["Kept"]) for copy in plan["Copies"])
+    count, rest = len(plan["Copies"]) - kept, f", and kept {kept}" if kept else ""
+    echo(f"Gave up {count} {'copy' if count == 1 else 'copies'}{rest}.")
 
 
 def _post(node: str, body: dict[str, Any]) -> dict[str, Any]:

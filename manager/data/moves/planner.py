@@ -230,7 +230,7 @@ def _carry_out(
 
 def can_use_other_copies(group: VolumeGroup) -> bool:
     """Whether the users are replicas with one copy per node, or readers."""
-    return not any(user.wants_one_copy and user.volume.writes for user in group.users)
+    return not group.has_single_writer
 
 
 def _has_usable_copies(state: State, group: VolumeGroup, node: Node) -> bool:
@@ -256,13 +256,15 @@ def _separated(state: State, group: VolumeGroup, source: Node) -> tuple[str, ...
 
 
 def _by_load(state: State, group: VolumeGroup) -> list[Node]:
-    """The other nodes: that of the standby first, then those with the fewest tasks and incoming moves."""
+    """The other nodes: that of the standby first, then those without data and with the fewest tasks and moves."""
 
-    def load(node: Node) -> tuple[bool, int, str]:
+    def load(node: Node) -> tuple[bool, bool, int, str]:
         tasks = sum(map(may_run, state.tasks_of_node(node.id)))
         moves = state.volumes.moves_of_node(node.id)
         incoming = sum(move.is_active and move.target_id == node.id for move in moves)
-        return base_for_move(state, group, node.id) is None, tasks + incoming, node.id
+        copies = filter(None, (state.volumes.copy(name, node.id) for name in group.names))
+        is_taken = any(not one.stale and has_data(one) for one in copies)
+        return base_for_move(state, group, node.id) is None, is_taken, tasks + incoming, node.id
 
     return sorted((node for node in state.nodes.values() if node.id != group.node_id), key=load)
 

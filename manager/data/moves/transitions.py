@@ -98,7 +98,8 @@ def _sources(state: State, move: VolumeMove) -> list[VolumeCopy]:
 
 def _is_ready_for_next_phase(state: State, move: VolumeMove) -> bool:
     if move.phase is MovePhase.STOPPING:
-        return not running_users(state, move.source_id, move.volumes)
+        both = (move.source_id, move.target_id)
+        return not any(running_users(state, node_id, move.volumes) for node_id in both)
     wanted = TransferStage.COPIED if move.phase is MovePhase.COPYING else TransferStage.INSTALLED
     nodes = (state.nodes.get(node_id) for node_id in (move.source_id, move.target_id))
     are_ready = all(node is not None and node.status.state is NodeState.READY for node in nodes)
@@ -131,7 +132,8 @@ def _cancellation(state: State, move: VolumeMove, group: VolumeGroup) -> str:
 def _deadline(state: State, move: VolumeMove) -> float:
     if move.phase is MovePhase.COPYING:
         return move.updated_at + STALL_SECONDS
-    tasks = tasks_mounting(state, move.source_id, move.volumes)
+    both = (move.source_id, move.target_id)
+    tasks = (task for node_id in both for task in tasks_mounting(state, node_id, move.volumes))
     grace = max((stop_grace_seconds(task.spec.container_spec) for task in tasks), default=0.0)
     return (
         move.stopped_at + grace + max(STOPPED_SECONDS_MIN, 2 * (move.stopped_at - move.created_at))
@@ -180,13 +182,14 @@ def _switch(state: State, move: VolumeMove, source: VolumeCopy, now: float) -> I
     stale = None if staying else Staleness(reason=StaleReason.MOVED, since=now, successor=host)
     yield Update(object=replace(source, users=staying, stale=stale, move_id="", lost_at=0.0))
     replaced = state.volumes.copy(source.name, move.target_id)
+    arriving = (user for user in source.users if user.service not in move.staying)
     copy = VolumeCopy(
         id=copy_id(source.name, move.target_id),
         version=replaced.version if replaced else 0,
         name=source.name,
         node_id=move.target_id,
         node_name=host,
-        users=tuple(user for user in source.users if user.service not in move.staying),
+        users=(*arriving, *(replaced.users if replaced else ())),  # its readers stay
         is_created=True,
     )
     if records_histories(state):

@@ -28,8 +28,8 @@ from manager.volumes.old_copies import (
     is_unavailable,
     left_behind,
     stale_by_name,
-    unpinned_users,
 )
+from manager.volumes.readers import unpinned_services
 from manager.volumes.set_aside import original_name
 from manager.volumes.standbys import source_copies
 from manager.volumes.warnings import WARNINGS_MAX
@@ -185,8 +185,8 @@ def _why_still_needed(state: State, copy: VolumeCopy, ended: Sequence[HistoryDat
 
 
 def _why_kept(state: State, copy: VolumeCopy) -> str:
-    if services := unpinned_users(state, copy):
-        return f"it is mounted there by {named('service', services)}"
+    if services := unpinned_services(state, copy, writes=True):
+        return f"it is mounted there for writing by {named('service', services)}"
     if not current_copies(state, copy):
         return "the volume has no current copy, so only `swarmctl volume rm` deletes this one"
     return ""

@@ -95,8 +95,11 @@ class Targets:
         state, holder = self._state, self._state.nodes.get(_holder(sources))
         if holder is not None and holder is not node:
             return _why_cannot_move(state, losses, sources, holder, node)
+        has_writer = _group(losses).has_single_writer
         for loss in losses:
-            if why := _why_cannot_restore(state, loss, sources.get(loss.copy.name), node):
+            source = sources.get(loss.copy.name)
+            displaces = isinstance(source, InStandby) or (source is not None and has_writer)
+            if why := _why_cannot_restore(state, loss, source, node, displaces_readers=displaces):
                 return why
         needed = self._bytes[node.id] + _size(sources)
         if needed > (free := self._free.get(node.id, needed)):
@@ -125,7 +128,7 @@ def _why_cannot_move(
         return f"with an empty volume, the copies can be used only on {host}"
     if standby_among(sources) is None:
         copies = (one.copy for one in sources.values() if isinstance(one, OnNode))
-        group = VolumeGroup(node_id=holder.id, copies=tuple(copies), users=())
+        group = VolumeGroup(node_id=holder.id, copies=tuple(copies), users=group.users)
     elif why := why_cannot_activate(state, group, holder):
         return f"the standby cannot be installed on {host}: {why}"
     return why_cannot_take_volumes(state, group, target)
@@ -150,7 +153,9 @@ def _size(sources: Sources) -> int:
     return sum(one.volume.size_bytes for one in sources.values() if isinstance(one, InBackup))
 
 
-def _why_cannot_restore(state: State, loss: Loss, source: Source | None, node: Node) -> str:
+def _why_cannot_restore(
+    state: State, loss: Loss, source: Source | None, node: Node, *, displaces_readers: bool
+) -> str:
     name = loss.copy.name
     if isinstance(source, InBackup):
         if not supports(node, BACKUPS):
@@ -160,9 +165,7 @@ def _why_cannot_restore(state: State, loss: Loss, source: Source | None, node: N
     copy = state.volumes.copy(name, node.id)
     if copy is None or isinstance(source, OnNode):
         return ""
-    if why := _used_by_others(
-        state, copy, loss.users, counts_readers=not isinstance(source, InStandby)
-    ):
+    if why := _used_by_others(state, copy, loss.users, counts_readers=not displaces_readers):
         return why
     if _can_give_way(copy, source, node):
         return ""
@@ -186,7 +189,7 @@ def _used_by_others(
 ) -> str:
     """Names the services whose own data would be replaced for these slots; "" if there are none.
 
-    Readers give way to a standby, which has no other node to go to. Their data is kept under another name.
+    Readers give way to a standby, and to the backup of a single writer. Their data is kept under another name.
     """
     if copy is None:
         return ""

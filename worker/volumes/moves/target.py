@@ -98,6 +98,7 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
                 await self._volumes.staging.check_install(
                     Volume(name=name, created_at=0.0, move_id=self.assigned.id),
                     replaces=name in self.assigned.keeps_as,
+                    ignores_readers=True,  # the leader stops them with the users of the source
                 )
                 await self._volumes.staging.kept_record(name, self.assigned.keeps_as.get(name, ""))
             except ConflictError as error:

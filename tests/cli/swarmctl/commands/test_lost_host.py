@@ -67,6 +67,12 @@ def test_forget_lists_and_sends_back_what_was_confirmed(api, run):
     assert api.sent(FORGET).json == {"Confirm": "digest"}
 
 
+def test_forget_counts_only_what_it_deletes(api, run):
+    (copy,) = PLAN["Copies"]
+    api.answer(FORGET, PLAN | {"Copies": [copy, copy | {"Kept": "it is mounted"}]})
+    assert run("node", "forget", "--yes", "w1")[1].splitlines()[-1] == "Gave up 1 copy, and kept 1."
+
+
 def test_forget_with_an_older_manager(api, run):
     api.answer(FORGET, NO_ENDPOINT)
     code, _, err = run("node", "forget", "w1")

@@ -131,7 +131,7 @@ async def test_data_that_services_wait_for_is_not_given_up():
             await forget(one, plan=confirmed)
 
 
-async def test_a_copy_that_a_global_service_mounts_stays():
+async def test_a_copy_that_a_global_service_writes_to_stays():
     async with site(FAILOVER) as one:
         await fail_over(one, returns=False)
         await forget(one)
