@@ -96,7 +96,7 @@ def _forget(key: str, state: State) -> Change | None:
     copy = state.copies.get(key)
     if copy is None or (copy.facts is None and any(live_users(state, copy))):
         return None  # it is claimed, and no task has created it yet
-    if any(map(may_run, tasks_mounting(state, copy.node_id, (copy.name,)))):
+    if not copy.stale and any(map(may_run, tasks_mounting(state, copy.node_id, (copy.name,)))):
         # A task is about to create it; what was reported of an earlier volume no longer applies.
         emptied = changed(copy, facts=None, is_created=False, history=None)
         return None if copy.facts is None else Update(object=emptied)

@@ -37,6 +37,7 @@ from manager.volumes.claims import (
 )
 from manager.volumes.deletion import is_due, judge
 from manager.volumes.history_notes import assigned_history_note
+from manager.volumes.locks import is_being_deleted, running_users
 from manager.volumes.needs import copies_with_changed_needs, needs_of
 from manager.volumes.readers import belongs_to_readers, unpinned_services
 from manager.volumes.set_aside import name_after_move, set_aside_name
@@ -114,10 +115,19 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:  # noqa: PL
     """The nodes whose volume assignments a change may affect. Called for every change."""
     old, new = changed.old, changed.new
     match new or old:
-        case Task(node_id=node_id, spec=spec) if state.moves or state.standbys:
+        case Task(node_id=node_id, spec=spec) if state.moves or state.standbys or state.read_checks:
             moves = (move for move in state.volumes.moves_of_node(node_id) if move.is_active)
             standbys = state.standbys_by_source.of(node_id) if mounts_volumes(spec) else ()
-            return [*(move.target_id for move in moves), *(one.target_id for one in standbys)]
+            deletes = (
+                state.read_checks
+                and mounts_volumes(spec)
+                and any(map(is_due, state.volumes.on_node(node_id)))
+            )
+            return [
+                *(move.target_id for move in moves),
+                *(one.target_id for one in standbys),
+                *((node_id,) if deletes else ()),
+            ]
         case VolumeCopy() as copy:
             others = state.volumes.named(copy.name) if copy.stale else ()
             return (copy.node_id, *(other.node_id for other in others if other.users))
@@ -193,7 +203,9 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         is_claimed=is_claimed,
         stale="" if stale is None else stale_text(stale),
         is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
-        is_expired=is_due(copy) and judge(state, copy).may_delete,
+        is_expired=is_due(copy)
+        and judge(state, copy).may_delete
+        and not _awaits_readers(state, copy),
         restated_at=copy.restated_at or copy.created_at,
         is_outdated=is_outdated(copy),
         is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,
@@ -202,6 +214,11 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         else None,
         admits_readers=stale is not None and bool(unpinned_services(state, copy, writes=False)),
     )
+
+
+def _awaits_readers(state: State, copy: VolumeCopy) -> bool:
+    """The lock of its deletion stops them. The node would kill them."""
+    return is_being_deleted(state, copy) and bool(running_users(state, copy.node_id, (copy.name,)))
 
 
 def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:

@@ -1,4 +1,4 @@
-"""Volume locks: a move, a backup, a restore, a recovery or an imminent failover keeps tasks away from a volume.
+"""Volume locks: a move, a backup, a restore, a recovery, a failover or a deletion keeps tasks away from a volume.
 
 The orchestrator stops them, the scheduler starts none, and the operation continues once ``running_users`` is empty.
 A lock is derived from the stored operation, so it ends with it and changes no service.
@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from common.errors import ConflictError
 from common.model.backup import BackupPart
+from common.model.read_check import ReadCheck
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.restore import Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
@@ -34,7 +35,7 @@ from manager.volumes.claims import (
     user_of,
 )
 
-LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery, Standby, VolumeMove)
+LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery, Standby, VolumeMove, ReadCheck)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +63,12 @@ class VolumeLocks:
 def may_have_locks(state: State) -> bool:
     """A quick check, which is false while there is no object of ``LOCK_KINDS``."""
     return bool(
-        state.restores or state.backup_parts or state.recoveries or state.standbys or state.moves
+        state.restores
+        or state.backup_parts
+        or state.recoveries
+        or state.standbys
+        or state.moves
+        or state.read_checks
     )
 
 
@@ -86,9 +92,10 @@ def locks_of(state: State, service: Service) -> VolumeLocks | None:
         return None
     name = service.spec.name
     parts, volumes = _stopping(state, service.id), state.restore.of_service(name)
-    names = _names_of(state, service) if state.standbys or state.moves else ()
+    names = _names_of(state, service) if state.standbys or state.moves or state.read_checks else ()
     locks = [
         *_of_moves(state, names),
+        *_of_deletions(state, names),
         *_of_parts(parts),
         *_of_restores(state, volumes),
         *(one for one in _of_recoveries(state) if any(user.service == name for user in one.users)),
@@ -119,6 +126,24 @@ def _of_moves(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
             source = state.volumes.copy(name, move.source_id) if move.stops_users else None
             if source is not None and (lock := lock_of_move(state, source)):
                 yield from (lock, VolumeLock(name, move.target_id, lock.reason))
+
+
+def _of_deletions(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
+    for name in names if state.read_checks else ():
+        for copy in state.volumes.named(name):
+            if is_being_deleted(state, copy):
+                yield VolumeLock(
+                    name, copy.node_id, f"the stale copy of volume {name} is being deleted"
+                )
+
+
+def is_being_deleted(state: State, copy: VolumeCopy) -> bool:
+    """Whether a read check permits the deletion of a stale copy, so that its readers have to stop."""
+    if copy.stale is None or not state.read_checks_by_subject.of(copy.id):
+        return False
+    from manager.volumes.deletion import is_due, judge  # noqa: PLC0415 - only with read checks
+
+    return is_due(copy) and judge(state, copy).may_delete
 
 
 def _of_parts(parts: Iterable[BackupPart]) -> Iterator[VolumeLock]:
@@ -221,15 +246,16 @@ def why_locked_out(state: State, task: Task) -> str:
     others = [*_of_recoveries(state), *_of_parts(_stopping(state, task.service_id))]
     for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
         restores = _of_restores(state, state.restore.named(volume.name))
-        moves = () if _is_unclaimed(state, task, volume) else _of_moves(state, (volume.name,))
-        for lock in (*restores, *others, *moves, *_of_activations(state, (volume.name,))):
+        names = () if _is_unclaimed(state, task, volume) else (volume.name,)
+        placed = (*_of_moves(state, names), *_of_deletions(state, names))
+        for lock in (*restores, *others, *placed, *_of_activations(state, (volume.name,))):
             if lock.name == volume.name and _awaits(state, task, volume, lock):
                 return lock.reason
     return _why_locked_out_by_template(state, task)
 
 
 def _is_unclaimed(state: State, task: Task, volume: NamedVolume) -> bool:
-    """Whether the task has yet to choose a copy to follow. Its location then accounts for moves."""
+    """Whether the task has yet to choose a copy to follow. Its location then accounts for moves and stale copies."""
     service = state.services.get(task.service_id)
     follows = service is not None and follows_volumes(service) and volume.is_pinned
     return follows and not _destination(state, task, volume)
@@ -281,6 +307,9 @@ def locked_services(state: State, changed: Changed) -> Iterable[str]:  # noqa: P
                 service.id for service in filter(None, map(state.service_named, sorted(names)))
             )
             return [*users, *_mounting(state, _from_standbys(groups))]
+        case ReadCheck(subject_id=subject_id):
+            copy = state.copies.get(subject_id)
+            return _mounting(state, (copy.name,) if copy else ())
         case VolumeMove(volumes=volumes):
             both_moves = (one for one in (changed.old, changed.new) if isinstance(one, VolumeMove))
             return _mounting(state, volumes) if any(one.stops_users for one in both_moves) else ()

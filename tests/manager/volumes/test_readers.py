@@ -8,10 +8,12 @@ from common.errors import ConflictError
 from common.features import PROTECTION
 from common.model.node import Availability
 from common.model.service import Global, Replicated
+from common.model.task import TaskState
 from common.model.volume import MovePhase
 from manager.data.moves import requests
 from manager.store.changes import Update
 from manager.volumes.assignments import volume_assignments
+from manager.volumes.locks import running_users
 from tests.manager.data.recovery.test_forgetting import fail_over, forget, names_on
 from tests.manager.data.recovery.test_node_recovery import OLD
 from tests.manager.data.recovery.test_node_recovery import site as site_with_backups
@@ -103,10 +105,26 @@ async def test_a_backup_replaces_the_copy_of_a_reader(mode):
         assert set(map(tuple, one.rows("agent").values())) == {("a data 1",)}
 
 
+async def test_the_new_volume_of_a_reader_does_not_inherit_the_stale_mark():
+    async with site({}) as one:
+        await add_reader(one, Global())
+        await one.move("w2")
+        one.world.disks.creates_volumes = False
+        one.world.disks.remove(one.ids["w1"], "data")
+        await one.world.poke_disks(one.ids["w1"])
+        await one.advance(1)
+        one.world.disks.creates_volumes = True
+        await one.world.poke_disks(one.ids["w1"])
+        await one.advance(1)
+        assert one.state.volumes.copy("data", one.ids["w1"]).stale is None
+
+
 async def test_node_forget_deletes_the_old_copy_that_a_reader_has_mounted():
     async with site(FAILOVER) as one:
         await add_reader(one, Global())
         await fail_over(one)
+        (task,) = running_users(one.state, one.ids["w1"], ("data",))
         assert await forget(one) == ["data@w1", "wal@w1"]
+        assert one.state.tasks[task.id].status.state is TaskState.SHUTDOWN
         assert not any(one.on_disk("w1").values())
         assert (hosts(one, "agent"), one.reasons()) == (["w1", "w2"], {})
