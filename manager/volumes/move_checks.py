@@ -80,7 +80,7 @@ def why_cannot_take_volumes(state: State, group: VolumeGroup, target: Node) -> s
 
 
 def _gives_way(state: State, task: Task, names: Iterable[str]) -> bool:
-    """Whether a move stops the task for its final pass. It interrupts no job."""
+    """Whether a move stops the task for its last transfer. It interrupts no job."""
     is_reader = task.job_iteration is None and all(only_reads(task, name) for name in names)
     return is_reader and stops_readers(state, task.node_id)
 
