@@ -125,7 +125,9 @@ def _due_at(state: State, standby: Standby, interval: float) -> float:
     is_lacking = not standby.is_complete or standby.joining
     if standby.failures or is_lacking or stops.has_stop(standby, StopStage.REQUESTED):
         retries = max(standby.failures - 1, 0)
-        return standby.ended_at + backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, retries)
+        # Its data ages meanwhile, so a retry comes no later than a regular sync would.
+        longest = min(interval, RETRY_SECONDS_MAX) if standby.is_complete else RETRY_SECONDS_MAX
+        return standby.ended_at + backoff_seconds(RETRY_SECONDS, longest, retries)
     return standby.data_at + interval
 
 
