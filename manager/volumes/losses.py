@@ -116,7 +116,7 @@ def awaited_text(state: State, copy: VolumeCopy) -> str:
     if is_automatic and not is_abandoned(state, copy):
         return (
             f"volume {copy.name} is on node {host_of(state, copy)}, which is down, and waits for its failover: "
-            f"if `swarmctl status` shows an obstacle, run `{recovery_command(state, copy)}`"
+            f"if `swarmctl status` shows that it cannot happen, run `{recovery_command(state, copy)}`"
         )
     return (
         f"volume {copy.name} is on node {host_of(state, copy)}, which {fate}: run "
