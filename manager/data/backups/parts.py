@@ -32,7 +32,8 @@ from manager.orchestrator.tasks import is_dirty
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.volumes.claims import is_missing, tasks_mounting
+from manager.volumes.claims import is_missing, live_users, tasks_mounting
+from manager.volumes.groups import group_key_of
 from manager.volumes.histories import history_of, records_histories
 from manager.volumes.locks import is_locked
 
@@ -47,15 +48,15 @@ TASK_WAIT_SECONDS: Final = 120.0
 
 
 def plan_parts(
-    backup_id: str, volumes: Sequence[VolumeBackup], now: float, new_id: NewId
+    state: State, backup_id: str, volumes: Sequence[VolumeBackup], now: float, new_id: NewId
 ) -> list[BackupPart]:
-    """One part for the volumes on a node that are connected by their services."""
+    """One part for the volumes on a node that are connected by their services, or by the group of a protected stack."""
+    links = {one.series: _links(state, one) for one in volumes}
     groups: dict[tuple[str, str], list[VolumeBackup]] = {}
     for volume in volumes:
-        keys = [(volume.node_id, service) for service in volume.services]
-        joined = {id(groups[key]): groups[key] for key in keys if key in groups}
+        joined = {id(groups[key]): groups[key] for key in links[volume.series] if key in groups}
         group = [*(one for others in joined.values() for one in others), volume]
-        groups.update({(one.node_id, name): group for one in group for name in one.services})
+        groups.update({key: group for one in group for key in links[one.series]})
     return [
         BackupPart(
             id=new_id(),
@@ -66,6 +67,13 @@ def plan_parts(
         )
         for group in {id(group): group for group in groups.values()}.values()
     ]
+
+
+def _links(state: State, volume: VolumeBackup) -> list[tuple[str, str]]:
+    """No name of a service has the slash of a ``group_key``."""
+    copy = state.volumes.copy(volume.name, volume.node_id)
+    keys = {group_key_of(user, copy) for user in live_users(state, copy)} if copy else set()
+    return [(volume.node_id, key) for key in (*volume.services, *sorted(keys - {""}))]
 
 
 def why_cannot_save(node: Node) -> str:

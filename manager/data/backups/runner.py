@@ -184,9 +184,8 @@ class Runner:
         left = self._state.backup.parts_of(backup.id)
         await self._propose_all([Delete(table="backup_part", id=part.id) for part in left])
         now = self._clock.now()
-        await self._propose_all(
-            [Create(object=one) for one in plan_parts(backup.id, volumes, now, self._new_id)]
-        )
+        parts = plan_parts(self._state, backup.id, volumes, now, self._new_id)
+        await self._propose_all([Create(object=one) for one in parts])
         await self._advance(
             backup,
             lambda one: replace(

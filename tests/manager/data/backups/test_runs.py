@@ -35,6 +35,7 @@ from manager.store.changes import Delete, Update
 from manager.store.snapshot import unpack_snapshot
 from tests.stories.volume_commands import mount_of
 from tests.support.fake_backups import SPEC, FakeBackups, install_restic, with_backups
+from tests.support.protected import SHOP, protect
 from tests.support.world import world
 
 DUMP = "swarmd.backup.dump"
@@ -126,6 +127,18 @@ async def test_retention_removes_old_backups_and_shares_an_unchanged_image() -> 
         mine = backups.storage.repository().add("notes", b"", ["mine"])
         await backups.back_up()
         assert backups.storage.repository().content(mine) == b""
+
+
+async def test_the_volumes_of_a_protected_stack_are_saved_in_one_freeze() -> None:
+    async with swarm(**SHOP) as backups:
+        await create(backups, "app", "files", node="n2", labels=SHOP)
+        await create(backups, "other", "cache", node="n2")
+        await protect(backups.world)
+        key = await backups.start()
+        while not (parts := backups.state.backup.parts_of(key)):
+            await backups.world.clock.advance(0.5)
+        names = sorted(sorted(one.name for one in part.volumes) for part in parts)
+        assert names == [["cache"], ["data", "files", "wal"]]
 
 
 async def test_a_service_is_stopped_on_one_node_at_a_time_and_starts_again() -> None:
