@@ -71,6 +71,9 @@ class Hosts:
     _unreported: dict[str, TaskStatus] = field(default_factory=dict)
     _rows: itertools.count = field(default_factory=lambda: itertools.count(1))
 
+    def new_oracle(self):
+        return Oracle(self.world.clock.now, LEASE_SECONDS, LOSS_SECONDS)
+
     def __call__(self, task, now):
         """The agents' behaviour."""
         if task.node_id in self.silent_since:
@@ -114,21 +117,32 @@ class Hosts:
             migration.due_at = now + STEP_SECONDS
         return not migration.todo
 
+    def _work(self, now):
+        for node, task in list(self.databases.items()):
+            self._write(task)
+            if now > self.silent_since.get(node, now) + LEASE_SECONDS and is_leased(task):
+                self.oracle.note(f"  its lease stops the database on {node}")
+                self.stop(node, CUT_OFF)
+
+    def tasks_on(self, node):
+        return [self.databases[node]] if node in self.databases else []
+
+    def _forget(self, task):
+        del self.databases[task.node_id]
+
     async def run(self):
         clock, state = self.world.clock, self.world.state
         while True:
             await clock.sleep(1)
-            for node, task in list(self.databases.items()):
-                self._write(task)
-                is_late = clock.now() > self.silent_since.get(node, clock.now()) + LEASE_SECONDS
-                if is_late and is_leased(task):
-                    self.oracle.note(f"  its lease stops the database on {node}")
-                    self.stop(node, CUT_OFF)
+            self._work(clock.now())
             for node, since in list(self.silent_since.items()):
                 is_up = node in state.nodes and state.nodes[node].status.state is NodeState.READY
                 if is_up and self.has_manager and clock.now() >= since + DOWN_AFTER_SECONDS:
                     self.oracle.note(f"  {node} is marked down")
-                    await self.world.change_node(node, state=NodeState.DOWN)
+                    old = state.nodes[node]
+                    silence = clock.now() - since
+                    status = replace(old.status, state=NodeState.DOWN, silent_seconds=silence)
+                    await self.world.store.propose([Update(object=replace(old, status=status))])
 
     async def report_requests(self):
         """The manager's node is the only router, and gets no requests. An update with an error limit waits for that."""
@@ -144,7 +158,8 @@ class Hosts:
                     await made.store.propose([update.change(made.state)])
 
     def stop(self, node, status):
-        if task := self.databases.pop(node, None):
+        for task in self.tasks_on(node):
+            self._forget(task)
             self._unreported[task.id] = status
 
     def disconnect(self, node):
@@ -165,10 +180,10 @@ class Hosts:
     async def connect(self, node):
         """The agent reports what has happened meanwhile, and stops what is no longer assigned."""
         await self._report(node)
-        if running := self.databases.get(node):
+        for running in self.tasks_on(node):
             task = self.world.state.tasks.get(running.id)
             if task is None or task.status.state > S.RUNNING:
-                del self.databases[node]
+                self._forget(running)
         del self.silent_since[node]
         self.world.disks.silent.discard(node)
         self.agents.unreachable.discard(node)
@@ -198,7 +213,7 @@ class Hosts:
 
         if own_standbys():
             await self.describe(node, is_shutting_down=True)
-            if task := self.databases.get(node):
+            for task in self.tasks_on(node):
                 self._write(task)
             self.stop(node, STOPPED_FOR_SHUTDOWN)
             await self._report(node)
@@ -238,8 +253,8 @@ class OperatedSwarm:
 
     def prune(self, node):
         """The worker's own rule decides; the simulated hosts have no API."""
-        disks, task = self._world.disks, self._hosts.databases.get(node)
-        held = dict(disks.mount(task, self.now())) if task else {}
+        disks, tasks = self._world.disks, self._hosts.tasks_on(node)
+        held = dict(one for task in tasks for one in disks.mount(task, self.now()))
         volumes = SimpleNamespace(_held=held, assigned=disks.assigned[node])
         for name, one in list(disks.of(node).items()):
             volume = Volume(name=name, created_at=one.created_at, move_id=one.move_id)
@@ -295,7 +310,7 @@ async def _serve(seed, hosts, started, ended):
     ):
         clock, manager = made.clock, made.state.nodes[MANAGER]
         hosts.world, hosts.agents, made.disks.copy_seconds = made, agents, 2.0
-        hosts.oracle = Oracle(clock.now, LEASE_SECONDS, LOSS_SECONDS)
+        hosts.oracle = hosts.new_oracle()
         hosts.hold_moves()
         spec = replace(manager.spec, role=Role.MANAGER)
         manager = replace(
@@ -317,9 +332,9 @@ async def _serve(seed, hosts, started, ended):
 
 
 @contextlib.contextmanager
-def operated_swarm(seed, directory):
+def operated_swarm(seed, directory, new_hosts=Hosts, new_site=OperatedSwarm):
     with asyncio.Runner() as runner, pytest.MonkeyPatch.context() as monkeypatch:
-        loop, hosts, ended = runner.get_loop(), Hosts(), asyncio.Event()
+        loop, hosts, ended = runner.get_loop(), new_hosts(), asyncio.Event()
         started = loop.create_future()
         serving = loop.create_task(_serve(seed, hosts, started, ended))
         loop.run_until_complete(asyncio.wait((started, serving), return_when="FIRST_COMPLETED"))
@@ -327,7 +342,7 @@ def operated_swarm(seed, directory):
             clock = hosts.world.clock
             monkeypatch.setattr(loop, "time", clock.now)  # for the handlers' timeouts
             swarmctl = VirtualSwarmctl(loop, clock, started.result(), monkeypatch)
-            yield OperatedSwarm(loop, hosts, swarmctl, directory)
+            yield new_site(loop, hosts, swarmctl, directory)
         finally:
             ended.set()
             loop.run_until_complete(serving)

@@ -1,4 +1,4 @@
-"""A careless operator beside faults, in virtual time, from a seed. ``operator_oracle`` has the rules.
+"""A careless operator beside faults, in virtual time, from a seed. ``operator_oracle`` and ``stack_oracle`` have the rules.
 
 ``SWARMD_OPERATOR_SEEDS=17:18 pytest tests/simulation/test_operator.py`` repeats a seed.
 """
@@ -8,20 +8,25 @@ import random
 
 import pytest
 
+from tests.simulation.operated_stack import operated_stack
 from tests.simulation.operated_swarm import operated_swarm
 from tests.simulation.test_seeds import seeds
 from tests.support.careless_operator import Operator, StuckError
+from tests.support.stack_operator import StackOperator
 
 INCIDENTS = 4
 
 
 def run(seed, directory):
-    with operated_swarm(seed, directory) as site, contextlib.suppress(StuckError):
-        operator = Operator(site, random.Random(f"operator {seed}"))
+    """Even seeds protect a database with labels, and odd ones a stack."""
+    new_site, new_operator = (operated_stack, StackOperator) if seed % 2 else (operated_swarm, Operator)
+    with new_site(seed, directory) as site, contextlib.suppress(StuckError):
+        operator = new_operator(site, random.Random(f"operator {seed}"))
         try:
             operator.begin()
             for _ in range(INCIDENTS):
                 operator.incident()
+            operator.end()
         except Exception as error:
             error.add_note("\n".join([f"seed {seed}", *site.oracle.log]))
             raise

@@ -6,6 +6,7 @@ swarmctl is synchronous, so the event loop turns only while it waits: for a resp
 import asyncio
 import contextlib
 import io
+import json
 import threading
 
 from aiohttp import web
@@ -78,6 +79,13 @@ class VirtualSwarmctl:
             except SystemExit as end:
                 return end.code, output.getvalue()
         raise AssertionError("swarmctl has not exited")
+
+    def request(self, method, path, body=None):
+        """The status code of a request as Docker's clients send it."""
+        self._deadline, data = self._clock.now() + COMMAND_SECONDS_MAX, json.dumps(body or {})
+        head = f"{method} /v1.43{path} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n"
+        head += f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n\r\n"
+        return int(self._exchange((head + data).encode()).split()[1])
 
     def _sleep(self, seconds):
         self._loop.run_until_complete(self._clock.advance(seconds))

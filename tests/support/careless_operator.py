@@ -52,7 +52,7 @@ RELEASES = frozenset((
     "service_rollback", "prune", "change_route", "power_cut", "partition", "lost_migration",
 ))  # fmt: skip
 """The operations and faults that neither stop the database nor move its data, so they must not prevent a failover."""
-_PRINTED_TIME = re.compile(r"\((\d{4}-\d\d-\d\dT[\d:]+Z)\)")
+PRINTED_TIME = re.compile(r"\((\d{4}-\d\d-\d\dT[\d:]+Z)\)")
 
 
 class Site(Protocol):
@@ -108,16 +108,82 @@ class StuckError(Exception):
     """A violation after which the run cannot continue."""
 
 
-class Operator:
+class Terminal:
+    """The commands that every operator runs, and their log."""
+
     def __init__(self, site: Site, rng: random.Random) -> None:
         self._site, self._oracle, self._rng = site, site.oracle, rng
-        self._settings = site.oracle.settings
         self.done = Counter[str]()
         """How often each operation and fault was drawn."""
+        self._lost = ""
+
+    def end(self) -> None:
+        """The inspections after the last incident."""
+
+    def _run(self, *words: str) -> tuple[int, str]:
+        self._oracle.before_request()
+        self._oracle.note(f"  $ swarmctl {' '.join(words)}")
+        code, output = self._site.swarmctl(*words)
+        lines = output.splitlines() if words == ("status",) else output.splitlines()[-6:]
+        for line in [*lines, *[f"exit code {code}"] * bool(code)]:
+            self._oracle.note(f"    {line[:240]}")
+        self._oracle.before_request()
+        return code, output
+
+    def _detach(self) -> tuple[str, ...]:
+        """During an outage nothing waits, so that the next command also comes before its detection."""
+        return ("--detach",) if self._lost else ()
+
+    def _lines(self, *words: str) -> list[dict]:
+        code, output = self._site.swarmctl(*words, "--format", "{{json .}}")
+        lines = output.splitlines() if code == 0 else ()
+        return [json.loads(line) for line in lines if line.startswith("{")]
+
+    def _history(self) -> list[dict]:
+        return self._lines("stack", "history", STACK)
+
+    def _is_releasing(self) -> bool:
+        return any(one["Outcome"] == "pending" for one in self._history())
+
+    def _spec(self, service: str) -> dict:
+        return next((one["Spec"] for one in self._lines("service", "inspect", service)), {})
+
+    def _present(self, names: Collection[str]) -> str:
+        """The name that a service has now, which a rollback may have changed."""
+        found = self._site.swarmctl("service", "ls", "--format", "{{.Name}}")[1].split()
+        return next((f"{STACK}_{name}" for name in names if f"{STACK}_{name}" in found), "")
+
+    def _until(self, is_met, seconds=SETTLE_SECONDS_MAX, pause=POLL_SECONDS) -> bool:
+        deadline = self._site.now() + seconds
+        while not is_met():
+            if self._site.now() >= deadline:
+                return False
+            self._site.wait(pause)
+        return True
+
+    def _stuck(self, rule: Rule, detail: str) -> None:
+        self._run("status")
+        self._oracle.violated(rule, detail)
+        raise StuckError
+
+    def _end_drains(self) -> None:
+        for node in self._lines("node", "ls"):
+            if node["Availability"] != "Active" and node["Hostname"] != self._lost:
+                self._run("node", "update", "--availability", "active", node["Hostname"])
+
+    def _forget_everything(self) -> None:
+        """It may delete only writes that are lost already, so the oracle makes no allowance for it."""
+        for node in self._site.workers:
+            self._run("node", "forget", "--yes", node)
+
+
+class Operator(Terminal):
+    def __init__(self, site: Site, rng: random.Random) -> None:
+        super().__init__(site, rng)
+        self._settings = site.oracle.settings
         self._files: list[File] = []
         self._release: File | None = None
         """The file of the last deploy, unless a rollback has followed."""
-        self._lost = ""
         self._outages = 0
         self._expects_failover = False
         self._has_removed = False
@@ -244,11 +310,6 @@ class Operator:
         oracle.host_returned()
         self._lost = ""
 
-    def _forget_everything(self) -> None:
-        """It may delete only writes that are lost already, so the oracle makes no allowance for it."""
-        for node in self._site.workers:
-            self._run("node", "forget", "--yes", node)
-
     def loss_for_good(self) -> None:
         """The manual says to recover the node before removing it."""
         site, node = self._site, self._lost
@@ -268,7 +329,7 @@ class Operator:
         if self._has_removed and not self._database(default=""):
             self._deploy_again()  # a recovery is only for volumes that a service waits for
         words = ("node", "recover", self._lost)
-        if times := _PRINTED_TIME.findall(self._run(*words, "--dry-run")[1]):
+        if times := PRINTED_TIME.findall(self._run(*words, "--dry-run")[1]):
             self._oracle.accepted_loss(datetime.fromisoformat(min(times)).timestamp())
             self._run(*words, "--yes")
 
@@ -364,20 +425,6 @@ class Operator:
 
     # ------------------------------------------------------------------------------ commands
 
-    def _run(self, *words: str) -> tuple[int, str]:
-        self._oracle.before_request()
-        self._oracle.note(f"  $ swarmctl {' '.join(words)}")
-        code, output = self._site.swarmctl(*words)
-        lines = output.splitlines() if words == ("status",) else output.splitlines()[-6:]
-        for line in [*lines, *[f"exit code {code}"] * bool(code)]:
-            self._oracle.note(f"    {line[:240]}")
-        self._oracle.before_request()
-        return code, output
-
-    def _detach(self) -> tuple[str, ...]:
-        """During an outage nothing waits, so that the next command also comes before its detection."""
-        return ("--detach",) if self._lost else ()
-
     def _set(self, service: str, values: Mapping[str, str]) -> None:
         flags = [
             f"--label-add={name}={value}" if value else f"--label-rm={name}"
@@ -454,20 +501,6 @@ class Operator:
 
     # --------------------------------------------------------------------------- inspections
 
-    def _lines(self, *words: str) -> list[dict]:
-        code, output = self._site.swarmctl(*words, "--format", "{{json .}}")
-        lines = output.splitlines() if code == 0 else ()
-        return [json.loads(line) for line in lines if line.startswith("{")]
-
-    def _history(self) -> list[dict]:
-        return self._lines("stack", "history", STACK)
-
-    def _is_releasing(self) -> bool:
-        return any(one["Outcome"] == "pending" for one in self._history())
-
-    def _spec(self, service: str) -> dict:
-        return next((one["Spec"] for one in self._lines("service", "inspect", service)), {})
-
     def _database(self, default: str = f"{STACK}_{NAMES[0]}") -> str:
         return self._present(NAMES) or default
 
@@ -481,32 +514,14 @@ class Operator:
     def _services(self) -> tuple[tuple[str, Collection[str]], ...]:
         return (self._database(), OF_DATABASE), (self._web(), OF_WEB)
 
-    def _present(self, names: Collection[str]) -> str:
-        """The name that a service has now, which a rollback may have changed."""
-        found = self._site.swarmctl("service", "ls", "--format", "{{.Name}}")[1].split()
-        return next((f"{STACK}_{name}" for name in names if f"{STACK}_{name}" in found), "")
-
     def _inspect(self) -> None:
         for service, names in self._services():
             if spec := self._spec(service):
                 self._oracle.check_settings(spec["Labels"], names)
 
-    def _until(self, is_met, seconds=SETTLE_SECONDS_MAX, pause=POLL_SECONDS) -> bool:
-        deadline = self._site.now() + seconds
-        while not is_met():
-            if self._site.now() >= deadline:
-                return False
-            self._site.wait(pause)
-        return True
-
     def _writes_from_now(self) -> Callable[[], bool]:
         since = self._site.now()
         return lambda: self._oracle.has_written(since)
-
-    def _stuck(self, rule: Rule, detail: str) -> None:
-        self._run("status")
-        self._oracle.violated(rule, detail)
-        raise StuckError
 
     def settle(self) -> None:
         """Takes back drains, scaling and removals, and nothing else: the swarm must do the rest by itself."""
@@ -528,11 +543,6 @@ class Operator:
             self._run("status")
             oracle.missed_standby()
         site.wait(POLL_SECONDS)  # the sync that has brought the row may not have ended
-
-    def _end_drains(self) -> None:
-        for node in self._lines("node", "ls"):
-            if node["Availability"] != "Active" and node["Hostname"] != self._lost:
-                self._run("node", "update", "--availability", "active", node["Hostname"])
 
     def _await_write(self) -> None:
         has_written = self._writes_from_now()

@@ -224,7 +224,7 @@ class FakeDisks:
         disk = self.of(move.target_id)
         for name in move.volumes:
             source = self.of(move.source_id).get(name)
-            if source is None:
+            if source is None or source.is_missing:
                 return MoveProgress(error=f"no such volume: {name}")
             is_taken = name in disk and disk[name].rows
             keeps_as = move.keeps_as.get(name, "")

@@ -130,6 +130,8 @@ class StandbyAgents:
             name not in disk or disk[name].created_at != at for name, at in assigned.volumes.items()
         ):
             return StandbyProgress(ended_id=key, error="the volume was replaced")
+        if any(disk[name].is_missing for name in assigned.volumes):
+            return StandbyProgress(ended_id=key, error="the volume is missing")
         self.freezes.append(now)
         if not self.source_error:
             rows = {name: list(disk[name].rows) for name in assigned.volumes}

@@ -32,6 +32,8 @@ class Rule(Enum):
     RELEASE = "a release does not end"
     FAILOVER = "a deploy or a rollback has prevented the failover"
     AVAILABLE = "the database stays down"
+    ONE_INSTANT = "the database has a row without its file"
+    PROMISE = "a clean status was followed by too long an outage"
 
 
 @dataclass(frozen=True)
@@ -118,21 +120,36 @@ class Settings:
         self.permitted[name] = set(values)
 
 
-class Oracle:
+class Journal:
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._now, self._began = now, now()
+        self.violations: list[Violation] = []
+        self.log: list[str] = []
+
+    def note(self, text: str) -> None:
+        self.log.append(f"{self._now() - self._began:7.1f} {text}")
+
+    def violated(self, rule: Rule, detail: str) -> None:
+        self.violations.append(Violation(rule, detail))
+        self.note(f"VIOLATION {self.violations[-1]}")
+
+    def before_request(self) -> None:
+        """Called around each command."""
+
+
+class Oracle(Journal):
     """Records each violation, and continues from what it has seen."""
 
     def __init__(self, now: Callable[[], float], lease_seconds: float, loss_seconds: float) -> None:
-        self._now, self._lease_seconds, self._loss_seconds = now, lease_seconds, loss_seconds
+        super().__init__(now)
+        self._lease_seconds, self._loss_seconds = lease_seconds, loss_seconds
         self.settings = Settings()
-        self.violations: list[Violation] = []
-        self.log: list[str] = []
         self.writer = ""
         """The node on which the database has started last."""
         self.rows: dict[int, float] = {}
         """When each row that the database must have was acknowledged. Their numbers grow."""
         self.losses: list[int] = []
         """How many rows each start has lacked, if any."""
-        self._began = now()
         self._started_at = -math.inf
         self._is_wanted = True
         self._outage: tuple[str, float] | None = None
@@ -143,13 +160,6 @@ class Oracle:
         self._is_standby_in_place = False
         self._stopped_row = self._synced_row = 0
         """The last row before a planned stop: one since the last start, and any that a sync could follow."""
-
-    def note(self, text: str) -> None:
-        self.log.append(f"{self._now() - self._began:7.1f} {text}")
-
-    def violated(self, rule: Rule, detail: str) -> None:
-        self.violations.append(Violation(rule, detail))
-        self.note(f"VIOLATION {self.violations[-1]}")
 
     # ------------------------------------------------------------------------ the application
 

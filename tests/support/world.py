@@ -3,7 +3,7 @@
 import asyncio
 import math
 import random
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Container, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from typing import Any
@@ -219,7 +219,7 @@ async def world(
     made = World(store, clock, rng)
     await store.propose([Create(object=Cluster(id="cluster"))])
     async with asyncio.TaskGroup() as group:
-        agents = Agents(behaviour or steady)
+        agents = Agents(behaviour or steady, made.disks.silent)
         pretending = group.create_task(run_together([agents], store, clock, id_source(rng)))
         disks = group.create_task(run_together([made.disks], store, clock, id_source(rng)))
         watching = group.create_task(watch_for_steps_back(store))
@@ -343,8 +343,8 @@ class Agents:
     kinds = (Node, Task)
     settle_seconds = 0.0
 
-    def __init__(self, behaviour: Behaviour) -> None:
-        self._behaviour = behaviour
+    def __init__(self, behaviour: Behaviour, silent: Container[str] = ()) -> None:
+        self._behaviour, self._silent = behaviour, silent
 
     def keys(self, state: State) -> Iterable[str]:
         return list(state.tasks)
@@ -371,6 +371,8 @@ class Agents:
             status = TaskStatus(
                 state=seen, timestamp=now, err=_error(task, seen), acknowledged_lease=number
             )
+        elif own.id in self._silent:
+            return Decision(look_again_at=again)
         elif task.status.state is S.RUNNING and number != task.status.acknowledged_lease:
             status = replace(task.status, acknowledged_lease=number)
         else:
