@@ -33,17 +33,18 @@ from manager.volumes.claims import (
     is_left_by_move,
     is_node_lost,
     is_outdated,
+    live_users,
     name_of_node,
     same_directory,
 )
-from manager.volumes.histories import derived_id, stale_data_at
+from manager.volumes.histories import derived_id, history_id, stale_data_at
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.volumes.location import missing_text
 from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.losses import Loss, disk_failure_of, loss_of, unavailable_standby, unrecovered
 from manager.volumes.migrations import lacks_migration, migrations_of
 from manager.volumes.needs import needs_of_copy
-from manager.volumes.standbys import complete_standby, is_used_by_recovery
+from manager.volumes.standbys import complete_standby, is_used_by_recovery, source_copies
 
 VOLUMES_MAX: Final = CLAIMS_PER_TASK_MAX
 """In one recovery, so that it starts in one entry."""
@@ -224,7 +225,9 @@ def _losses(state: State, inventory: Inventory, wanted: Wanted) -> list[Loss]:
     if outdated := next((copy for copy in copies if copy.users and is_outdated(copy)), None):
         raise ConflictError(missing_text(state, outdated))
     if (standby := wanted.standby) is not None:
-        own = (one for one in losses if one.copy.name in (*standby.names, *wanted.empty))
+        own = [one for one in losses if one.copy.name in (*standby.names, *wanted.empty)]
+        idle = (one for one in source_copies(state, standby) if not any(live_users(state, one)))
+        own += (_idle_loss(inventory, one) for one in idle if one.users and not one.stale)
         return [replace(one, sources=in_standby(one, standby)) for one in own]
     if (backup := wanted.backup) is None:
         return losses
@@ -234,6 +237,10 @@ def _losses(state: State, inventory: Inventory, wanted: Wanted) -> list[Loss]:
             hint=f"`swarmctl backup restore --volume VOLUME --replace {backup.id[:12]}` restores one in place",
         )
     return [replace(one, sources=in_backup(inventory, one, backup)) for one in losses]
+
+
+def _idle_loss(inventory: Inventory, copy: VolumeCopy) -> Loss:
+    return Loss(copy, copy.users, (), tuple(inventory.of(copy.name).sources(history_id(copy))))
 
 
 def _disappeared(state: State, node_id: str, losses: Sequence[Loss]) -> list[Loss]:

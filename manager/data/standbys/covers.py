@@ -5,11 +5,15 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from common.model.standby import Standby
+from common.model.volume import VolumeCopy
 from manager.data.moves.checks import why_cannot_take_tasks
+from manager.data.standbys.stops import unsynced_services
 from manager.store.state import State
+from manager.volumes.claims import live_users
 from manager.volumes.failovers import essential
 from manager.volumes.groups import VolumeGroup, joined, parts_of
-from manager.volumes.standbys import created_empty_at, is_available, standbys_of
+from manager.volumes.losses import waiting_users
+from manager.volumes.standbys import created_empty_at, is_available, source_copies, standbys_of
 
 NOTING_SECONDS: Final = 2.0
 """A sync may be requested this long after a volume was reported, before the leader has added that to the standby."""
@@ -58,8 +62,29 @@ def covers(state: State, group: VolumeGroup) -> Iterator[Cover]:
             whole = joined(
                 synced
             )  # a new service that cannot run there must not hold up the others
+        if any(one.protection for one in whole.services):
+            whole = joined((whole, replace(whole, copies=_just_left(state, standby), users=())))
         yield Cover(group=whole, standby=standby, empty=tuple(sorted(needed_names(whole) - held)))
         parts = [part for part in parts if part.names[0] not in whole.names]
+
+
+def _just_left(state: State, standby: Standby) -> tuple[VolumeCopy, ...]:
+    """The volumes that have lost their service since the standby's instant.
+
+    Left on their node, they would be ahead of the others once it is back and a deploy mounts them again.
+    """
+    unsynced = {*standby.interrupted, *unsynced_services(standby)}
+
+    def may_have_written(name: str) -> bool:
+        service = state.service_named(name)
+        return service.updated_at > standby.data_at if service else name in unsynced
+
+    return tuple(
+        copy
+        for copy in source_copies(state, standby)
+        if not (copy.stale or any(live_users(state, copy)) or waiting_users(state, copy))
+        and any(may_have_written(user.service) for user in copy.users)
+    )
 
 
 def needed_names(group: VolumeGroup) -> set[str]:

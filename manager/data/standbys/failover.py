@@ -61,11 +61,10 @@ def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     """Notes when the writers of a node have stopped, then fails over one group at a time."""
     if changes := tuple(_fence_marks(state, node_id, now)):
         return Decision(changes=changes)
-    is_due = is_down(state.nodes.get(node_id))
+    is_due = lost_volumes.is_unavailable(state, node_id, state.volumes.on_node(node_id))
     successors = list(_unclaimed_successors(state, node_id)) if is_due else []
     if claims := tuple(_claims(state, node_id, successors)):
         return Decision(changes=claims)
-    is_due = lost_volumes.is_unavailable(state, node_id, state.volumes.on_node(node_id))
     groups = list(filter(wants_failover, groups_on(state, node_id))) if is_due else []
     groups = [one for one in groups if lost_volumes.is_unavailable(state, node_id, one.copies)]
     for group in groups:
@@ -78,7 +77,7 @@ def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
 
 
 def _unclaimed_successors(state: State, node_id: str) -> Iterator[LiveUser]:
-    """The slots of renamed services that ask for a failover. They would claim these copies if the node were up."""
+    """The slots of renamed services that ask for a failover. They would claim these copies if they could run."""
     node = state.nodes[node_id]
     for copy in state.volumes.on_node(node_id):
         for user in waiting_users(state, copy):

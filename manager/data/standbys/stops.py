@@ -26,6 +26,8 @@ REMOVED_MAX: Final = 100
 """The most stops that are kept for services of which nothing else is left."""
 NOTING_SECONDS: Final = 0.5
 """A stop may be noted this much after the start of the task that has waited for it."""
+DEPLOY_SECONDS: Final = 2.0
+"""A deploy creates a service at most this long after the tasks of one that it has pruned have ended."""
 _STOPPING = Stop(stage=StopStage.STOPPING)
 
 
@@ -59,17 +61,15 @@ def noted(state: State, standby: Standby, now: float) -> Standby:
 def without_accidents(state: State, group: VolumeGroup, standby: Standby) -> Standby:
     """For a source that is down: the standby without the stops that need not wait for that node.
 
-    A removal is no planned stop if the host died before the tasks ended, and a new service takes their place. And the
-    stop of one service does not keep the rest of a protected stack down: the command has not confirmed its last sync.
+    A removal is no planned stop if the host died before the tasks ended, and a new service takes their place. And
+    stops in a protected stack keep none of its services down, unless all had ended: no command has confirmed their last sync.
     """
     node, interrupted = state.nodes[group.node_id], standby.interrupted
     if is_shutting_down(node) or why_unusable(node) == DRAINED:
         return standby
     services = {one.service.id: one.service for one in group.users if one.volume.writes}
-    cut_off = (one for one in services.values() if one.id in interrupted.values())
-    if any(
-        one.protection and _is_server(one) and one.spec.name not in standby.stops for one in cut_off
-    ):
+    wanted = [one for one in services.values() if one.protection and _is_server(one)]
+    if wanted and (interrupted or any(_has_replaced(one, standby) for one in wanted)):
         return replace(standby, stops={})
     removed = {name for name, key in interrupted.items() if key not in state.services}
     if sum(_is_successor(one, standby) for one in services.values()) < len(removed):
@@ -92,6 +92,14 @@ def _is_server(service: Service) -> bool:
 def _is_successor(writer: Service, standby: Standby) -> bool:
     """Whether it may take the place of a service whose removal no sync has followed, as after a rename."""
     return _is_server(writer) and writer.created_at > standby.data_at
+
+
+def _has_replaced(writer: Service, standby: Standby) -> bool:
+    """Whether it was created together with a stop, so that a deploy was under way and the stack never at rest."""
+    moments = (stop.at for stop in standby.stops.values() if stop.stage is not StopStage.SYNCED)
+    return _is_successor(writer, standby) and any(
+        writer.created_at <= at + DEPLOY_SECONDS for at in moments
+    )
 
 
 def is_writer(task: Task, standby: Standby) -> bool:

@@ -1,0 +1,74 @@
+"""What a protected stack is given around the death of its host neither keeps it down nor splits its instant."""
+
+import pytest
+
+from common.model.node import NodeState
+from common.model.service import Replicated
+from manager.store.changes import Delete
+from tests.manager.data.standbys.test_failed_disks import set_lost
+from tests.manager.data.standbys.test_one_instant import DB, deploy, hosts, lose, mount, shop
+
+
+async def remove(one, *names):
+    await one.world.store.propose([Delete(table="service", id=name) for name in names])
+
+
+@pytest.mark.parametrize("renames", [1, 2])
+async def test_it_fails_over_with_fewer_services_than_it_had_under_any_name(renames):
+    async with shop() as one:
+        one.kill()
+        await remove(one, "db", "app")
+        await deploy(one, first="data")
+        if renames == 2:
+            await remove(one, "first")
+            await deploy(one, second="data")
+        await lose(one)
+        assert one.rows(("first", "second")[renames - 1]) == {"1@w2": DB[:1]}
+
+
+async def test_it_fails_over_after_a_stop_and_a_start_on_the_dead_host():
+    async with shop() as one:
+        one.kill()
+        for replicas in (0, 1):
+            for name in ("db", "app"):
+                await one.world.change_spec(name, mode=Replicated(replicas=replicas))
+            await one.advance(2)
+        await lose(one)
+        assert one.rows() == {"1@w2": DB}
+
+
+@pytest.mark.parametrize(("pause", "rows"), [(0, {"1@w2": DB[:1]}), (5, {})])
+async def test_a_rename_that_the_death_interrupts_is_no_planned_stop(pause, rows):
+    async with shop() as one:
+        one.agents.unreachable.add(one.ids["w2"])
+        await remove(one, "db", "app")
+        await one.advance(0.5 + pause)
+        one.kill()
+        await deploy(one, store="data")
+        await lose(one)
+        assert one.rows("store") == rows
+
+
+@pytest.mark.parametrize("removes", [True, False])
+async def test_a_volume_that_has_just_lost_its_service_returns_from_the_same_instant(removes):
+    async with shop() as one:
+        await one.made.write("b")
+        one.kill()
+        await (remove(one, "db") if removes else mount(one, "db", "data"))
+        await lose(one)
+        assert set(hosts(one).values()) == {"w2"}
+
+        one.dead.clear()
+        one.world.disks.silent.clear()
+        await one.set_state("w1", NodeState.READY)
+        await deploy(one, log="wal")
+        assert one.rows("log") == {"1@w2": DB[1:]}
+
+
+async def test_a_renamed_service_fails_over_from_a_failed_disk():
+    async with shop() as one:
+        await remove(one, "db", "app")
+        await one.advance(10)
+        await set_lost(one)
+        await deploy(one, store="data")
+        assert one.rows("store") == {"1@w2": DB[:1]}
