@@ -116,7 +116,7 @@ class Locator:
         affinities = [self.affinity(service, task, volume) for volume in volumes]
         located = _combine(state, service, task, affinities)
         if (key := group_key(service)) and _needs_new_volumes(service, affinities):
-            located = self._with_group(key, located)
+            located = self._with_group(key, located, _preferred(affinities))
         if located.location.excluded and (host := _abandoned_host(state, task, volumes)):
             reason = f"`swarmctl node recover {host}` restores its data; {located.location.reason}"
             located = replace(located, location=replace(located.location, reason=reason))
@@ -148,13 +148,15 @@ class Locator:
             goes_first=goes_first,
         )
 
-    def _with_group(self, key: str, located: Located) -> Located:
+    def _with_group(self, key: str, located: Located, with_data: frozenset[str]) -> Located:
         """Only a preference: a task for which the node has no room runs elsewhere, and ``status`` reports that."""
         from manager.volumes.group_nodes import group_node  # noqa: PLC0415 - only with protection
 
         if key not in self._groups:
             self._groups[key] = group_node(self._state, key)
         found = self._groups[key]
+        if with_data and found.node_id not in with_data:
+            return located
         if found.waits:
             return Located(location=_waiting(found.waits))
         if not found.node_id:
@@ -175,11 +177,15 @@ class Locator:
 
 
 def _needs_new_volumes(service: Service, affinities: Sequence[Affinity]) -> bool:
-    """Whether no existing data decides where the task runs, and it gets a volume that belongs with its group."""
-    if any(one.copies or one.waits or one.preferred for one in affinities):
+    """Whether no existing data ties the task to a node, and it gets a copy that belongs with its group."""
+    if any(one.copies or one.waits for one in affinities):
         return False
     names = {volume.name for volume in colocated_volumes(service)}
     return any(one.bond is Bond.FREE and one.name in names for one in affinities)
+
+
+def _preferred(affinities: Sequence[Affinity]) -> frozenset[str]:
+    return frozenset[str]().union(*(one.preferred for one in affinities))
 
 
 def _abandoned_host(state: State, task: Task, volumes: Sequence[NamedVolume]) -> str:
@@ -237,7 +243,7 @@ def _combine(state: State, service: Service, task: Task, affinities: Sequence[Af
     excluded = frozenset[str]().union(*(affinity.excluded for affinity in free))
     if tied:
         return Located(location=_on_copies(state, task, tied, excluded))
-    preferred = frozenset[str]().union(*(affinity.preferred for affinity in free))
+    preferred = _preferred(free)
     # A preferred node has data, which matters more than its release.
     features = () if preferred else features_to_store(service)
     preferred = preferred or _near_neighbours(state, service, task.slot)

@@ -186,11 +186,16 @@ def _used_by_others(
 ) -> str:
     """Names the services whose own data would be replaced for these slots; "" if there are none.
 
-    Readers give way to a standby, which has no other node to go to. Their data is kept under another name.
+    Readers and slots that were scaled away give way to a standby, which has no other node to go to. Their data is kept
+    under another name.
     """
     if copy is None:
         return ""
-    counted = (one for one in live_users(state, copy) if counts_readers or one.volume.writes)
+    counted = (
+        one
+        for one in live_users(state, copy)
+        if counts_readers or (one.volume.writes and not one.is_scaled_away)
+    )
     claiming = {one.claim.service for one in counted if one.claim not in users}
     needs = needs_of_copy(state, copy) if has_data(copy) else ()
     writing = (one.service.spec.name for one in needs if one.mount.writes and not one.follows)

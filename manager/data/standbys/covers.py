@@ -97,5 +97,11 @@ def _is_known(part: VolumeGroup, standby: Standby, held: set[str]) -> bool:
     """Whether each of its volumes is in the standby, or did not exist at its instant."""
     needed = needed_names(part)
     others = (copy for copy in part.copies if copy.name in needed and copy.name not in held)
-    are_newer = all(created_empty_at(one) + NOTING_SECONDS > standby.data_at for one in others)
+    are_newer = all(_began_at(one) + NOTING_SECONDS > standby.data_at for one in others)
     return bool(needed) and are_newer
+
+
+def _began_at(copy: VolumeCopy) -> float:
+    """A host may die between the start of a task and the report of its new volume. It has reported all earlier ones."""
+    is_unreported = copy.facts is None and copy.history is None and not copy.chosen_at
+    return copy.created_at if is_unreported else created_empty_at(copy)

@@ -62,7 +62,7 @@ def without_accidents(state: State, group: VolumeGroup, standby: Standby) -> Sta
     """For a source that is down: the standby without the stops that need not wait for that node.
 
     A removal is no planned stop if the host died before the tasks ended, and a new service takes their place. And
-    stops in a protected stack keep none of its services down, unless all had ended: no command has confirmed their last sync.
+    no stop keeps a protected stack down unless the whole stack was at rest: no command has confirmed the last sync.
     """
     node, interrupted = state.nodes[group.node_id], standby.interrupted
     if is_shutting_down(node) or why_unusable(node) == DRAINED:

@@ -72,3 +72,35 @@ async def test_a_renamed_service_fails_over_from_a_failed_disk():
         await set_lost(one)
         await deploy(one, store="data")
         assert one.rows("store") == {"1@w2": DB[:1]}
+
+
+async def test_a_volume_that_its_host_has_not_reported_yet_starts_empty():
+    async with shop() as one:
+        one.world.disks.silent.add(one.ids["w1"])
+        await mount(one, "db", "data", "wal", "log")
+        await one.advance(1)
+        assert one.state.volumes.copy("log", one.ids["w1"]).is_created
+        await lose(one)
+        assert one.rows() == {"1@w2": DB}
+
+
+async def test_the_copy_of_a_replica_that_is_gone_gives_way_to_the_standby():
+    async with shop() as one:
+        for replicas in (2, 1):
+            await one.world.change_spec("app", mode=Replicated(replicas=replicas))
+            await one.advance(10)
+            await one.made.write(f"of {replicas}")
+        await one.advance(30)
+        rows, left = one.rows("app")["1@w1"], one.on_disk("w2")["files"]
+        await lose(one)
+        assert one.rows("app") == {"1@w2": rows}
+        assert [kept for name, kept in one.on_disk("w2").items() if "-replaced-" in name] == [left]
+
+
+async def test_a_new_user_of_a_spread_volume_takes_the_copy_of_its_group():
+    async with shop() as one:
+        await one.world.change_spec("app", mode=Replicated(replicas=2))
+        await one.advance(10)
+        await one.made.write("b")
+        await deploy(one, thumbnails="files")
+        assert [*one.rows("thumbnails")] == ["1@w1"]
