@@ -30,7 +30,9 @@ class StackHosts(Hosts):
         if task.node_id in self.silent_since:
             return None, None
         seen, again = steady(task, now)
-        if seen in (S.READY, S.RUNNING) and any(one.is_missing for one in self._mount(task).values()):
+        if seen in (S.READY, S.RUNNING) and any(
+            one.is_missing for one in self._mount(task).values()
+        ):
             return S.FAILED, None
         if task.id in self.running:
             self.running[task.id] = task

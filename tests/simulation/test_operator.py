@@ -1,5 +1,6 @@
-"""A careless operator beside faults, in virtual time, from a seed. ``operator_oracle`` and ``stack_oracle`` have the rules.
+"""A careless operator beside faults, in virtual time, from a seed.
 
+``operator_oracle`` and ``stack_oracle`` have the rules.
 ``SWARMD_OPERATOR_SEEDS=17:18 pytest tests/simulation/test_operator.py`` repeats a seed.
 """
 
@@ -15,16 +16,20 @@ from tests.support.careless_operator import Operator, StuckError
 from tests.support.stack_operator import StackOperator
 
 INCIDENTS = 4
+STACK_INCIDENTS = (2, 3, 4)
+"""By turns. One costs three times as much."""
 
 
 def run(seed, directory):
     """Even seeds protect a database with labels, and odd ones a stack."""
-    new_site, new_operator = (operated_stack, StackOperator) if seed % 2 else (operated_swarm, Operator)
+    new_site, new_operator = (
+        (operated_stack, StackOperator) if seed % 2 else (operated_swarm, Operator)
+    )
     with new_site(seed, directory) as site, contextlib.suppress(StuckError):
         operator = new_operator(site, random.Random(f"operator {seed}"))
         try:
             operator.begin()
-            for _ in range(INCIDENTS):
+            for _ in range(INCIDENTS if seed % 2 == 0 else STACK_INCIDENTS[seed // 2 % 3]):
                 operator.incident()
             operator.end()
         except Exception as error:
@@ -33,7 +38,7 @@ def run(seed, directory):
     return site.oracle
 
 
-@pytest.mark.parametrize("seed", seeds("SWARMD_OPERATOR_SEEDS", "0:4"))
+@pytest.mark.parametrize("seed", seeds("SWARMD_OPERATOR_SEEDS", "0:3"))
 def test_a_careless_operator_loses_neither_data_nor_protection(seed, tmp_path, caplog):
     oracle = run(seed, tmp_path)
     if oracle.violations:

@@ -27,6 +27,8 @@ HARMLESS = frozenset((
     "docker_update", "prune", "forget", "protect", "power_cut", "partition", "lost_disk", "reboot",
 ))  # fmt: skip
 """The operations and faults that must not prevent a failover."""
+HARMLESS_IN_OUTAGE = HARMLESS | {"recreate", "scale", "move"}
+"""Before it, they may leave the stack without a standby or its last sync, and `status` then decides."""
 RISKS = ("standby-", "failover-", "volumes-split")
 """How the kinds of the problems begin that take the promise of a failover back."""
 
@@ -91,13 +93,16 @@ class StackOperator(Terminal):
         chosen = self._rng.choice(choices)
         self.done[chosen.__name__] += 1
         self._oracle.note(chosen.__name__.replace("_", " "))
-        self._expects_failover &= chosen.__name__ in HARMLESS
+        self._expects_failover &= chosen.__name__ in (
+            HARMLESS_IN_OUTAGE if self._lost else HARMLESS
+        )
         chosen()
         self._expects_failover &= self._oracle.is_protected
 
     def _operate(self, count: int, pauses: Sequence[float]) -> None:
         operations = (self.new_release, self.broken_release, self.old_file, self.renamed_file)
         operations += (self.edited_file, self.edited_file, self.recreate, self.docker_update)
+        operations += (self.remove_service, self.edited_file, self.stack_rollback)
         operations += (self.stack_rollback, self.service_rollback, self.scale, self.drain)
         operations += (self.move, self.prune, self.forget, self.protect, self.unprotect)
         for _ in range(count):
@@ -144,14 +149,17 @@ class StackOperator(Terminal):
         def is_back() -> bool:
             return all(oracle.has_written(one, since, other_than=node) for one in NAMES)
 
-        if rng.random() < 0.7:
-            self._operate(rng.choice((1, 1, 2, 3)), pauses=(0, 0, 1, 12))
+        if rng.random() < 0.8:
+            self._operate(rng.choice((1, 2, 2, 3)), pauses=(0, 0, 1, 12))
             site.wait(rng.choice((3, 20, FAILOVER_SECONDS)))
             self._operate(rng.choice((0, 0, 1)), pauses=(1, 20))
         elif not self._until(is_back, PROMISED_OUTAGE_SECONDS, 1) and is_promised:
             self._run("status")
             oracle.violated(Rule.PROMISE, f"it still waits for {node}")
-        oracle.check_survivors(site.disks(), node)
+        oracle.check_survivors(site.disks(), node, but=self._left_behind())
+        self._expects_failover &= f"{STACK}_wal" not in self._left_behind()
+        if self._expects_failover and self._stopped_services():
+            self._deploy_again()
         if self._expects_failover and not self._until(is_back):
             self._run("status")
             oracle.violated(Rule.FAILOVER, f"the stack still waits for {node}")
@@ -165,7 +173,11 @@ class StackOperator(Terminal):
 
     def _can_replace(self, node: str) -> bool:
         own = (name for name, one in self._oracle.ledgers.items() if one.node == node)
-        return all(map(self._oracle.can_recover, own))
+        return all(map(self._oracle.can_recover, own)) and not self._left_behind()
+
+    def _left_behind(self) -> list[str]:
+        """The volumes that had no service when their node was removed. Only `node recover` brings them back."""
+        return [name for name, one in self._oracle.ledgers.items() if one.node in self._removed]
 
     def loss_for_good(self) -> None:
         site, node = self._site, self._lost
@@ -220,7 +232,9 @@ class StackOperator(Terminal):
 
     def edited_file(self) -> None:
         file = self._next(extras=self._files[-1].extras ^ {self._rng.choice(EXTRAS)})
-        self._deploy(replace(file, version=self._rng.choice((file.version, self._files[-1].version))))
+        self._deploy(
+            replace(file, version=self._rng.choice((file.version, self._files[-1].version)))
+        )
 
     def docker_update(self) -> None:
         """Docker's clients send the whole spec, with only the labels of their own file."""
@@ -233,14 +247,15 @@ class StackOperator(Terminal):
             self._oracle.note(f"  Docker updates {spec['Name']}: {code}")
 
     def recreate(self) -> None:
-        if self._rng.random() < 0.6:
-            volumes, was_clean = self._site.volumes_in_use(), not self._lost and self._is_clean()
-            if self._run("stack", "rm", *self._detach(), STACK)[0] == 0 and was_clean:
-                self._oracle.stopped(volumes)
-        else:
-            self._run("service", "rm", self._service())
+        volumes, was_clean = self._site.volumes_in_use(), not self._lost and self._is_clean()
+        if self._run("stack", "rm", *self._detach(), STACK)[0] == 0 and was_clean:
+            self._oracle.stopped(volumes)
         self._site.wait(self._rng.choice((0, 3, 20)))
         self._deploy_again()
+
+    def remove_service(self) -> None:
+        """It may return only after the host has."""
+        self._run("service", "rm", self._service())
 
     def stack_rollback(self) -> None:
         good = [one["Release"] for one in self._history() if one["Outcome"] == "succeeded"]
@@ -297,8 +312,6 @@ class StackOperator(Terminal):
         before = self._oracle.is_protected
         wanted = before if file.protect is None else file.protect
         self._learn_protection({wanted} if code == 0 else {wanted, before})
-        # A service that never ran has nothing to roll back to.
-        self._expects_failover &= not file.is_broken or code == 0
         if code == 0:
             self._files.append(file)
         return code == 0
@@ -310,14 +323,16 @@ class StackOperator(Terminal):
     # --------------------------------------------------------------------------- inspections
 
     def _learn_protection(self, permitted: set[bool]) -> None:
-        is_on = "no longer" in self._site.swarmctl("stack", "protect", "--off", "--dry-run", STACK)[1]
+        is_on = (
+            "no longer" in self._site.swarmctl("stack", "protect", "--off", "--dry-run", STACK)[1]
+        )
         if is_on not in permitted:
             self._oracle.violated(Rule.PROTECTION, f"it is {'on' if is_on else 'off'}")
         self._oracle.protected(is_on=is_on)
 
     def _may_have_stopped(self) -> None:
         """A rollback restores the replicas, and may return to a time without a service."""
-        self._expects_failover &= not self._stopped_services()
+        self._expects_failover &= bool(self._lost) or not self._stopped_services()
 
     def _stopped_services(self) -> list[str]:
         """Without replicas, or with a broken image. One that is missing has no name."""
@@ -346,19 +361,22 @@ class StackOperator(Terminal):
         """Takes back drains, scaling and removals, and recovers removed nodes. The swarm must do the rest by itself."""
         oracle, site = self._oracle, self._site
         self._end_drains()
-        if not self._until(lambda: not self._is_releasing()):
+
+        def is_at_rest() -> bool:
+            if self._left_behind():
+                self._recover()
+            return not self._is_releasing()
+
+        if not self._until(is_at_rest, pause=5):
             self._stuck(Rule.RELEASE, f"it is still pending after {SETTLE_SECONDS_MAX} s")
         if self._stopped_services():
             self._deploy_again()
         site.wait(3)
         since = site.now()
 
-        def runs() -> bool:
-            if self._removed:
-                self._recover()
-            return not self._is_releasing() and all(oracle.has_written(one, since) for one in NAMES)
-
-        if not self._until(runs, pause=10):
+        if not self._until(
+            lambda: is_at_rest() and all(oracle.has_written(one, since) for one in NAMES), pause=5
+        ):
             self._stuck(Rule.AVAILABLE, f"no write for {SETTLE_SECONDS_MAX} s with all hosts up")
         self._learn_protection({oracle.is_protected})
         self._has_standby = oracle.is_protected
@@ -368,7 +386,9 @@ class StackOperator(Terminal):
     def _await_standby(self) -> None:
         oracle, site = self._oracle, self._site
         since, volumes = site.now(), site.volumes_in_use()
-        if not self._until(lambda: all(oracle.is_replicated(one, site.disks(), since) for one in volumes)):
+        if not self._until(
+            lambda: all(oracle.is_replicated(one, site.disks(), since) for one in volumes)
+        ):
             self._stuck(Rule.PROTECTION, "no other host gets new rows")
         site.wait(3)  # the sync that has brought the rows may not have ended
 

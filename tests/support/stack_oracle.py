@@ -125,7 +125,9 @@ class StackOracle(Journal):
     def can_recover(self, volume: str) -> bool:
         return self.ledgers[volume].safe_until > -math.inf
 
-    def is_replicated(self, volume: str, disks: Mapping[str, Collection[int]], since: float) -> bool:
+    def is_replicated(
+        self, volume: str, disks: Mapping[str, Collection[int]], since: float
+    ) -> bool:
         """Whether another host has a row that was acknowledged since then."""
         ledger = self.ledgers[volume]
         others = [rows for node, rows in disks.items() if node != ledger.node]
@@ -135,10 +137,13 @@ class StackOracle(Journal):
         ledger.safe_until, ledger.may_lose_after = since, math.inf
         return True
 
-    def check_survivors(self, disks: Mapping[str, Collection[int]], lost: str) -> None:
+    def check_survivors(
+        self, disks: Mapping[str, Collection[int]], lost: str, but: Collection[str] = ()
+    ) -> None:
         """The lost host may never return, so what the others had of the data must still be there."""
         for volume, ledger in self.ledgers.items():
             row = max((row for row, at in ledger.rows.items() if at < ledger.safe_until), default=0)
-            if row and not any(row in rows for node, rows in disks.items() if node != lost):
+            others = (rows for node, rows in disks.items() if node != lost)
+            if row and volume not in but and not any(row in rows for rows in others):
                 self.violated(Rule.LAST_COPY, f"only {lost} has row {row} of {volume}")
                 ledger.safe_until = -math.inf
