@@ -6,7 +6,8 @@ of the machine ends the boot, too.
 """
 
 import logging
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -55,6 +56,8 @@ class Lease:
         self._has_logged_failure = False
         self.before_renewal: Callable[[], None] = lambda: None
         """Called before the moment moves on: what ran out while everything was frozen is not renewed."""
+        self.tasks: Callable[[], Iterable[Task | None]] = tuple
+        """Gives the tasks of this node that have a lease."""
 
     def load(self) -> None:
         """Takes up what an earlier agent wrote in this start of the machine.
@@ -87,12 +90,17 @@ class Lease:
             self.before_renewal()
             self._last_contact = sent_at
 
+    @property
+    def is_saved(self) -> bool:
+        """Whether the disk has the time of the last contact."""
+        return self._last_contact == self._written
+
     def save(self) -> None:
-        """Writes the time to disk.
+        """Writes the time to disk. It may run in another thread.
 
         If the disk is full, the next agent reads an older time and stops its tasks sooner.
         """
-        if self._last_contact is None or self._last_contact == self._written:
+        if self._last_contact is None or self.is_saved:
             return
         answered = Answered(boot_id=self._boot_id, at=self._last_contact)
         fresh = self._file.with_name(self._file.name + NEW_SUFFIX)
@@ -104,7 +112,7 @@ class Lease:
                 _log.exception("cannot save the time of the last contact with a manager")
             self._has_logged_failure = True
             return
-        self._written, self._has_logged_failure = self._last_contact, False
+        self._written, self._has_logged_failure = answered.at, False
 
     def left_seconds(self, task: Task | None) -> float | None:
         """How long the task may still run if no manager answers; less than 0: it is over. None: for ever."""
@@ -114,6 +122,11 @@ class Lease:
         if self._last_contact is None:
             return -float("inf")
         return self._last_contact + after - self._clock.seconds()
+
+    def spare_seconds(self) -> float:
+        """Until the next lease expires."""
+        left = filter(None, map(self.left_seconds, self.tasks()))
+        return min((one for one in left if one > 0), default=math.inf)
 
     def limits(self, task: Task | None) -> tuple[float, float] | None:
         """When the supervisor stops and kills the task unless the limits are extended; None: never."""
