@@ -9,6 +9,7 @@ from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import TaskState, may_run
 from common.model.volume import MoveCause, MovePhase, VolumeMove
+from manager.cluster.quorum import can_be_lost
 from manager.data.moves import transitions
 from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
 from manager.store.changes import Change, Update
@@ -26,7 +27,7 @@ from manager.volumes.claims import (
 from manager.volumes.groups import VolumeGroup, group_of, groups_on, parts_of, suits_all
 from manager.volumes.location import Locator
 from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
-from manager.volumes.standbys import base_for_move
+from manager.volumes.standbys import base_for_move, standbys_of
 
 MOVES_PER_NODE_MAX = 2
 """Automatic moves from one node at a time."""
@@ -256,13 +257,25 @@ def _separated(state: State, group: VolumeGroup, source: Node) -> tuple[str, ...
 
 
 def _by_load(state: State, group: VolumeGroup) -> list[Node]:
-    """The other nodes: that of the standby first, then those with the fewest tasks and incoming moves."""
+    """The other nodes: that of the standby first, then those with the fewest tasks and incoming moves.
 
-    def load(node: Node) -> tuple[bool, int, str]:
+    A protected stack avoids the nodes from which it could not fail over at once: a move uses the standby up, and the
+    loss of the only manager stops everything.
+    """
+    is_protected = any(one.protection for one in group.services)
+    keeping = {one.target_id for one in standbys_of(state, group.copies[0]) if one.is_complete}
+
+    def load(node: Node) -> tuple[bool, bool, bool, int, str]:
         tasks = sum(map(may_run, state.tasks_of_node(node.id)))
         moves = state.volumes.moves_of_node(node.id)
         incoming = sum(move.is_active and move.target_id == node.id for move in moves)
-        return base_for_move(state, group, node.id) is None, tasks + incoming, node.id
+        return (
+            is_protected and not can_be_lost(state, node),
+            is_protected and node.id in keeping,
+            base_for_move(state, group, node.id) is None,
+            tasks + incoming,
+            node.id,
+        )
 
     return sorted((node for node in state.nodes.values() if node.id != group.node_id), key=load)
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from common.model.node import NodeState
+from common.model.node import Availability, NodeState, Role
 from common.model.service import Replicated
 from manager.store.changes import Delete
 from tests.manager.data.standbys.test_failed_disks import set_lost
-from tests.manager.data.standbys.test_one_instant import DB, deploy, hosts, lose, mount, shop
+from tests.manager.data.standbys.test_one_instant import DB, deploy, hosts, lose, mount, shop, until
 
 
 async def remove(one, *names):
@@ -104,3 +104,14 @@ async def test_a_new_user_of_a_spread_volume_takes_the_copy_of_its_group():
         await one.made.write("b")
         await deploy(one, thumbnails="files")
         assert [*one.rows("thumbnails")] == ["1@w1"]
+
+
+@pytest.mark.parametrize(("role", "host"), [(Role.WORKER, "third"), (Role.MANAGER, "w2")])
+async def test_a_drain_keeps_the_standby_if_a_third_node_can_be_lost(role, host):
+    async with shop() as one:
+        one.ids["third"] = await one.made.join("third", role)
+        await one.change_node("w1", availability=Availability.DRAIN)
+        await until(one, lambda: set(hosts(one).values()) == {host})
+        if host == "third":
+            await lose(one, host)
+            assert one.rows() == {"1@w2": DB}
