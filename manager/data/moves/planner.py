@@ -231,7 +231,7 @@ def _carry_out(
 
 def can_use_other_copies(group: VolumeGroup) -> bool:
     """Whether the users are replicas with one copy per node, or readers."""
-    return not any(user.wants_one_copy and user.volume.writes for user in group.users)
+    return not group.has_single_writer
 
 
 def _has_usable_copies(state: State, group: VolumeGroup, node: Node) -> bool:
@@ -257,7 +257,7 @@ def _separated(state: State, group: VolumeGroup, source: Node) -> tuple[str, ...
 
 
 def _by_load(state: State, group: VolumeGroup) -> list[Node]:
-    """The other nodes: that of the standby first, then those with the fewest tasks and incoming moves.
+    """The other nodes: that of the standby first, then those without data and with the fewest tasks and moves.
 
     A protected stack avoids the nodes from which it could not fail over at once: a move uses the standby up, and the
     loss of the only manager stops everything.
@@ -265,14 +265,17 @@ def _by_load(state: State, group: VolumeGroup) -> list[Node]:
     is_protected = any(one.protection for one in group.services)
     keeping = {one.target_id for one in standbys_of(state, group.copies[0]) if one.is_complete}
 
-    def load(node: Node) -> tuple[bool, bool, bool, int, str]:
+    def load(node: Node) -> tuple[bool, bool, bool, bool, int, str]:
         tasks = sum(map(may_run, state.tasks_of_node(node.id)))
         moves = state.volumes.moves_of_node(node.id)
         incoming = sum(move.is_active and move.target_id == node.id for move in moves)
+        copies = filter(None, (state.volumes.copy(name, node.id) for name in group.names))
+        is_taken = any(not one.stale and has_data(one) for one in copies)
         return (
             is_protected and not can_be_lost(state, node),
             is_protected and node.id in keeping,
             base_for_move(state, group, node.id) is None,
+            is_taken,
             tasks + incoming,
             node.id,
         )
