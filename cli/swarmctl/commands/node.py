@@ -21,7 +21,6 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_warnings
 from cli.swarmctl.output.tasks import show_tasks
-from cli.swarmctl.prompt import ask
 
 _COLUMNS = {
     "_ID": "ID",
@@ -153,6 +152,8 @@ def confirm_empty_starts(name: str, key: str, done: str) -> None:
         raise
     if not volumes:
         return
+    from cli.swarmctl.prompt import ask  # noqa: PLC0415 - not for `node ls`
+
     echo(f"WARNING! These services will start without the data that they have on {name}:", err=True)
     for volume in volumes:
         echo(f"  - {', '.join(volume['Services'])} (volume {volume['Name']})", err=True)
