@@ -23,7 +23,7 @@ BLOCKS = [
         shlex.split(line, comments=True)
         for line in re.findall(r"^(?:\$ )?swarmctl (.*)", block, re.MULTILINE)
     ]
-    for block in re.findall(r"```\w+\n(.*?)```", PAGE, re.DOTALL)
+    for block in re.findall(r"```\w*\n(.*?)```", PAGE, re.DOTALL)
 ]
 MIGRATION = "alter table inserts add column if not exists runs integer default 0; update inserts set runs = runs + 1"
 
@@ -37,7 +37,7 @@ def test_every_command_of_the_page_is_valid(tmp_path: Path, monkeypatch) -> None
 
 
 def test_the_page_brings_back_the_rows_and_the_schema(tmp_path: Path) -> None:
-    [recover], [remove, _], after_return, *_ = BLOCKS
+    _, [forget], [_, remove, _], [recover], *_ = filter(None, BLOCKS)
     with shop(tmp_path, ("m1", "w1", "w2")) as swarm:
         manager = swarm.first
         swarm.client = postgres.Client([manager])
@@ -65,7 +65,7 @@ def test_the_page_brings_back_the_rows_and_the_schema(tmp_path: Path) -> None:
         assert swarm.pages() == PAGES
         assert "no volumes to recover" in manager.ctl(*recover).stdout
 
-        the_host_returns(swarm, after_return)
+        the_host_returns(swarm, forget)
         assert swarm.server() == server
 
         swarm.lose("w1")
@@ -112,9 +112,9 @@ def general(output: str) -> str:
     return " ".join(re.sub(r"backup \w{12} .* ago \(\S+\)", "backup", output).split())
 
 
-def the_host_returns(swarm: Shop, commands: list[list[str]]) -> None:
+def the_host_returns(swarm: Shop, forget: list[str]) -> None:
     manager, old = swarm.first, swarm.cluster["w2"]
-    history, forget, remove = commands
+    history = ("volume", "history", VOLUME)
     data = old.data_root / f"volumes/{VOLUME}/_data/pgdata"
     last_start = (data / "postmaster.pid").read_text()
 
@@ -135,10 +135,8 @@ def the_host_returns(swarm: Shop, commands: list[list[str]]) -> None:
     }
     assert found["current"]["ParentID"] == found["ended"]["ID"]
 
-    manager.ctl(*(word.replace("HISTORY", found["ended"]["ID"]) for word in forget))
-    manager.ctl(*remove)
-    assert not data.exists()
-    assert "ended" not in histories()
+    assert VOLUME in confirmed(manager, forget)
+    wait_for("the deletion", lambda: not data.exists() and "ended" not in histories())
 
 
 def restore_and_switch_by_hand(swarm: Shop, node: str) -> None:
