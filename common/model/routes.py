@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from common.model.dns import DnsSettings
 from common.model.fields import Timestamp
 from common.model.meta import Stored
 
@@ -94,6 +95,7 @@ class Routing(Stored):
     proxy_protocol_peers: tuple[str, ...] = ()
     """Subnets of the load balancers whose connections start with a header of the PROXY protocol."""
     compresses: bool = False
+    dns: DnsSettings = DnsSettings()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

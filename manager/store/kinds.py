@@ -20,6 +20,7 @@ from common.model.access import Credential, TrustRule
 from common.model.backup import Backup, BackupConfig, BackupPart
 from common.model.cluster import Cluster
 from common.model.config import Config
+from common.model.dns import DnsChallenge, DnsName, DnsZone
 from common.model.failure import FailureHistory
 from common.model.image_tag import ImageTag
 from common.model.log_holder import LogHolder
@@ -78,6 +79,9 @@ StoredObject = (
     | ReadCheck
     | LogHolder
     | RouteFailure
+    | DnsZone
+    | DnsChallenge
+    | DnsName
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -206,6 +210,10 @@ class SwarmTables(Tables):
 
         self.log_holders = declare(LogHolder, "log_holder", PROTECTION, DROP, KEEP)
         self.route_failures = declare(RouteFailure, "route_failure", PROTECTION, DROP, KEEP)
+
+        self.dns_zones = declare(DnsZone, "dns_zone", PROTECTION, COPY, KEEP)
+        self.dns_challenges = declare(DnsChallenge, "dns_challenge", PROTECTION, COPY, KEEP)
+        self.dns_names = declare(DnsName, "dns_name", PROTECTION, COPY, KEEP)
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

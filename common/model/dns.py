@@ -1,0 +1,54 @@
+"""The stored objects of the DNS provider. All need the feature ``protection``."""
+
+from dataclasses import dataclass
+
+from common.model.fields import Timestamp
+from common.model.meta import Stored
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DnsSettings:
+    """The provider through which the leader writes records."""
+
+    provider: str = ""
+    """Its name in dns-lexicon; "": there is none."""
+    secret_id: str = ""
+    manages_records: bool = False
+    revision: int = 0
+    """Counts the changes: each ends the backoff of all zones."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DnsZone(Stored):
+    """What the provider has last answered about a zone, whose name is its id."""
+
+    provider: str = ""
+    """The provider that has accepted it once; "": none has. From then on a refusal is a problem."""
+    revision: int = 0
+    failures: int = 0
+    error: str = ""
+    failing_since: Timestamp = 0.0
+    retry_at: Timestamp = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DnsChallenge(Stored):
+    """A TXT record. It is stored before it is written, and deleted once it is removed."""
+
+    host: str
+    zone: str
+    name: str
+    value: str
+    written_at: Timestamp
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DnsName(Stored):
+    """The address records of a route's host name, which is its id."""
+
+    zone: str = ""
+    owned: tuple[str, ...] = ()
+    """The addresses that swarmd may remove. One is stored before its record is created."""
+    is_proxied: bool = False
+    """Cloudflare's flag, which new records get too."""
+    error: str = ""

@@ -1,0 +1,74 @@
+"""What challenges and address records need of the provider and of the name servers."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import NamedTuple, Protocol
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Account:
+    """A provider, with the options from the secret."""
+
+    provider: str
+    options: Mapping[str, str] = field(repr=False)
+
+
+class Record(NamedTuple):
+    """Its name is absolute and in lower case, without a final dot. A TXT value has no quotes."""
+
+    type: str
+    name: str
+    value: str
+    is_proxied: bool = False
+
+
+class Cause(StrEnum):
+    """Why a request has failed."""
+
+    REFUSED = "refused"
+    """The account lacks the zone or the permission. Few providers tell these apart."""
+    LIMITED = "limited"
+    UNAVAILABLE = "unavailable"
+    """A write may have taken effect."""
+
+
+class DnsError(Exception):
+    """Its message is one line for the user, and contains no option of the account."""
+
+    def __init__(
+        self, reason: str, cause: Cause = Cause.UNAVAILABLE, retry_seconds: float = 0.0
+    ) -> None:
+        super().__init__(reason)
+        self.cause = cause
+        self.retry_seconds = retry_seconds
+        """From the provider's ``Retry-After``."""
+
+
+class Provider(Protocol):
+    """The provider's API. Each call is bounded in time, raises ``DnsError``, and sends nothing once cancelled."""
+
+    async def read(self, account: Account, zone: str, names: Sequence[str]) -> list[Record]:
+        """The A, AAAA, CNAME and TXT records of these names. Without names, it only checks the zone."""
+
+    async def write(
+        self, account: Account, zone: str, add: Sequence[Record], remove: Sequence[Record]
+    ) -> None:
+        """Adds, then removes, and stops at the first failure. It can be repeated, and touches no other record."""
+
+
+class Location(NamedTuple):
+    """Where the records of a name are."""
+
+    name: str
+    zone: str
+
+
+class NameServers(Protocol):
+    """Queries to DNS. Each call is bounded in time, and raises ``DnsError``."""
+
+    async def locate(self, name: str, *, follows_cname: bool) -> Location | None:
+        """None if no zone below a top-level domain has the name, which need not exist."""
+
+    async def lacking(self, zone: str, record: Record) -> list[str]:
+        """The zone's authoritative servers that do not answer with the record yet."""
