@@ -27,7 +27,6 @@ from common.errors import ForbiddenError, TooManyRequestsError, UnavailableError
 from common.features import ACCESS, supports
 from common.model.node import Node, is_down_or_disconnected, node_name
 from common.protocol.byte_stream import ByteStream
-from manager.api.client_store import ClientStore
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
 from manager.security.audit.forwarded import ForwardedResponse
@@ -101,6 +100,7 @@ async def _remove_record(node: SwarmNode, request: web.Request, wanted: str) -> 
     volume = _VOLUME.fullmatch(request.path) if request.method == "DELETE" else None
     if volume is None or node.manager is None:
         return None
+    from manager.api.client_store import ClientStore  # noqa: PLC0415 - rarely needed
     from manager.api.volumes import end_standby, forget_on_removed_node  # noqa: PLC0415 - rarely needed
 
     store, name = ClientStore(node, request), volume["name"]

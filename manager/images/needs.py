@@ -23,13 +23,6 @@ from common.services.revisions import (
 from manager.images.catalog import digests_of
 from manager.orchestrator.slots import is_wanted
 from manager.orchestrator.spec_changes import image_of
-from manager.services.stacks.history import (
-    history_of,
-    last_good,
-    numbered,
-    previous_good,
-    saved_spec,
-)
 from manager.store.state import State
 
 SERVICES_PER_TURN: Final = 500
@@ -173,6 +166,14 @@ def _add_names(needs: Needs, image: str) -> None:
 
 def _add_releases(needs: Needs, state: State, stack: str, *, with_history: bool) -> None:
     """A stack rollback may create a removed service again, or go back further than the last good revision."""
+    from manager.services.stacks.history import (  # noqa: PLC0415 - only with stacks
+        history_of,
+        last_good,
+        numbered,
+        previous_good,
+        saved_spec,
+    )
+
     history = history_of(state, stack)
     if not history:
         return

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import Final
 
 from common.labels.table import JOB_TIMEOUT, UPDATE_DEADLINE
 from common.model.node import Node, is_down, node_name
@@ -30,6 +29,7 @@ from manager.orchestrator.job_progress import JobProgress
 from manager.orchestrator.node_loss import is_lost, takes_no_tasks, will_report_stop
 from manager.orchestrator.replicated import CREATED_PER_LOOK_MAX
 from manager.orchestrator.restart import (
+    RUN_ATTEMPTS_MAX,
     is_passed_on,
     last_refusals,
     policy_of,
@@ -56,9 +56,6 @@ from manager.orchestrator.tasks import has_image, new_task, satisfies_placement
 from manager.store.changes import Create, SetDesiredState, Update
 from manager.store.decision import NEVER, Decision, NewId, merged, soonest
 from manager.volumes.claims import suits
-
-ATTEMPTS_MAX: Final = 3
-"""Of a migration or a scheduled run whose restart policy is ``on-failure`` without a limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +97,7 @@ def restart_policy(task: Task, service: Service) -> RestartPolicy:
     if policy.max_attempts:
         return replace(policy, window_seconds=None)
     if policy.condition is RestartCondition.ON_FAILURE:
-        return replace(policy, max_attempts=ATTEMPTS_MAX - 1, window_seconds=None)
+        return replace(policy, max_attempts=RUN_ATTEMPTS_MAX - 1, window_seconds=None)
     return replace(policy, condition=RestartCondition.NONE)
 
 

@@ -26,6 +26,8 @@ REFUSALS_MAX = DEFAULT_TASK_HISTORY - 1
 """The most nodes tried at once after rejections: as many as the task history keeps anyway."""
 REFUSED_SECONDS_MAX = 10.0
 """A rejection after a longer time (such as an unresponsive registry) is delayed like a failure."""
+RUN_ATTEMPTS_MAX = 3
+"""Of a migration or a scheduled run whose restart policy is ``on-failure`` without a limit."""
 
 _DEFAULT_POLICY = RestartPolicy()
 

@@ -26,7 +26,7 @@ from common.services.jobs import (
 from common.services.revisions import current_revision, is_under_way
 from common.services.service_volumes import mounts_volumes
 from manager.autoscaling.view import Load
-from manager.orchestrator import global_services, jobs, replicated, runs, transitions
+from manager.orchestrator import global_services, replicated, runs, transitions
 from manager.orchestrator.changed_slots import ChangedSlots, Key
 from manager.orchestrator.dependencies import awaits_completion
 from manager.orchestrator.job_progress import JobProgress
@@ -164,6 +164,8 @@ class ServiceLoop:
     def _reconcile_job(
         self, state: State, service: Service, now: float, new_id: NewId
     ) -> Decision | Deferred:
+        from manager.orchestrator import jobs  # noqa: PLC0415 - only with jobs
+
         run, progress = last_run(service), self._progress.pop(service.id, None)
         if progress is None or not progress.is_of(run):
             progress = JobProgress(run, state.tasks_of_service(service.id))

@@ -7,8 +7,7 @@ from common.model.node import Node
 from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState
 from common.services.revisions import current_revision, is_unfinished
-from manager.orchestrator.jobs import ATTEMPTS_MAX
-from manager.orchestrator.restart import last_refusals, policy_of
+from manager.orchestrator.restart import RUN_ATTEMPTS_MAX, last_refusals, policy_of
 from manager.orchestrator.slot_rollouts import tries
 from manager.orchestrator.slots import (
     Slot,
@@ -63,7 +62,7 @@ def _of_job(view: HistoryView, service: Service) -> Iterator[Task]:
     for tasks in by_run.values():
         for slot in _slots_with_a_past(tasks):
             if len(slot.past) + len(slot.wanted) > 1:
-                limit = view.limit if view.limit < 0 else max(view.limit, ATTEMPTS_MAX)
+                limit = view.limit if view.limit < 0 else max(view.limit, RUN_ATTEMPTS_MAX)
                 yield from _forgettable(slot, service, limit)
 
 

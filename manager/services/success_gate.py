@@ -8,7 +8,6 @@ from common.model.service import Outcome, Service, UpdateState
 from common.model.stack import Release
 from common.services.revisions import current_revision, is_under_way
 from manager.orchestrator.convergence import Convergence
-from manager.services.stacks import releases
 from manager.store.changes import Change, Update
 from manager.store.confirmation import LeaderConfirmations, Unconfirmed
 from manager.store.decision import Decision, NewId, soonest
@@ -55,6 +54,8 @@ class SuccessGate:
                     if release.is_rollback:  # its credentials are as old as its images
                         nodes = replace(nodes, image=None)
                     if failed := _failure(nodes):
+                        from manager.services.stacks import releases  # noqa: PLC0415 - only with stacks
+
                         return Decision(
                             changes=tuple(releases.ended(state, release, failed, self._new_id))
                         )

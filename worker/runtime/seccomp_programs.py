@@ -10,7 +10,6 @@ from worker.kernel import libseccomp
 from worker.kernel.libseccomp import Condition, Filter, compile_filter, native_architecture
 from worker.runtime.seccomp import Machine, filter_for
 from worker.runtime.seccomp_default import DEFAULT_PROFILE
-from worker.runtime.seccomp_json import parse_profile
 
 UNCONFINED = "unconfined"
 BUILTIN = "builtin"
@@ -46,9 +45,11 @@ def seccomp_filter(profile: str, capabilities: frozenset[str]) -> Filter:
         InvalidInputError: the profile is none.
         NotImplementedHereError: it wants what is not offered.
     """
-    is_default = profile in ("", BUILTIN)
-    rules = DEFAULT_PROFILE if is_default else parse_profile(profile)
-    return filter_for(rules, capabilities, this_machine())
+    if profile in ("", BUILTIN):
+        return filter_for(DEFAULT_PROFILE, capabilities, this_machine())
+    from worker.runtime.seccomp_json import parse_profile  # noqa: PLC0415 - only with a custom profile
+
+    return filter_for(parse_profile(profile), capabilities, this_machine())
 
 
 def this_machine() -> Machine:

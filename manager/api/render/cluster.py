@@ -6,7 +6,7 @@ from typing import Any
 
 from common.model.cluster import Cluster, RootCa
 from common.model.engine_json import render
-from manager.api.render.objects import head
+from manager.api.render.meta import head
 
 Json = dict[str, Any]
 

@@ -9,7 +9,6 @@ from common.model.container_spec import Driver
 from common.model.copy import changed
 from common.model.endpoint import PublishMode
 from common.model.engine_json import render, rfc3339
-from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import ManagerStatus, Node, NodeState
 from common.model.secret import Secret
@@ -32,6 +31,7 @@ from common.text.spans import exact_span
 from manager.allocator.service_networks import uses_ingress
 from manager.api.filters import desired_state_of
 from manager.api.render.jobs import render_job, update_status_of_job
+from manager.api.render.meta import head
 from manager.api.render.scaling import render_scaling
 from manager.orchestrator.history import rolled_back_digest
 from manager.orchestrator.node_loss import why_not_replaced
@@ -39,16 +39,6 @@ from manager.status.problems.slots import why_unreachable
 from manager.store.state import State
 
 Json = dict[str, Any]
-
-
-def head(item: Stored) -> dict[str, Any]:
-    """``ID``, ``Version``, ``CreatedAt``, ``UpdatedAt``."""
-    return {
-        "ID": item.id,
-        "Version": {"Index": item.version},
-        "CreatedAt": rfc3339(item.created_at),
-        "UpdatedAt": rfc3339(item.updated_at),
-    }
 
 
 def render_network(network: Network) -> Json:

@@ -8,8 +8,6 @@ from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
 from common.model.task import Task
 from manager.orchestrator.convergence import Convergence
-from manager.services.stacks import releases
-from manager.services.stacks.history import history_of, services_of
 from manager.services.stacks.outcome import judge
 from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
@@ -62,6 +60,9 @@ class ReleaseLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about the latest release of one stack."""
+        from manager.services.stacks import releases  # noqa: PLC0415 - only with stacks
+        from manager.services.stacks.history import history_of  # noqa: PLC0415 - likewise
+
         history = history_of(state, key)
         if not history or history[-1].outcome is not Outcome.PENDING:
             self._pending.pop(key, None)
@@ -93,6 +94,9 @@ def _convergence(state: State, release: Release, lease_ends_at: float, now: floa
 
 
 def _forget_if_empty(state: State, latest: Release, now: float) -> Decision:
+    from manager.services.stacks import releases  # noqa: PLC0415 - only with stacks
+    from manager.services.stacks.history import services_of  # noqa: PLC0415 - likewise
+
     if services_of(state, latest.stack):
         return Decision()
     due = latest.updated_at + EMPTY_STACK_SECONDS

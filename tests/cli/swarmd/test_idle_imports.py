@@ -62,6 +62,8 @@ LOADED_ON_FIRST_USE = {
     "common.specs.service_spec", "manager.api.parse.cluster_spec", "manager.api.parse.references",
     "manager.orchestrator.label_settings", "manager.volumes.old_copies", "cli.swarmd.node.init", "cli.swarmd.node.join",
     "worker.build.context.files", "worker.images.registry.upload", "worker.network.encryption.userspace",
+    "manager.orchestrator.jobs", "manager.services.stacks.releases", "manager.services.stacks.history",
+    "manager.api.render.objects", "manager.api.client_store", "worker.runtime.seccomp_json",
 }  # fmt: skip
 NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click"}
 OWN_PACKAGES = ("cli.", "common.", "manager.", "worker.")
