@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from cli.swarmctl.client import Client
 from cli.swarmctl.errors import FailureError
+from cli.swarmctl.swarm_info import SwarmInfo
 
 NOT_EXPANDED: Final = "{{secret …}} is not expanded here, so the program gets that literal text"
 COMPOSE_FIX: Final = (
@@ -36,13 +36,13 @@ def unexpanded_warnings(spec: Mapping[str, Any]) -> list[str]:
     return [f"{key}: {NOT_EXPANDED} ({_FLAG_FIX})" for key in unexpanded_fields(spec)]
 
 
-def check_specs(client: Client, specs: Iterable[Mapping[str, Any]]) -> None:
+def check_specs(swarm: SwarmInfo, specs: Iterable[Mapping[str, Any]]) -> None:
     """Raises ``FailureError`` if one of the services' specs needs a feature that the swarm lacks."""
     containers = (spec.get("TaskTemplate", {}).get("ContainerSpec", {}) for spec in specs)
-    check_variables(client, (one for container in containers for one in container.get("Env") or ()))
+    check_variables(swarm, (one for container in containers for one in container.get("Env") or ()))
 
 
-def check_variables(client: Client, variables: Iterable[str]) -> None:
+def check_variables(swarm: SwarmInfo, variables: Iterable[str]) -> None:
     """The same for ``NAME=VALUE`` entries."""
     templates = [one for one in variables if "{{" in one]
     if not templates:
@@ -51,8 +51,7 @@ def check_variables(client: Client, variables: Iterable[str]) -> None:
     from common.services.template import SECRET_CALL  # noqa: PLC0415 - slow to load
 
     variable = next(filter(SECRET_CALL.search, templates), "")
-    cluster = client.get("/info").get("Swarm", {}).get("Cluster") if variable else None
-    if cluster and PROTECTION not in (cluster.get("SwarmdFeatures") or ()):
+    if variable and swarm.fields.get("Cluster") and PROTECTION not in swarm.features():
         raise FailureError(
             f"the secret in environment variable {variable.partition('=')[0]} needs the feature {PROTECTION}, "
             "which is not enabled yet: upgrade swarmd on all managers"

@@ -17,6 +17,7 @@ from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.output.shown_warnings import show_warnings_once
 from cli.swarmctl.secret_variables import check_specs, unexpanded_warnings
+from cli.swarmctl.swarm_info import SwarmInfo
 from cli.swarmctl.volume_copies import NOT_FOUND
 from common.engine_client.client import is_not_attempted
 from common.error_codes import ErrorCode
@@ -80,7 +81,7 @@ class Waiting(NamedTuple):
 
 def create_service(client: Client, spec: Spec) -> Written:
     """Creates a service. After an interrupted request it looks for the service by name, and sends it once more."""
-    check_specs(client, [spec])
+    check_specs(SwarmInfo(client), [spec])
     show_warnings_once({"Warnings": unexpanded_warnings(spec)})
     try:
         answer = client.post("/services/create", spec)
@@ -120,7 +121,7 @@ def update_service(
         )
         if skips_unchanged and sent == service["Spec"] and job_kind(service) != "job":
             return None
-        check_specs(client, [sent])
+        check_specs(SwarmInfo(client), [sent])
         show_warnings_once({"Warnings": unexpanded_warnings(sent)})
         return post_update(client, service, sent, parameters)
 

@@ -32,6 +32,7 @@ from cli.swarmctl.failover import Failover, on_one_manager
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import job_kind
 from cli.swarmctl.secret_variables import check_specs
+from cli.swarmctl.swarm_info import SwarmInfo
 from common.errors import SwarmdError
 from common.labels.table import MIGRATION
 from common.services.task_image import BUILT_IMAGE
@@ -96,6 +97,7 @@ class Planner:
 
     def __init__(self, client: Client, project: Project, options: Options) -> None:
         self._client, self.options = client, options
+        self._swarm = SwarmInfo(client)
         self.failover = Failover(Stopwatch())
         self.has_releases = stack_record(client, project.name, self.failover) is not None
         self.cluster = Cluster(
@@ -118,12 +120,12 @@ class Planner:
         project = project if options.protects else protection.ignored(project)
         self._project, self._placed = self._prepared(project)
         self._stack = stack_of(self._project, self._placed)
-        self.failover.call(lambda: check_specs(client, self._stack.services.values()))
+        self.failover.call(lambda: check_specs(self._swarm, self._stack.services.values()))
 
     def _prepared(self, project: Project) -> tuple[Project, Placed]:
         client, options = self._client, self.options
         if shipping.has_archives(project):
-            shipping.check_support(self.failover.call(lambda: client.get("/info")))
+            shipping.check_support(self.failover.call(self._swarm.features))
         if not options.all_here:
             show_warnings(list(bind_reports.unprotected_data(project)))
         if project.local_paths and not client.host.startswith(LOCAL_HOSTS):
@@ -134,11 +136,10 @@ class Planner:
             build = partial(self._build, project)
             project, built = build() if options.all_here else on_one_manager(client, build)
         is_here = options.all_here or bool(project.local_paths)
-        has_migrations = bool(project.migrations)
-        info = self.failover.call(lambda: client.get("/info")) if is_here or has_migrations else {}
-        swarm = info.get("Swarm", {})
+        needs_info = is_here or bool(project.migrations)
+        swarm = self.failover.call(lambda: self._swarm.fields) if needs_info else {}
         # Until a feature is enabled, the swarm may have a manager that refuses its labels.
-        features = (swarm.get("Cluster") or {}).get("SwarmdFeatures") or ()
+        features = self._swarm.features() if needs_info else ()
         placed = Placed(
             node_id=swarm.get("NodeID", "") if is_here else "",
             is_only_node=swarm.get("Nodes") == 1,

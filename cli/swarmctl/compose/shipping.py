@@ -7,7 +7,7 @@ import base64
 import os
 import posixpath
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -205,13 +205,13 @@ def has_archives(project: Project) -> bool:
     return any(ARCHIVE in config for config in project.configs.values())
 
 
-def check_support(info: Json) -> None:
+def check_support(features: Collection[str]) -> None:
     """Refuses a swarm with a manager that would let nodes mount an archive as a plain file.
 
     Raises:
-        FailureError: by the response of ``GET /info``, it has one.
+        FailureError: by its enabled features, it has one.
     """
-    if _FEATURE not in ((info.get("Swarm", {}).get("Cluster") or {}).get("SwarmdFeatures") or ()):
+    if _FEATURE not in features:
         raise failure(_OLDER_MANAGER)
 
 

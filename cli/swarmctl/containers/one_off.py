@@ -26,6 +26,7 @@ from cli.swarmctl.follow import Operation, follow
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.status_screen import StatusScreen
 from cli.swarmctl.secret_variables import check_variables
+from cli.swarmctl.swarm_info import SwarmInfo
 from cli.swarmctl.terminal.attach_loop import AttachOptions
 from cli.swarmctl.terminal.terminal import TERMINATING, SignalExitError
 from common.errors import SwarmdError
@@ -74,7 +75,7 @@ def run_one_off(client: Client, service: str, body: Json, stopwatch: Stopwatch) 
     """
     how = attach_options(tty=body["Tty"], stdin=body["OpenStdin"], sig_proxy=True)
     failover = Failover(stopwatch)
-    failover.call(lambda: check_variables(client, body.get("Env") or ()))
+    failover.call(lambda: check_variables(SwarmInfo(client), body.get("Env") or ()))
     try:
         created = failover.call(lambda: client.post(f"/swarmd/services/{service}/run", body))
     except ApiError as error:
