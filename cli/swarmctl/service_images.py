@@ -94,9 +94,11 @@ def warn_if_unpinned(error: "RegistryError | None", spec: Spec, revision: int) -
 class RegistryError(Exception):
     """The lookup of an image has failed. The text equals the manager's warning for the same cause."""
 
-    def __init__(self, image: str, reason: str, code: ErrorCode = ErrorCode.OTHER) -> None:
+    def __init__(
+        self, image: str, reason: str, code: ErrorCode = ErrorCode.OTHER, status: int = 0
+    ) -> None:
         super().__init__(f"image {image} could not be resolved: {reason}")
-        self.image, self.code = image, code
+        self.image, self.code, self.status = image, code, status
         self.docker_warning = f"{_NOT_ACCESSED.format(image)}({reason})\n"
         """True only if the manager does not pin the image."""
 
@@ -160,7 +162,9 @@ def registry_facts(client: Client, image: str) -> RegistryFacts:
         found = client.with_timeout(REGISTRY_SECONDS_MAX).get(f"/distribution/{image}/json") or {}
         digest = given.digest or (found.get("Descriptor") or {}).get("digest", "")
         pinned = parse_reference(f"{image.partition('@')[0]}@{digest}")
-    except (ApiError, InvalidInputError) as error:
+    except ApiError as error:
+        raise RegistryError(image, str(error), error.code, error.status) from None
+    except InvalidInputError as error:
         raise RegistryError(image, str(error), error.code) from None
     except LostConnectionError as error:
         raise RegistryError(image, str(error), ErrorCode.REGISTRY_UNAVAILABLE) from None

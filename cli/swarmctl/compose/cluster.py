@@ -312,11 +312,19 @@ class Cluster:
                 with suppress(RegistryError):  # the same error, which gets its warning below
                     answers[image] = insist(client_for(image), failed, insisted[image])
         for answer in answers.values():
+            if not isinstance(answer, RegistryError):
+                continue
+            if not self._has_revisions:
+                echo(answer.docker_warning, err=True)
+            elif answer.status != HTTPStatus.FORBIDDEN:  # see warn_of_refused_lookups
+                self._warn_once(str(answer))
+        self._answers |= answers
+
+    def warn_of_refused_lookups(self) -> None:
+        """Call it once the manager has accepted the plan: a refusal of the plan names a missing grant itself."""
+        for answer in self._answers.values():
             if isinstance(answer, RegistryError) and self._has_revisions:
                 self._warn_once(str(answer))
-            elif isinstance(answer, RegistryError):
-                echo(answer.docker_warning, err=True)
-        self._answers |= answers
 
     def _for_image(self, image: str) -> Client:
         if not self._sends_credentials:

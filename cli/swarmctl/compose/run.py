@@ -262,6 +262,7 @@ class Planner:
         show_warnings(self.failover.call(stale))
         check = partial(check_plan, self._client, self._project, stack, found, self._present)
         answer = self.failover.call(partial(check, is_whole=is_preview))
+        self.cluster.warn_of_refused_lookups()
         self.is_validated = answer is not None
         self.protection = protection.change_of(self._project, answer.protection if answer else None)
         if answer is not None:

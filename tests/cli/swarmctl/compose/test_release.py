@@ -16,6 +16,7 @@ DIGEST, OTHER = "sha256:" + "1" * 64, "sha256:" + "2" * 64
 FILE = "services: {web: {image: 'registry.test/web:1', network_mode: host, build: .}}\n"
 UPDATE, READ = "POST /services/s1/update", "GET /swarmd/releases/r1"
 
+CHECK = "POST /swarmd/stacks/shop/check"
 FAIL = "POST /swarmd/releases/r1/fail"
 STILL_PENDING = (
     "The release 2 of stack shop is still pending and may succeed later: "
@@ -312,3 +313,17 @@ def test_an_image_that_cannot_be_resolved_is_reported_once(api, shop):
     api.answer(UPDATE, {"SwarmdRevision": 1, "Warnings": [f"{warning}\nUsing a cached image"]})
     lines = shop.deploy("-q", resolve="always")[2].splitlines()
     assert lines == [f"WARNING: {warning}", "WARNING: service shop_web: Using a cached image"]
+
+
+def test_a_missing_image_grant_is_reported_once(api, shop):
+    refusal, hint = "credential ci is not allowed to use image web", "it needs --allow-base-image"
+    api.answer("GET /distribution/registry.test/web:1/json", error(403, f"{refusal} ({hint})"))
+    warning = f"WARNING: image registry.test/web:1 could not be resolved: {refusal} ({hint})\n"
+    api.answer(CHECK, {"Errors": []})
+    assert shop.deploy("-q", resolve="always") == (0, "", warning), "it has the image already"
+
+    api.answer("GET /services", [])
+    api.answer(CHECK, {"Errors": [{"Line": 1, "Message": refusal, "Hint": hint}]})
+    code, _, err = shop.deploy("-q", resolve="always")
+    assert (code, err.count(refusal), err.count(hint)) == (1, 1, 1)
+    assert "WARNING" not in err
