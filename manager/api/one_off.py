@@ -8,11 +8,10 @@ from aiohttp import web
 from common.encoding.codec import encode
 from common.engine_api.http import json_response, read_json
 from common.errors import InvalidInputError, TooLargeError
-from common.features import JOBS, PROTECTION
+from common.features import JOBS
 from common.ids import id_source
 from common.model.engine_json import parse
 from common.model.service import Service
-from common.services.template import has_secret_variables
 from common.specs.limits import check_lists
 from common.specs.raw import body_object, member
 from common.specs.service_spec import SPEC_MAX_BYTES, parse_service_spec
@@ -21,7 +20,7 @@ from common.system.clock import Clock
 from manager.api.client_store import ClientStore
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
-from manager.api.rollouts import require_feature
+from manager.api.rollouts import check_secret_variables, require_feature
 from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.service_images import ImagePinning, with_registry_facts
 from manager.api.version_check import update_in_sequence
@@ -56,8 +55,7 @@ class OneOffs:
             lambda state: one_off_job(state, service, command, job_id, now),
             "a volume of the service",
         )
-        if has_secret_variables(job.spec.task_template.container_spec):
-            require_feature(store.state, "a secret in an environment variable", PROTECTION)
+        check_secret_variables(store.state, job.spec)
         check_lists(job.spec, service.spec)
         check_task_template(job.spec.task_template)
         if len(encode(job.spec)) > SPEC_MAX_BYTES:

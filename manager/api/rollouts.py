@@ -211,9 +211,14 @@ def check_features(state: State, spec: ServiceSpec) -> None:
     """Refuses a job, and labels of rollouts and jobs, while a manager of an older release may become the leader."""
     if is_job_mode(spec.mode):
         require_feature(state, "a job", JOBS)
+    check_secret_variables(state, spec)
+    check_needs(spec, Stage.REQUEST, state.cluster())
+
+
+def check_secret_variables(state: State, spec: ServiceSpec) -> None:
+    """Refuses secrets in environment variables until every manager supports them."""
     if has_secret_variables(spec.task_template.container_spec):
         require_feature(state, "a secret in an environment variable", PROTECTION)
-    check_needs(spec, Stage.REQUEST, state.cluster())
 
 
 def require_feature(state: State, what: str, feature: str = ROLLOUTS) -> None:
