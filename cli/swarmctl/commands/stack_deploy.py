@@ -178,12 +178,8 @@ def config(
 )
 def rm(stacks: tuple[str, ...], *, detach: bool) -> None:
     """Remove one or more stacks."""
-
-    def on_empty(name: str) -> None:
-        echo(f"Nothing found in stack: {name}", err=True)
-
     client = current_client()
-    remove_stacks(client, stacks, Screen(), on_empty, waits=not detach)
+    remove_stacks(client, stacks, Screen(), waits=not detach, reports_empty=True)
     for name in dict.fromkeys(stacks):
         note_kept_secrets(client, name)
 

@@ -1,6 +1,6 @@
 """Stops or removes a stack: its services, then what they used, when their tasks are gone."""
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -40,20 +40,21 @@ def remove_stack(client: Client, name: str, screen: Screen, *, waits: bool) -> b
     Raises:
         FailureError: something could not be removed, or containers are still there after a long time.
     """
-    empty: list[str] = []
-    remove_stacks(client, [name], screen, empty.append, waits=waits)
-    return not empty
+    return remove_stacks(client, [name], screen, waits=waits)
 
 
 def remove_stacks(
     client: Client,
     names: Sequence[str],
     screen: Screen,
-    on_empty: Callable[[str], None],
     *,
     waits: bool,
-) -> None:
-    """As ``remove_stack``, but waits only after the services of all stacks are removed."""
+    reports_empty: bool = False,
+) -> bool:
+    """As ``remove_stack``, but waits only after the services of all stacks are removed.
+
+    ``reports_empty`` names each empty stack at once, so that the failure of another does not hide it.
+    """
     failed: list[str] = []
     networks: dict[str, list[Json]] = {}
     for name in dict.fromkeys(names):
@@ -62,7 +63,8 @@ def remove_stacks(
         asked["config"] = in_stack(name) | WITHOUT_ARCHIVE_DATA
         found = {noun: client.get(f"/{noun}s", **asked[noun]) for noun in _NOUNS}
         if not any(found.values()):
-            on_empty(name)
+            if reports_empty:
+                echo(f"Nothing found in stack: {name}", err=True)
             continue
         networks[name] = found.pop("network")
         for noun, items in found.items():
@@ -76,6 +78,7 @@ def remove_stacks(
             failed.append(error.message)
     if failed:
         raise failure("\n".join(failed))
+    return bool(networks)
 
 
 def note_kept_secrets(client: Client, name: str) -> None:
