@@ -1,7 +1,5 @@
 """The step ``config``: a file of the project is changed, rolled out and rolled back."""
 
-import time
-
 from integration.apps.application import Application
 from integration.apps.trial import Trial
 
@@ -25,8 +23,4 @@ def change_config(trial: Trial) -> None:
         if trial.swarm.tasks(f"{one.stack}_db") != db:
             trial.fail(f"config: {one.example}: the database was restarted")
 
-    began = time.monotonic()
-    with trial.without_failed_requests("config"):
-        trial.each(change)
-        trial.measure("config", began)
-    trial.expect_problems("config")
+    trial.roll_out("config", change)

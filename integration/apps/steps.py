@@ -41,11 +41,7 @@ def release(trial: Trial) -> None:
         if trial.swarm.tasks(f"{one.stack}_db") != db:
             trial.fail(f"release: {one.example}: the database was restarted")
 
-    began = time.monotonic()
-    with trial.without_failed_requests("release"):
-        trial.each(update)
-        trial.measure("release", began)
-    trial.expect_problems("release")
+    trial.roll_out("release", update)
 
 
 def protect(trial: Trial) -> None:

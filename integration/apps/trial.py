@@ -50,6 +50,14 @@ class Trial:
             for error in one.errors[count:]:
                 self.fail(f"{step}: {one.example}: {error}")
 
+    def roll_out(self, step: str, change: Callable[[Application], None]) -> None:
+        """Changes all applications at once and measures it. No request may fail, and no problem may remain."""
+        began = time.monotonic()
+        with self.without_failed_requests(step):
+            self.each(change)
+            self.measure(step, began)
+        self.expect_problems(step)
+
     def wait_for_writes(self, since: float) -> None:
         """Until each application has acknowledged a write of every kind that began after that time."""
         for one in self.applications:

@@ -5,23 +5,14 @@ import os
 
 import pytest
 
+from integration.stacks.test_generated_secrets import FILE
 from integration.support import former_release
 from integration.support.ci_runner import ci_runner
 from integration.support.cluster import lab
 from integration.support.former_release import V0_3_0, switch
 from integration.support.host import TODAY, wait_for
 
-FILE = """
-services:
-  db:
-    image: hello:1
-    pull_policy: never
-    secrets: [db]
-    deploy:
-      placement: {constraints: [node.hostname==w1]}
-      update_config: {monitor: 200ms}
-secrets: {db: {x-generate: 32}}
-"""
+ON_WORKER = FILE.replace("deploy: {", "deploy: {placement: {constraints: [node.hostname==w1]}, ")
 
 
 @pytest.mark.exhaustive
@@ -36,7 +27,7 @@ def test_a_deploy_credential_generates_a_secret_for_an_old_worker() -> None:
         cluster.start()
         cluster.form(managers=("m1", "m2"), workers=("w1",))
         worker.import_hello("1")
-        runner.write("compose.yaml", FILE)
+        runner.write("compose.yaml", ON_WORKER)
         command = ("stack", "deploy", "-c", str(runner.home / "compose.yaml"), "shop")
         manager.release = TODAY  # its swarmctl only
         refused = manager.ctl(*command, check=False)
