@@ -8,6 +8,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 DAEMON_ONLY = {
+    "dns-lexicon": "lexicon",
+    "dnspython": "dns",
     "google-re2": "re2", "grpclib": "grpclib", "isal": "isal", "prometheus-client": "prometheus_client",
     "protobuf": "google", "PyJWT": "jwt", "pyroute2": "pyroute2", "pysyncobj": "pysyncobj", "uvloop": "uvloop",
     "xxhash": "xxhash", "zstandard": "zstandard", "acme": "acme", "requests": "requests",
