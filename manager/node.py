@@ -254,7 +254,11 @@ class Manager:
                 )
             )
             group.create_task(drive_backups(store, lambda: self._backup_work(store)))
-            group.create_task(drive_certificates(store, self._clock, id_source(self._rng)))
+            group.create_task(
+                drive_certificates(
+                    store, self._clock, id_source(self._rng), self.dispatcher.confirmations
+                )
+            )
             group.create_task(self.roots.run(store))
             group.create_task(self.feature_gate.run(store))
             group.create_task(keep_members(store, self.log, self._clock))

@@ -129,6 +129,8 @@ class RouteHost(Stored):
     """Decided by ``routes.closed_paths``, like the next field. Needs the feature ``protection``."""
     release_id: str = ""
     """The last successful deploy of its stack whose removals these paths reflect."""
+    acme_token: str = ""
+    """Of the HTTP-01 challenge of a running order. Written by ``routes.tls.http_challenge``; needs ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

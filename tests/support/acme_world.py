@@ -19,9 +19,11 @@ from common.model.routes import (
     UserCertificate,
 )
 from manager.routes.acme_steps import Check, Reach, RenewalInfo
+from manager.routes.tls.challenges import Challenge
 from manager.routes.tls.errors import AcmeError
 from manager.routes.tls.loop import run_certificates
 from manager.store.changes import Create, Update
+from manager.store.confirmation import Unconfirmed
 from manager.store.store import memory_store
 from tests.support.builders import node
 from tests.support.virtual_time import VirtualClock
@@ -65,11 +67,12 @@ class FakeNetwork:
         await self.clock.sleep(0.1)
         return Check(self.reach, "" if self.reach is Reach.SWARM else "it leads elsewhere")
 
-    async def order(self, settings, host, replaces):
+    async def order(self, settings, host, replaces, solver):
         self.orders.append((self.clock.now(), host, replaces))
         if (error := self.error) is None:
             self.issued.append((self.clock.now(), host))
-        await self.clock.sleep(3)
+        async with solver.published(Challenge(f"token-{len(self.orders)}", "validation")):
+            await self.clock.sleep(3)
         if error is not None:
             raise AcmeError(*error)
         return certificate(start=self.clock.now(), origin=settings.directory)
@@ -78,11 +81,25 @@ class FakeNetwork:
         return self.info
 
 
+class FakeNodes:
+    """The dispatcher's confirmations."""
+
+    def __init__(self, clock):
+        self.clock, self.silent, self.asked = clock, (), []
+
+    async def unconfirmed(self, service_ids, since, *, seconds):
+        self.asked.append((service_ids, since))
+        if self.silent:
+            await self.clock.sleep(seconds)
+        return Unconfirmed(count=len(self.silent), names=self.silent)
+
+
 class AcmeWorld:
     def __init__(self, seed=0):
         self.clock, self.rng = VirtualClock(), random.Random(seed)
         self.store = memory_store(self.clock, self.rng)
         self.state, self.network = self.store.state, FakeNetwork(self.clock)
+        self.nodes = FakeNodes(self.clock)
         self._leader = None
 
     async def add(self, *objects):
@@ -99,7 +116,7 @@ class AcmeWorld:
         await self.stop()
         store = await self.store.begin_epoch()
         self._leader = asyncio.create_task(
-            run_certificates(store, self.clock, id_source(self.rng), self.network)
+            run_certificates(store, self.clock, id_source(self.rng), self.nodes, self.network)
         )
 
     async def stop(self):

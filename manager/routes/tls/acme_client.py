@@ -1,18 +1,22 @@
 """Orders certificates (RFC 8555) and asks for renewal windows (RFC 9773) with the ``acme`` library.
 
-The library is synchronous, so each call has a thread. Polling is done here: the library's cannot be cancelled, and
-drops ``Retry-After`` from errors.
+The library is synchronous, so each step of an order has a thread. The challenge is published between two steps, on the
+event loop, so a cancellation or a timeout withdraws it like any other resource. Polling is done here: the library's
+cannot be cancelled, and drops ``Retry-After`` from errors.
 """
 
 import asyncio
 import concurrent.futures
+import hashlib
 import logging
+import re
 import ssl
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import requests
 from acme import challenges, client, errors, messages
@@ -31,56 +35,79 @@ from common.errors import InvalidInputError
 from common.model.routes import AcmeSettings, Certificate, Source
 from common.network.http_proxy import proxy_for
 from common.pki.web_tls import client_context
+from common.routes.challenges import TOKEN_PATTERN
 from common.system.clock import SystemClock
 from common.version import VERSION
 from manager.routes.acme_steps import RENEWAL_INFO_SECONDS, RenewalInfo
+from manager.routes.tls.challenges import Challenge, Solver
 from manager.routes.tls.errors import AcmeError
 from manager.routes.tls.keys import base64url, new_key, pem_of
 from manager.routes.tls.pem_files import read_certificate
 
 REQUEST_SECONDS_MAX: Final = 20
-ORDER_SECONDS_MAX: Final = 180.0
+STEP_SECONDS_MAX: Final = 180.0
+"""For placing an order, and for the validation of its name."""
+ISSUE_SECONDS_MAX: Final = 900.0
+"""Some CAs take minutes to sign, and a certificate that is not fetched still counts against their limits."""
 NONCE_ATTEMPTS_MAX: Final = 10
 """The library sends each of them twice."""
 POLL_SECONDS: Final = (0.25, 5.0)
 """The first and the longest pause without a ``Retry-After``."""
+HINT_SECONDS_MAX: Final = 15.0
+"""The longest pause with one: ZeroSSL asks for a day, and is done within minutes."""
+POLL_FAILURES_MAX: Final = 5
+"""In a row, after which an order is given up."""
+VALIDATION_RETRIES_MAX: Final = 2
+VALIDATION_RETRY_SECONDS: Final = 5.0
+"""For a challenge that has failed, but which the CA keeps open (RFC 8555, 8.2)."""
+TOKEN_CHARACTERS_MAX: Final = 256
 _BROKEN: Final = (errors.Error, JoseError, ValueError, KeyError, TypeError, AttributeError)
 """What the library raises for a response that is not as RFC 8555 says."""
+_FAILURES: Final = (requests.RequestException, *_BROKEN)
+_REJECTED: Final = (400, 401, 403, 404, 409)
+"""The statuses of a request that the CA does not accept in this form."""
 _CLOCK: Final = SystemClock()
 """A CA's dates are in real time."""
 T = TypeVar("T")
+_Json = dict[str, Any]
 logging.getLogger("acme").setLevel(logging.INFO)  # at DEBUG it logs whole requests
 
 
-async def order(settings: AcmeSettings, host: str, replaces: Certificate | None) -> Certificate:
-    """A certificate for one name, with a new key; raises ``AcmeError``."""
-    return await _in_thread(settings, lambda session: session.order(host, replaces))
+async def order(
+    settings: AcmeSettings, host: str, replaces: Certificate | None, solver: Solver
+) -> Certificate:
+    """A certificate for one name or wildcard, with a new key; raises ``AcmeError``. The solver limits its own time."""
+    session = _Session(settings)
+    placed = await session.step(lambda: session.place(host, replaces, solver.type))
+    if (pending := placed.pending) is not None:
+        async with solver.published(pending.challenge):
+            await session.step(lambda: session.validate(pending))
+    return await session.step(lambda: session.issue(placed, host), ISSUE_SECONDS_MAX)
 
 
 async def renewal_info(settings: AcmeSettings, certificate: Certificate) -> RenewalInfo:
     """The CA's renewal window, if it has any; raises ``AcmeError``."""
-    return await _in_thread(settings, lambda session: session.renewal_info(certificate))
+    session = _Session(settings)
+    return await session.step(lambda: session.renewal_info(certificate))
 
 
-async def _in_thread(settings: AcmeSettings, work: Callable[["_Session"], T]) -> T:
-    """A daemon thread, so that a silent CA does not delay a shutdown. Once cancelled, it sends no more requests."""
-    session, outcome = _Session(settings), concurrent.futures.Future[T]()
+class _Pending(NamedTuple):
+    """A challenge that has to be solved."""
 
-    def run() -> None:
-        if outcome.set_running_or_notify_cancel():
-            try:
-                outcome.set_result(session.run(work))
-            except Exception as error:  # noqa: BLE001 - handed to the caller
-                outcome.set_exception(error)
+    challenge: Challenge
+    url: str
+    authorization_url: str
+    is_started: bool
+    """The CA has reused that of an interrupted order."""
 
-    threading.Thread(target=run, name="acme", daemon=True).start()
-    try:
-        async with asyncio.timeout(ORDER_SECONDS_MAX):
-            return await asyncio.wrap_future(outcome)
-    except TimeoutError:
-        raise session.error(f"the CA has not finished within {ORDER_SECONDS_MAX:g} s") from None
-    finally:
-        session.cancelled.set()
+
+class _Placed(NamedTuple):
+    """An order at the CA."""
+
+    url: str
+    finalize_url: str
+    pending: _Pending | None
+    """None if the CA remembers a validation of the name."""
 
 
 class _NewOrder(messages.NewOrder):
@@ -113,11 +140,11 @@ class _Adapter(HTTPAdapter):
 
 
 class _Session:
-    """The requests of one call."""
+    """The requests of one order, or for one renewal window."""
 
     def __init__(self, settings: AcmeSettings) -> None:
         self._settings = settings
-        self.cancelled = threading.Event()
+        self._cancelled = threading.Event()
         self._retry_seconds = 0.0
         """Of the last response."""
         self._last_status = 0
@@ -128,32 +155,62 @@ class _Session:
             self._key, alg=ES256, user_agent=f"swarmd/{VERSION}", timeout=REQUEST_SECONDS_MAX
         )
         self._directory = messages.Directory({})
+        self._has_directory = False
 
-    def run(self, work: Callable[["_Session"], T]) -> T:
-        """Reads the directory, does the work, and explains its errors."""
+    async def step(self, work: Callable[[], T], seconds: float | None = None) -> T:
+        """In a daemon thread, so that a silent CA does not delay a shutdown. Once cancelled, it sends nothing more."""
+        outcome, seconds = concurrent.futures.Future[T](), seconds or STEP_SECONDS_MAX
+
+        def run() -> None:
+            if outcome.set_running_or_notify_cancel():
+                try:
+                    outcome.set_result(self._connected(work))
+                except Exception as error:  # noqa: BLE001 - handed to the caller
+                    outcome.set_exception(error)
+
+        threading.Thread(target=run, name="acme", daemon=True).start()
+        try:
+            async with asyncio.timeout(seconds):
+                return await asyncio.wrap_future(outcome)
+        except TimeoutError:
+            self._cancelled.set()
+            raise self._error(f"the CA has not finished within {seconds:g} s") from None
+        except asyncio.CancelledError:
+            self._cancelled.set()
+            raise
+
+    def _connected(self, work: Callable[[], T]) -> T:
+        """Each step has its own connection: a CA closes one that is idle while DNS records spread."""
         url = URL(self._settings.directory)
         with self._net.session as http:
             http.trust_env = False  # it would send ~/.netrc
             http.proxies = {"https": proxy} if (proxy := proxy_for(url)) else {}
             http.adapters.clear()  # RFC 8555 allows only HTTPS
             http.mount("https://", _Adapter(client_context(cadata=self._settings.ca or None)))
-            http.hooks["response"].append(self._note)
+            http.hooks["response"] = [self._note]
             try:
-                self._directory = client.ClientV2.get_directory(str(url), self._net)
-                return work(self)
-            except messages.Error as error:
-                raise self.error(f"the CA refused the request: {_explained(error)}") from None
-            except requests.RequestException as error:
-                raise self.error(_unreachable(url, error)) from None
-            except _BROKEN as error:
-                raise self.error(
-                    f"unexpected response from {url.host} (status {self._last_status}, "
-                    f"{type(error).__name__}): is {url} an ACME directory that is up?"
-                ) from None
+                if not self._has_directory:
+                    self._directory = client.ClientV2.get_directory(str(url), self._net)
+                    self._has_directory = True
+                return work()
+            except _FAILURES as error:
+                raise self._failure(error) from None
 
-    def error(self, reason: str) -> AcmeError:
-        """The error of this session."""
-        return AcmeError(reason, self._retry_seconds, may_be_issued=self._is_finalized)
+    def _failure(self, error: Exception) -> AcmeError:
+        url = URL(self._settings.directory)
+        if isinstance(error, messages.Error):
+            return self._error(f"the CA refused the request: {_explained(error)}")
+        if isinstance(error, requests.RequestException):
+            return self._error(_unreachable(url, error))
+        return self._error(
+            f"unexpected response from {url.host} (status {self._last_status}, "
+            f"{type(error).__name__}): is {url} an ACME directory that is up?"
+        )
+
+    def _error(self, reason: str) -> AcmeError:
+        """``Retry-After`` is a refusal only in an error response. In others it is a hint for polling."""
+        seconds = self._retry_seconds if self._last_status >= HTTPStatus.BAD_REQUEST else 0.0
+        return AcmeError(reason, seconds, may_be_issued=self._is_finalized)
 
     def renewal_info(self, certificate: Certificate) -> RenewalInfo:
         """As the module's function."""
@@ -162,43 +219,65 @@ class _Session:
         response = self._net.get(f"{self._directory['renewalInfo'].rstrip('/')}/{identifier}")
         window = messages.RenewalInfo.from_json(response.json()).suggested_window
         if window.end <= window.start:
-            raise self.error("the CA's renewal window ends before it starts")
+            raise self._error("the CA's renewal window ends before it starts")
         moments = window.start.timestamp(), window.end.timestamp()
         return RenewalInfo(moments, self._retry_seconds or RENEWAL_INFO_SECONDS)
 
-    def order(self, host: str, replaces: Certificate | None) -> Certificate:
-        """As the module's function. Routers answer the challenge without knowing of the order."""
+    def place(self, host: str, replaces: Certificate | None, challenge_type: str) -> _Placed:
+        """The first step of an order."""
         self._register()
         response = self._new_order(host, self._renewal_id(replaces) if replaces else "")
-        url, placed = response.headers["Location"], messages.Order.from_json(response.json())
-        for authorization in placed.authorizations:
-            self._authorize(authorization)
-        self._poll(url, "pending")
+        placed = messages.Order.from_json(response.json())
+        # An order for one name has one authorization, which a CA may omit if it is valid.
+        found = (self._pending(url, challenge_type) for url in placed.authorizations)
+        pending = next(filter(None, found), None)
+        return _Placed(response.headers["Location"], placed.finalize, pending)
+
+    def validate(self, pending: _Pending) -> None:
+        """Has the CA check the published response."""
+
+        def is_running(found: _Json) -> bool:
+            return found["status"] == "pending" and _error_of(found) is None
+
+        if not pending.is_started:
+            self._start(pending)
+        found = self._poll(pending.authorization_url, is_running)
+        for _ in range(VALIDATION_RETRIES_MAX):
+            if found["status"] != "pending":
+                break
+            # step-ca tries again only on request. A CA that refuses the request may do so by itself.
+            self._pause(VALIDATION_RETRY_SECONDS)
+            with suppress(messages.Error):
+                self._start(pending)
+            found = self._poll(pending.authorization_url, is_running)
+        self._require_valid(found)
+
+    def issue(self, placed: _Placed, host: str) -> Certificate:
+        """The last step of an order."""
+        self._poll(placed.url, lambda found: found["status"] == "pending")
         key, names = new_key(), x509.SubjectAlternativeName([x509.DNSName(host)])
         request = x509.CertificateSigningRequestBuilder(x509.Name([]))
         signed = request.add_extension(names, critical=True).sign(key, hashes.SHA256())
-        files = self._post(self._finalize(url, placed.finalize, signed), None).content, pem_of(key)
+        files = self._fetch(self._finalize(placed, signed)).content, pem_of(key)
         try:
             new, hosts = read_certificate(
                 files, Source.ACME, self._settings.directory, _CLOCK.now()
             )
         except InvalidInputError as error:
-            raise self.error(f"cannot use the CA's certificate: {error.message}") from None
+            raise self._error(f"cannot use the CA's certificate: {error.message}") from None
         if host not in hosts:
-            raise self.error("the CA's certificate is for another name")
+            raise self._error("the CA's certificate is for another name")
         return new
 
     def _register(self) -> None:
         """The CA returns the account of a key that it knows, so the key is all that has to be stored."""
-        settings, binding = self._settings, None
-        if settings.eab_key_id:
-            binding = messages.ExternalAccountBinding.from_data(
-                self._key.public_key(), settings.eab_key_id, settings.eab_hmac, self._directory
-            )
         wanted = messages.NewRegistration.from_data(
-            email=settings.email, terms_of_service_agreed=True, external_account_binding=binding
+            email=self._settings.email, terms_of_service_agreed=True
         )
-        response = self._post(self._directory["newAccount"], wanted)
+        if self._settings.eab_key_id:
+            response = self._known_account() or self._bind(wanted)
+        else:
+            response = self._post(self._directory["newAccount"], wanted)
         url, account = (
             response.headers["Location"],
             messages.Registration.from_json(response.json()),
@@ -207,6 +286,30 @@ class _Session:
         if account.contact and account.contact != wanted.contact:  # some CAs store none
             self._post(url, messages.UpdateRegistration(contact=wanted.contact))
 
+    def _known_account(self) -> requests.Response | None:
+        """Asked first, because a binding of Google's CA works only once."""
+        asked = messages.NewRegistration(only_return_existing=True)
+        try:
+            return self._post(self._directory["newAccount"], asked)
+        except messages.Error:
+            if self._last_status not in _REJECTED:
+                raise
+        return None
+
+    def _bind(self, wanted: messages.NewRegistration) -> requests.Response:
+        settings = self._settings
+        binding = messages.ExternalAccountBinding.from_data(
+            self._key.public_key(), settings.eab_key_id, settings.eab_hmac, self._directory
+        )
+        bound = wanted.update(external_account_binding=binding)
+        try:
+            return self._post(self._directory["newAccount"], bound)
+        except messages.Error:
+            # The order of another name may have used the binding meanwhile.
+            if self._last_status in _REJECTED and (known := self._known_account()):
+                return known
+            raise
+
     def _new_order(self, host: str, replaces: str) -> requests.Response:
         names = [messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=host)]
         wanted = _NewOrder(identifiers=names, replaces=replaces or None)
@@ -214,56 +317,101 @@ class _Session:
             return self._post(self._directory["newOrder"], wanted)
         except (messages.Error, errors.ConflictError):
             # After a restore or an interrupted order, the certificate may be replaced already.
-            if not replaces or self._last_status not in (400, 403, 404, 409):
+            if not replaces or self._last_status not in _REJECTED:
                 raise
         return self._new_order(host, "")
 
-    def _authorize(self, url: str) -> None:
-        found = messages.Authorization.from_json(self._post(url, None).json())
-        if found.status == messages.STATUS_PENDING:
-            offered = [one for one in found.challenges if isinstance(one.chall, challenges.HTTP01)]
-            if not offered:
-                raise self.error("the CA offers no HTTP-01 challenge for this name")
-            self._post(offered[0].uri, offered[0].chall.response(self._key))
-            found = messages.Authorization.from_json(self._poll(url, "pending"))
-        if found.status != messages.STATUS_VALID:
-            cause = next((one.error for one in found.challenges or () if one.error), None)
-            raise self.error(f"the CA could not validate the name: {_explained(cause)}")
+    def _pending(self, url: str, challenge_type: str) -> _Pending | None:
+        """Reads the JSON itself: the library decodes a token as Base64, which may change its last character."""
+        found = self._fetch(url).json()
+        if found["status"] != "pending":
+            self._require_valid(found)
+            return None
+        offered = next((one for one in found["challenges"] if one["type"] == challenge_type), None)
+        if offered is None:
+            raise self._error(f"the CA offers no {challenge_type.upper()} challenge for this name")
+        token = offered["token"]
+        if len(token) > TOKEN_CHARACTERS_MAX or not re.fullmatch(TOKEN_PATTERN, token):
+            raise self._error("the CA's challenge has an invalid token")
+        validation = f"{token}.{base64url(self._key.thumbprint())}"
+        if challenge_type == challenges.DNS01.typ:
+            validation = base64url(hashlib.sha256(validation.encode()).digest())
+        is_started = offered.get("status") == "processing"
+        return _Pending(Challenge(token, validation), offered["url"], url, is_started)
 
-    def _finalize(self, url: str, at: str, request: x509.CertificateSigningRequest) -> str:
+    def _start(self, pending: _Pending) -> None:
+        """The body is ``{}`` for every type of challenge."""
+        self._post(pending.url, challenges.HTTP01Response(key_authorization=""))
+
+    def _require_valid(self, authorization: _Json) -> None:
+        if authorization["status"] != "valid":
+            cause = _explained(_error_of(authorization))
+            raise self._error(f"the CA could not validate the name: {cause}")
+
+    def _finalize(self, placed: _Placed, request: x509.CertificateSigningRequest) -> str:
         """Returns the URL of the certificate."""
         self._is_finalized = True
         try:
-            self._post(at, messages.CertificateRequest(csr=request))
-        except messages.Error:
-            self._is_finalized = self._last_status >= HTTPStatus.INTERNAL_SERVER_ERROR
-            raise
-        done: messages.Order = messages.Order.from_json(self._poll(url, "ready", "processing"))
+            self._post(placed.finalize_url, messages.CertificateRequest(csr=request))
+        except _FAILURES as error:
+            if not self._is_transient(error):
+                is_refused = self._last_status < HTTPStatus.INTERNAL_SERVER_ERROR
+                self._is_finalized = not (is_refused and isinstance(error, messages.Error))
+                raise
+            # A slow CA may have taken the request although its response is lost.
+            failure = self._failure(error)
+            if self._fetch(placed.url).json()["status"] == "ready":
+                raise failure from None
+        found = self._poll(placed.url, lambda found: found["status"] in ("ready", "processing"))
+        done: messages.Order = messages.Order.from_json(found)
         if done.status != messages.STATUS_VALID:
             self._is_finalized = False
-            raise self.error(f"the CA has issued no certificate: {_explained(done.error)}")
+            raise self._error(f"the CA has issued no certificate: {_explained(done.error)}")
         if not done.certificate:
-            raise self.error("the CA's valid order has no certificate")
+            raise self._error("the CA's valid order has no certificate")
         return done.certificate
 
-    def _poll(self, url: str, *waiting: str) -> Any:  # noqa: ANN401 - JSON
-        """Gets an object until it has another status. The call's timeout ends it."""
+    def _poll(self, url: str, is_waiting: Callable[[_Json], bool]) -> _Json:
+        """Gets an object until the wait is over. The step's timeout ends it."""
         pause, longest = POLL_SECONDS
-        while (found := self._post(url, None).json())["status"] in waiting:
-            self.cancelled.wait(min(max(self._retry_seconds, pause), ORDER_SECONDS_MAX))
+        found: _Json
+        while is_waiting(found := self._fetch(url).json()):
+            self._pause(pause)
             pause = min(2 * pause, longest)
         return found
 
+    def _fetch(self, url: str) -> requests.Response:
+        """Reads an object of the order, which is not given up for one failed request."""
+        for failures in range(1, POLL_FAILURES_MAX):
+            try:
+                return self._post(url, None)
+            except _FAILURES as error:
+                if not self._is_transient(error):
+                    raise
+            self._pause(POLL_SECONDS[0] * 2**failures)
+        return self._post(url, None)
+
+    def _is_transient(self, error: Exception) -> bool:
+        if isinstance(error, requests.RequestException):
+            return True
+        status, seconds = self._last_status, self._retry_seconds
+        if status == HTTPStatus.TOO_MANY_REQUESTS:
+            return 0 < seconds <= HINT_SECONDS_MAX
+        return status >= HTTPStatus.INTERNAL_SERVER_ERROR and seconds <= HINT_SECONDS_MAX
+
+    def _pause(self, seconds: float) -> None:
+        self._cancelled.wait(max(seconds, min(self._retry_seconds, HINT_SECONDS_MAX)))
+
     def _post(self, url: str, body: JSONDeSerializable | None) -> requests.Response:
         for _ in range(NONCE_ATTEMPTS_MAX):
-            if self.cancelled.is_set():
-                raise self.error("the order was cancelled")
+            if self._cancelled.is_set():
+                raise self._error("the order was cancelled")
             try:
                 return self._net.post(url, body, new_nonce_url=self._directory["newNonce"])
             except messages.Error as error:
                 if error.code != "badNonce":
                     raise
-        raise self.error("the CA has rejected every nonce")
+        raise self._error("the CA has rejected every nonce")
 
     def _note(self, response: requests.Response, **_: object) -> None:
         self._last_status = response.status_code
@@ -289,6 +437,11 @@ def retry_seconds(header: str, now: float) -> float:
         return max(parsedate_to_datetime(header).timestamp() - now, 0.0)
     except (ValueError, OverflowError):
         return 0.0
+
+
+def _error_of(authorization: _Json) -> messages.Error | None:
+    found = (one.get("error") for one in authorization.get("challenges") or ())
+    return next((messages.Error.from_json(one) for one in found if one), None)
 
 
 def _explained(error: messages.Error | None) -> str:

@@ -17,7 +17,9 @@ from manager.routes.acme_names import registered_domain
 from manager.routes.acme_steps import Check, Reach, RenewalInfo
 from manager.routes.certificates import Job, plan
 from manager.routes.routers import is_selected, is_serving, routing_of
+from manager.routes.tls.challenges import Solver
 from manager.routes.tls.errors import AcmeError
+from manager.routes.tls.http_challenge import HttpChallenges
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import NewId
 from manager.store.store import Store
@@ -44,11 +46,11 @@ class Network:
         return await manager.routes.tls.name_check.check_name(host, thumbprint)
 
     async def order(
-        self, settings: AcmeSettings, host: str, replaces: Certificate | None
+        self, settings: AcmeSettings, host: str, replaces: Certificate | None, solver: Solver
     ) -> Certificate:
         """Orders a certificate; raises ``AcmeError``."""
         await self._load()
-        return await manager.routes.tls.acme_client.order(settings, host, replaces)
+        return await manager.routes.tls.acme_client.order(settings, host, replaces, solver)
 
     async def renewal_info(self, settings: AcmeSettings, certificate: Certificate) -> RenewalInfo:
         """Asks the CA when to renew; raises ``AcmeError``."""
@@ -63,8 +65,11 @@ class Network:
 class Jobs:
     """A queue of hosts, and its workers."""
 
-    def __init__(self, store: Store, clock: Clock, new_id: NewId, network: Network) -> None:
+    def __init__(
+        self, store: Store, clock: Clock, new_id: NewId, network: Network, http: HttpChallenges
+    ) -> None:
         self._store, self._clock, self._new_id, self._network = store, clock, new_id, network
+        self._http = http
         self._waiting: asyncio.Queue[str] = asyncio.Queue()
         self._taken: set[str] = set()
         """The hosts that wait or are being worked on."""
@@ -157,7 +162,7 @@ class Jobs:
         host = self._store.state.route_hosts.get(name)
         last = host.acme_certificate if host is not None and order.is_renewal else None
         try:
-            new = await self._network.order(settings, name, last)
+            new = await self._network.order(settings, name, last, self._http.solver(name))
         except AcmeError as error:
             reason, seconds = str(error), error.retry_seconds
             log.warning("cannot get a certificate for %s: %r", name, reason)

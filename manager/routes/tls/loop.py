@@ -12,9 +12,11 @@ from manager.cluster.control_loop import Loop, run_together
 from manager.routes.acme_limits import kept_until
 from manager.routes.certificates import plan, usable_ca
 from manager.routes.routers import routing_of
+from manager.routes.tls.http_challenge import HttpChallenges
 from manager.routes.tls.jobs import Jobs, Network
 from manager.routes.tls.local_ca import issue, new_ca
 from manager.store.changes import Create, Delete, Update
+from manager.store.confirmation import Confirmations
 from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
 from manager.store.store import Store
@@ -27,11 +29,16 @@ CA_SECONDS: Final = 1.0
 
 
 async def run_certificates(
-    store: Store, clock: Clock, new_id: NewId, network: Network | None = None
+    store: Store,
+    clock: Clock,
+    new_id: NewId,
+    confirmations: Confirmations,
+    network: Network | None = None,
 ) -> Never:
     """Runs while this manager leads."""
-    jobs = Jobs(store, clock, new_id, network or Network())
-    loops: Iterable[Loop[Any]] = (CertificateLoop(jobs.queue), OrderExpiryLoop())
+    http = HttpChallenges(store, confirmations)
+    jobs = Jobs(store, clock, new_id, network or Network(), http)
+    loops: Iterable[Loop[Any]] = (CertificateLoop(jobs.queue), OrderExpiryLoop(), http)
     async with asyncio.TaskGroup() as group:
         group.create_task(run_together(loops, store, clock, new_id))
         group.create_task(jobs.run())

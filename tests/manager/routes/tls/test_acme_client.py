@@ -5,7 +5,7 @@ import base64
 import json
 import threading
 import time
-from contextlib import closing, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
@@ -133,8 +133,23 @@ def ca(tmp_path):
         thread.join()
 
 
-async def order(ca, replaces=None, /, **settings):
-    return await acme_client.order(replace(ca.settings, **settings), "shop.test", replaces)
+class Solver:
+    def __init__(self, kind="http-01", seconds=0.0):
+        self.type, self.seconds, self.events = kind, seconds, []
+
+    @asynccontextmanager
+    async def published(self, challenge):
+        await asyncio.sleep(self.seconds)
+        self.events.append(challenge)
+        try:
+            yield
+        finally:
+            self.events.append("withdrawn")
+
+
+async def order(ca, replaces=None, /, *, host="shop.test", solver=None, **settings):
+    settings = replace(ca.settings, **settings)
+    return await acme_client.order(settings, host, replaces, solver or Solver())
 
 
 def test_routers_get_the_thumbprint_that_the_library_computes():
@@ -170,8 +185,10 @@ async def test_a_ca_without_renewal_windows_gets_no_replaces(ca):
 
 async def test_the_binding_is_sent_and_a_new_address_updates_the_account(ca, caplog):
     caplog.set_level("DEBUG")
+    ca.faults["account"] = [problem("accountDoesNotExist")]
     await order(ca, email="new@shop.test", eab_key_id="kid-1", eab_hmac=HMAC)
-    created, updated = ca.sent("account")
+    asked, created, updated = ca.sent("account")
+    assert asked == {"onlyReturnExisting": True}
     assert json.loads(decoded(created["externalAccountBinding"]["protected"]))["kid"] == "kid-1"
     assert updated == {"contact": ["mailto:new@shop.test"]}
     assert (HMAC in caplog.text, "externalAccountBinding" in caplog.text) == (False, False)
@@ -234,11 +251,11 @@ async def test_a_proxy_is_used_with_the_same_trust(ca, monkeypatch):
         with pytest.raises(AcmeError, match="certificate verification failed"):
             await order(ca, ca=ISSUER.pem.decode())
         await asyncio.gather(*tunnels)
-    assert len(tunnels) == 2
+    assert len(tunnels) == 3 + 1  # one for each step
 
 
 async def test_an_order_that_never_ends_is_given_up_with_its_thread(ca, monkeypatch):
-    monkeypatch.setattr(acme_client, "ORDER_SECONDS_MAX", 0.3)
+    monkeypatch.setattr(acme_client, "ISSUE_SECONDS_MAX", 0.3)
     ca.faults["order"] = [(200, {"status": "pending"}, {})] * 100
     with pytest.raises(AcmeError, match="has not finished"):
         await order(ca)

@@ -45,7 +45,9 @@ def test_the_first_host_starts_the_loops_and_gets_a_local_certificate(name, tmp_
     async def work():
         world = AcmeWorld()
         await world.add(CLUSTER)
-        task = asyncio.create_task(drive_certificates(world.store, world.clock, lambda: "id"))
+        task = asyncio.create_task(
+            drive_certificates(world.store, world.clock, lambda: "id", world.nodes)
+        )
         await asyncio.sleep(1)
         assert not world.state.routings
         await world.add(RouteHost(id=name))
