@@ -158,6 +158,8 @@ class HostRecord:
     routes: tuple[ServedRoute, ...] = ()
     acme_thumbprint: str = ""
     """As in ``RouteHost``."""
+    acme_tokens: tuple[str, ...] | None = None
+    """The challenges to answer besides the leader's checks. None: all, as routers of release 0.3.0 always do."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

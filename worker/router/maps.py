@@ -12,6 +12,7 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 from common.protocol.network_records import ForwardAuth, HostRecord, ServedRoute
+from common.routes.challenges import CHECK_PREFIX
 from common.routes.forward_auth import is_uri
 from common.routes.headers import check_headers
 from common.routes.hosts import is_host_name
@@ -39,6 +40,7 @@ COMMONLY_REMOVED: Final = ("server", "x-powered-by")
 HEADER_FIELDS: Final = (*COMMONLY_REMOVED, *COMMONLY_SET, "lines")
 """Common headers have rules of their own, because Lua is slow. ``lines`` has all others, as ``Name:value``."""
 CHALLENGES: Final = "challenges.map"
+"""A prefix of ``HOST/TOKEN/`` to the thumbprint with which that challenge is answered."""
 RESUMED: Final = "resumed.map"
 """``SERVICE/HOST/PATH`` to the ``backend``, ``sticky`` and ``held`` of ``Options``, for the queue and forward auth."""
 NODE: Final = "node.map"
@@ -127,12 +129,20 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
         own, added = (_options(one, destination_of(one)) for one in (stripped, guarded))
         fields = (new or old for new, old in zip(added._replace(sticky=""), own, strict=True))
         found[PATHS, f"{stripped.route.name}{guarded.route.path}/"] = _record(*fields)
-    if record.acme_thumbprint:
-        found[CHALLENGES, record.host] = record.acme_thumbprint
+    found.update({(CHALLENGES, key): record.acme_thumbprint for key in _challenge_keys(record)})
     words = (word for (_, key), value in found.items() for word in (key, value))
     if not (is_host_name(record.host) and all(map(_WORD.fullmatch, words))):
         raise ValueError("invalid characters")
     return found
+
+
+def _challenge_keys(record: HostRecord) -> list[str]:
+    if not record.acme_thumbprint:
+        return []
+    if record.acme_tokens is None:
+        return [f"{record.host}/"]
+    own = (f"{record.host}/{token}/" for token in record.acme_tokens)
+    return [f"{record.host}/{CHECK_PREFIX}", *own]
 
 
 def _aliases(record: HostRecord) -> Iterator[tuple[ServedRoute, ServedRoute]]:

@@ -103,6 +103,7 @@ class RecordTable:
         """The services for which that may have changed."""
         self._awaiting: set[str] = set()
         """The host names with a route that awaits its service."""
+        self._features: Collection[str] = ()
         self._see_everything()
         self._touched = {}
 
@@ -131,6 +132,7 @@ class RecordTable:
 
     def _see_everything(self) -> None:
         state = self._state
+        self._features = _features_of(state)
         for node in state.nodes.values():
             self._renew("node", node.id, _of_node(node))
         self._see_networks()
@@ -197,6 +199,7 @@ class RecordTable:
                     self._see_service(service.id)
             case Cluster():
                 self._see_networks()
+                self._see_features()
             case Service(id=service_id):
                 self._see_service(service_id)
                 self._see_hosts_behind(seen.spec.name)
@@ -250,6 +253,13 @@ class RecordTable:
     def _see_networks(self) -> None:
         for network_id in self._state.networks:
             self._see_network(network_id)
+
+    def _see_features(self) -> None:
+        """They decide which challenges routers answer."""
+        before, self._features = self._features, _features_of(self._state)
+        if before != self._features:
+            for name in sorted(self._state.route_hosts):
+                self._see_host(name)
 
     def _see_network(self, network_id: str) -> None:
         network = self._state.networks.get(network_id)
@@ -375,6 +385,11 @@ def networks_of_task(task: Task | None, node_id: str) -> frozenset[str]:
     if task is None or task.node_id != node_id or not may_run(task):
         return frozenset()
     return frozenset(attachment.network_id for attachment in task.networks)
+
+
+def _features_of(state: State) -> Collection[str]:
+    cluster = state.cluster()
+    return cluster.features if cluster else ()
 
 
 def _of_node(node: Node | None) -> Iterator[Record]:

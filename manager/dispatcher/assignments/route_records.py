@@ -6,8 +6,10 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.features import PROTECTION, is_enabled
 from common.labels.table import SLEEP_UPTIME_PATH
 from common.model.node import Availability
+from common.model.routes import RouteHost
 from common.model.service import Service
 from common.model.task import Task
 from common.protocol.network_records import (
@@ -68,7 +70,15 @@ def of_host(state: State, name: str, expected: Container[str]) -> Iterator[Recor
         host=name,
         routes=tuple(served[path] for path in sorted(served)),
         acme_thumbprint=host.acme_thumbprint,
+        acme_tokens=_tokens_of(state, host),
     )
+
+
+def _tokens_of(state: State, host: RouteHost) -> tuple[str, ...] | None:
+    """Until the feature is enabled no token is stored, so routers must answer all."""
+    if not (host.acme_thumbprint and is_enabled(state.cluster(), PROTECTION)):
+        return None
+    return (host.acme_token,) if host.acme_token else ()
 
 
 def awaits_service(records: Iterable[Record]) -> bool:

@@ -10,6 +10,7 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
+from common.routes.challenges import CHALLENGE_PATH, CHECK_PREFIX
 from common.version import VERSION
 from manager.routes.acme_steps import Check, Reach
 
@@ -27,7 +28,7 @@ async def check_name(host: str, thumbprint: str) -> Check:
     addresses = await addresses_of(host)
     if not addresses:
         return Check(Reach.ELSEWHERE, f"cannot resolve {host}: add a DNS record for it")
-    token = secrets.token_urlsafe(32)
+    token = CHECK_PREFIX + secrets.token_urlsafe(32)
     async with aiohttp.ClientSession(
         headers={"User-Agent": f"swarmd/{VERSION}", "Accept-Encoding": "identity"},
         auto_decompress=False,
@@ -61,7 +62,7 @@ async def _ask(
     session: aiohttp.ClientSession, host: str, address: str, token: str, thumbprint: str
 ) -> Check:
     """Follows redirects, as a CDN's to HTTPS, within the host and path: a name's owner chooses no other request."""
-    path, scheme = f"/.well-known/acme-challenge/{token}", "http"
+    path, scheme = CHALLENGE_PATH + token, "http"
     other = f"{host} does not lead to this swarm: its address {address}"
     try:
         async with asyncio.timeout(SECONDS_MAX):

@@ -5,11 +5,11 @@ from typing import Final
 
 from common.routes.labels import RESERVED_PATH
 from worker.router import maps
+from worker.router.rules.challenges import CHALLENGE_RULE
 from worker.router.rules.clients import client_samples
 from worker.router.rules.terms import HOST, page
 
 HEALTH_PATH: Final = f"{RESERVED_PATH}/health"
-CHALLENGE_PATH: Final = "/.well-known/acme-challenge/"
 HOST_LOOKUP: Final = f"set-var(txn.to) {HOST},map_str({maps.HOSTS})"
 
 
@@ -39,10 +39,6 @@ def host_rules(*, has_trusted: bool) -> Iterator[str]:
     # Tasks build links from this header.
     yield f"return {page(400, 'Bad Request')} if {{ {HOST} -m reg ':.*[^0-9]' }}"
     yield from (f"set-var(txn.host) {host}", f"set-var(txn.client) {address}")
-    thumbprint = f"var(txn.host),map_str({maps.CHALLENGES})"
-    yield (
-        f'return status 200 content-type text/plain lf-string "%[path,field(-1,/)].%[{thumbprint}]" '
-        f"hdr cache-control no-store if {{ path_reg '^{CHALLENGE_PATH}[A-Za-z0-9_-]+$' }} {{ {thumbprint} -m found }}"
-    )
+    yield CHALLENGE_RULE
     yield f"redirect code 308 location https://%[var(txn.host)]%[pathq] unless {is_https}"
     yield "allow if { var(txn.to) -m beg b }"
