@@ -49,7 +49,7 @@ def read_certificate(
         found, key = _certificates(blocks, CHAIN_LENGTH_MAX), _key(blocks)
         chain = _chain(found, key)
         for one in chain:
-            if one is chain[0] or one.subject != one.issuer:
+            if one is chain[0] or not _is_root(one):
                 _check_one(one, now)
         hosts = _hosts(chain[0])
         certificate = encoded(source, chain, pem_of(key), origin)
@@ -144,15 +144,28 @@ def _chain(found: Sequence[x509.Certificate], key: PrivateKeyTypes) -> list[x509
     if len(chain) > 1:
         raise InvalidInputError("more than one certificate was found for the private key")
     others = [one for one in found if one is not chain[0]]
+    # A root may be there twice. The cross-signed copy serves the clients of the old root too.
+    others.sort(key=_is_root)
     while issuer := next((one for one in others if _has_issued(one, chain[-1])), None):
         others.remove(issuer)
         chain.append(issuer)
+    others = [one for one in others if not _is_root_of(one, chain)]
     if others:
         raise InvalidInputError(
             f"{_called(others[0])} is not in the chain, which ends with {_called(chain[-1])}",
             hint="remove it, or add the missing intermediate certificate",
         )
     return chain
+
+
+def _is_root(one: x509.Certificate) -> bool:
+    return one.subject == one.issuer
+
+
+def _is_root_of(one: x509.Certificate, chain: Sequence[x509.Certificate]) -> bool:
+    """Whether it is the self-signed copy of a CA in the chain."""
+    same = (other for other in chain if other.subject == one.subject)
+    return _is_root(one) and any(other.public_key() == one.public_key() for other in same)
 
 
 def _has_issued(issuer: x509.Certificate, one: x509.Certificate) -> bool:

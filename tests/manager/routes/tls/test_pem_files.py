@@ -2,6 +2,7 @@
 
 import random
 import ssl
+from itertools import permutations
 
 import pytest
 from cryptography import x509
@@ -117,3 +118,14 @@ def test_a_damaged_certificate_is_refused_or_sound():
         else:
             assert is_sound("shop.test", certificate.chain + certificate.key)
     assert refused > len(der) / 4
+
+
+@pytest.mark.parametrize("has_old_root", [False, True])
+def test_a_root_that_is_also_cross_signed_gives_one_chain_in_any_order(has_old_root):
+    old = made("old root")
+    crossed = made("root", issuer=old, key=ROOT.key)
+    given = [LEAF.pem, MIDDLE.pem, crossed.pem, *[old.pem] * has_old_root]
+    chains = {read(KEY, *files)[0].chain for files in permutations([*given, ROOT.pem])}
+    assert chains == {CHAIN + crossed.pem}
+    with pytest.raises(InvalidInputError, match="'root' is not in the chain"):
+        read(KEY, *given, made("root").pem)
