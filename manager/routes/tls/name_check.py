@@ -21,6 +21,8 @@ REDIRECTS_MAX: Final = 3
 BODY_BYTES_MAX: Final = 256
 PORTS: Final = {"http": 80, "https": 443}
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
+_INVALID_ORIGIN_CERTIFICATE: Final = 526
+"""A status of Cloudflare."""
 
 
 async def check_name(host: str, thumbprint: str) -> Check:
@@ -71,6 +73,8 @@ async def _ask(
                 status, location, body = await _get(session, url, host)
                 if status == HTTPStatus.OK and body.strip() == f"{token}.{thumbprint}".encode():
                     return Check(Reach.SWARM)
+                if status == _INVALID_ORIGIN_CERTIFICATE:
+                    return Check(Reach.ELSEWHERE, _behind_strict_proxy(host))
                 if status not in _REDIRECTS:
                     return Check(
                         Reach.ELSEWHERE, f"{other} gives another response, with status {status}"
@@ -84,6 +88,14 @@ async def _ask(
         reason = f"cannot reach {host} at its address {address}, port {PORTS[scheme]}"
         return Check(Reach.NO_RESPONSE, reason)
     return Check(Reach.ELSEWHERE, f"{other} redirects in a loop")
+
+
+def _behind_strict_proxy(host: str) -> str:
+    return (
+        f"{host} is behind Cloudflare in the mode Full (strict), which passes no challenge to a "
+        "server without a trusted certificate (status 526): use DNS-01 with "
+        "`swarmctl swarm update --dns-provider cloudflare --dns-secret SECRET`"
+    )
 
 
 async def _get(session: aiohttp.ClientSession, url: URL, host: str) -> tuple[int, str, bytes]:

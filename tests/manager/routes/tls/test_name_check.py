@@ -13,7 +13,9 @@ UP, DOWN = "127.0.0.1", "127.0.0.2"
 
 def router(request):
     assert request.host == "shop.test"
-    return web.Response(text=f"{request.path.removeprefix('/.well-known/acme-challenge/')}.print")
+    token = request.path.removeprefix("/.well-known/acme-challenge/")
+    assert token.startswith("swarmd-check-")
+    return web.Response(text=f"{token}.print")
 
 
 def redirect(to):
@@ -24,12 +26,17 @@ def cdn(request):
     return router(request) if request.secure else redirect("https://shop.test")(request)
 
 
+def strict_cdn(request):
+    return web.Response(status=526) if request.secure else cdn(request)
+
+
 @pytest.mark.parametrize(
     ("addresses", "respond", "reach", "reason"),
     [
         ([UP], router, Reach.SWARM, ""),
         ([UP], cdn, Reach.SWARM, ""),
         ([DOWN, UP], router, Reach.PARTLY, "cannot reach shop.test at its address 127.0.0.2"),
+        ([UP], strict_cdn, Reach.ELSEWHERE, "(status 526): use DNS-01 with `swarmctl swarm update"),
         ([DOWN], router, Reach.NO_RESPONSE, "cannot reach"),
         ([], router, Reach.ELSEWHERE, "cannot resolve shop.test"),
         ([DOWN, UP], lambda _: web.Response(status=404), Reach.ELSEWHERE, "status 404"),
