@@ -164,6 +164,27 @@ async def test_challenges_are_answered_for_managed_names_only(lone):
     assert await status_of(path=f"{path}<script>", secure=False) == 308
 
 
+async def test_the_challenges_of_an_application_reach_it(lone):
+    async def answered(*tokens):
+        record = lone.records[f"host/{SHOP}"]
+        lone.put(replace(record, acme_thumbprint="thumb", acme_tokens=tokens))
+        await lone.sync()
+        found = []
+        for token in ("ours", "ours2", "our", "theirs", "swarmd-check-1", "swarmd-check-1/ours"):
+            path = f"/.well-known/acme-challenge/{token}"
+            status, _, body = await send(SHOP, path, secure=False)
+            if status == 200:
+                assert body == (await send(SHOP, path))[2] == f"{token}.thumb"
+                found.append(token)
+            else:
+                assert (status, (await seen(path=path))["path"]) == (308, path)
+        return found
+
+    assert await answered() == ["swarmd-check-1"]
+    assert await answered("ours") == ["ours", "swarmd-check-1"]
+    assert await answered() == ["swarmd-check-1"]
+
+
 async def test_streams_are_not_buffered(lone):
     async with session(SHOP) as client:
         async with client.post("/", data=io.BytesIO(bytes(30 << 20))) as answer:

@@ -13,7 +13,6 @@ import re
 import ssl
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple, TypeVar
@@ -239,16 +238,13 @@ class _Session:
         def is_running(found: _Json) -> bool:
             return found["status"] == "pending" and _error_of(found) is None
 
-        if not pending.is_started:
-            self._start(pending)
+        self._start(pending, is_retry=pending.is_started)
         found = self._poll(pending.authorization_url, is_running)
         for _ in range(VALIDATION_RETRIES_MAX):
             if found["status"] != "pending":
                 break
-            # step-ca tries again only on request. A CA that refuses the request may do so by itself.
             self._pause(VALIDATION_RETRY_SECONDS)
-            with suppress(messages.Error):
-                self._start(pending)
+            self._start(pending, is_retry=True)
             found = self._poll(pending.authorization_url, is_running)
         self._require_valid(found)
 
@@ -339,9 +335,14 @@ class _Session:
         is_started = offered.get("status") == "processing"
         return _Pending(Challenge(token, validation), offered["url"], url, is_started)
 
-    def _start(self, pending: _Pending) -> None:
-        """The body is ``{}`` for every type of challenge."""
-        self._post(pending.url, challenges.HTTP01Response(key_authorization=""))
+    def _start(self, pending: _Pending, *, is_retry: bool) -> None:
+        """step-ca tries again only on request. Other CAs refuse that request, and the authorization has the result."""
+        empty = challenges.HTTP01Response(key_authorization="")  # sent as {}, as every type needs
+        try:
+            self._post(pending.url, empty)
+        except messages.Error:
+            if not is_retry:
+                raise
 
     def _require_valid(self, authorization: _Json) -> None:
         if authorization["status"] != "valid":

@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import hashlib
 import json
 import threading
 import time
@@ -17,14 +18,17 @@ from cryptography import x509
 from common.model.routes import AcmeSettings, Source
 from manager.routes.acme_steps import RenewalInfo
 from manager.routes.tls import acme_client
+from manager.routes.tls.challenges import Challenge
 from manager.routes.tls.errors import AcmeError
-from manager.routes.tls.keys import new_key, pem_of, thumbprint_of
+from manager.routes.tls.keys import base64url, new_key, pem_of, thumbprint_of
 from tests.support.pem_certificates import made
 from tests.support.web_certificates import WebAuthority
 
 KEY = new_key()
 ISSUER = made("mock CA", now=time.time())
 HMAC = "c2VjcmV0LWhtYWMta2V5LWNhbmFyeQ"
+TOKEN = "t" * 43
+"""Decoded as Base64 and encoded again, it would end in another letter."""
 WINDOW = {"start": "2030-01-01T00:00:00Z", "end": "2030-01-02T00:00:00Z"}
 
 
@@ -45,6 +49,7 @@ class MockCa(ThreadingHTTPServer):
         self.url = f"https://localhost:{self.server_port}"
         self.faults, self.requests, self.has_ari = {}, [], True
         self.is_valid, self.chain = False, b""
+        self.loses_response = False
 
     def sent(self, path):
         return [payload for at, payload in self.requests if at == path]
@@ -57,11 +62,14 @@ class MockCa(ThreadingHTTPServer):
             return 200, {"suggestedWindow": WINDOW}, {"Retry-After": "7200"}
         if path == "new":
             self.is_valid, self.chain = False, b""
-        self.is_valid |= path == "challenge"
+        self.is_valid |= path in ("challenge", "dns")
         if path == "finalize":
-            key = x509.load_der_x509_csr(decoded(payload["csr"])).public_key()
-            holder = SimpleNamespace(public_key=lambda: key)
-            self.chain = made("x", "shop.test", issuer=ISSUER, key=holder, now=time.time()).pem
+            request = x509.load_der_x509_csr(decoded(payload["csr"]))
+            names = request.extensions[0].value.get_values_for_type(x509.DNSName)
+            holder = SimpleNamespace(public_key=request.public_key)
+            self.chain = made("x", *names, issuer=ISSUER, key=holder, now=time.time()).pem
+            if self.loses_response:
+                return 504, b"<html>", {}
         return (
             200,
             self._body(path),
@@ -73,9 +81,14 @@ class MockCa(ThreadingHTTPServer):
         challenge = {
             "type": "http-01",
             "url": f"{url}/challenge",
-            "token": "t" * 43,
+            "token": TOKEN,
             "status": "pending",
         }
+        offered = [
+            {"type": "new-01"},
+            challenge,
+            challenge | {"type": "dns-01", "url": f"{url}/dns"},
+        ]
         order = {
             "status": "valid" if self.chain else "ready" if self.is_valid else "pending",
             "authorizations": [f"{url}/authz"], "finalize": f"{url}/finalize", "certificate": f"{url}/chain",
@@ -88,7 +101,7 @@ class MockCa(ThreadingHTTPServer):
         return {
             "dir": directory | ({"renewalInfo": f"{url}/ari"} if self.has_ari else {}),
             "account": {"status": "valid", "contact": ["mailto:ops@shop.test"]},
-            "authz": {"status": "valid" if self.is_valid else "pending", "challenges": [challenge]},
+            "authz": {"status": "valid" if self.is_valid else "pending", "challenges": offered},
             "chain": self.chain + b"\n" + ISSUER.pem,
         }.get(path, order)
 
@@ -117,7 +130,10 @@ class Handler(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def ca(tmp_path):
+def ca(tmp_path, monkeypatch):
+    monkeypatch.setattr(acme_client, "POLL_SECONDS", (0.001, 0.01))
+    monkeypatch.setattr(acme_client, "HINT_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(acme_client, "VALIDATION_RETRY_SECONDS", 0.01)
     authority = WebAuthority(tmp_path)
     with MockCa(authority.serving("localhost")) as server:
         server.settings = AcmeSettings(
@@ -134,12 +150,11 @@ def ca(tmp_path):
 
 
 class Solver:
-    def __init__(self, kind="http-01", seconds=0.0):
-        self.type, self.seconds, self.events = kind, seconds, []
+    def __init__(self, kind="http-01"):
+        self.type, self.events = kind, []
 
     @asynccontextmanager
     async def published(self, challenge):
-        await asyncio.sleep(self.seconds)
         self.events.append(challenge)
         try:
             yield
@@ -150,6 +165,21 @@ class Solver:
 async def order(ca, replaces=None, /, *, host="shop.test", solver=None, **settings):
     settings = replace(ca.settings, **settings)
     return await acme_client.order(settings, host, replaces, solver or Solver())
+
+
+async def until(condition):
+    async with asyncio.timeout(30):
+        while not condition():
+            await asyncio.sleep(0.01)
+
+
+def has_no_thread():
+    return all(one.name != "acme" for one in threading.enumerate())
+
+
+def authorization(ca, status="pending", /, *, headers=None, **fields):
+    challenge = {"type": "http-01", "url": f"{ca.url}/challenge", "token": TOKEN} | fields
+    return 200, {"status": status, "challenges": [challenge]}, headers or {}
 
 
 def test_routers_get_the_thumbprint_that_the_library_computes():
@@ -194,6 +224,113 @@ async def test_the_binding_is_sent_and_a_new_address_updates_the_account(ca, cap
     assert (HMAC in caplog.text, "externalAccountBinding" in caplog.text) == (False, False)
 
 
+async def test_a_binding_is_not_sent_for_an_account_that_exists(ca):
+    await order(ca, eab_key_id="kid-1", eab_hmac=HMAC)
+    assert ca.sent("account") == [{"onlyReturnExisting": True}]
+
+
+async def test_a_binding_that_another_order_has_just_used_is_no_failure(ca):
+    unknown, spent = problem("accountDoesNotExist"), problem("unauthorized", 401)
+    ca.faults["account"] = [unknown, spent]
+    assert (await order(ca, eab_key_id="kid-1", eab_hmac=HMAC)).issuer == "mock CA"
+    ca.faults["account"] = [unknown, spent, unknown]
+    with pytest.raises(AcmeError, match="unauthorized"):
+        await order(ca, eab_key_id="kid-1", eab_hmac=HMAC)
+
+
+async def test_the_token_is_published_as_the_ca_has_sent_it(ca):
+    await order(ca, solver=(solver := Solver()))
+    assert solver.events == [Challenge(TOKEN, f"{TOKEN}.{thumbprint_of(KEY)}"), "withdrawn"]
+    assert (ca.sent("challenge"), ca.sent("dns")) == ([{}], [])
+
+
+async def test_a_wildcard_is_ordered_by_dns_however_long_the_record_takes(ca, monkeypatch):
+    class SlowSolver(Solver):
+        @asynccontextmanager
+        async def published(self, challenge):
+            loop = asyncio.get_running_loop()
+            monkeypatch.setattr(loop, "time", lambda now=loop.time: now() + 3600)
+            await asyncio.sleep(0.01)
+            assert ca.sent("dns") == []
+            async with super().published(challenge):
+                yield
+
+    new = await order(ca, host="*.shop.test", solver=(solver := SlowSolver("dns-01")))
+    digest = hashlib.sha256(f"{TOKEN}.{thumbprint_of(KEY)}".encode()).digest()
+    assert solver.events == [Challenge(TOKEN, base64url(digest)), "withdrawn"]
+    assert ca.sent("new") == [{"identifiers": [{"type": "dns", "value": "*.shop.test"}]}]
+    assert (new.issuer, ca.sent("challenge"), ca.sent("dns")) == ("mock CA", [], [{}])
+
+
+async def test_nothing_is_published_for_a_name_that_is_valid(ca):
+    ca.faults = {"authz": [authorization(ca, "valid")], "order": [(200, {"status": "ready"}, {})]}
+    await order(ca, solver=(solver := Solver()))
+    assert (solver.events, ca.sent("challenge")) == ([], [])
+
+
+@pytest.mark.parametrize("token", ["", "a/b", "a\n", "t" * 257])
+async def test_an_invalid_token_is_not_published(ca, token):
+    ca.faults["authz"] = [authorization(ca, token=token)]
+    with pytest.raises(AcmeError, match="invalid token"):
+        await order(ca, solver=(solver := Solver()))
+    assert solver.events == []
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+async def test_an_interrupted_validation_withdraws_its_challenge(ca, monkeypatch, is_cancelled):
+    class LastSolver(Solver):
+        def published(self, challenge):
+            monkeypatch.setattr(acme_client, "STEP_SECONDS_MAX", 30 if is_cancelled else 0.2)
+            return super().published(challenge)
+
+    ca.faults["authz"] = [authorization(ca)] * 10_000
+    ordering = asyncio.create_task(order(ca, solver=(solver := LastSolver())))
+    if is_cancelled:
+        await until(lambda: ca.sent("challenge"))
+        ordering.cancel()
+    with pytest.raises(asyncio.CancelledError if is_cancelled else AcmeError):
+        await ordering
+    assert solver.events[1:] == ["withdrawn"]
+    await until(has_no_thread)
+
+
+async def test_a_polling_hint_of_a_day_is_not_waited_for(ca):
+    hint = {"Retry-After": "86400"}
+    ca.faults["authz"] = [authorization(ca, headers=hint)] * 3
+    ca.faults["order"] = [(200, {"status": one}, hint) for one in ("ready", "processing")]
+    assert (await order(ca)).issuer == "mock CA"
+
+
+@pytest.mark.parametrize("retries", [[], [problem("malformed")] * 2], ids=["taken", "refused"])
+async def test_the_reason_of_a_challenge_that_stays_open_is_reported(ca, retries):
+    failed = authorization(ca, error=problem("connection")[1], headers={"Retry-After": "86400"})
+    ca.faults = {"authz": [failed] * 100, "challenge": [(200, {}, {}), *retries]}
+    with pytest.raises(AcmeError, match=r"validate the name: it says why \(connection") as raised:
+        await order(ca)
+    assert (raised.value.retry_seconds, len(ca.sent("challenge"))) == (0, 3)
+
+
+async def test_a_challenge_that_stays_open_may_still_succeed(ca):
+    ca.faults["authz"] = [authorization(ca, error=problem("connection")[1])] * 3
+    assert (await order(ca)).issuer == "mock CA"
+
+
+async def test_the_running_challenge_of_an_interrupted_order_is_awaited(ca):
+    ca.faults = {
+        "authz": [authorization(ca, status="processing"), authorization(ca, "valid")],
+        "challenge": [problem("malformed")],
+        "order": [(200, {"status": "ready"}, {})],
+    }
+    assert (await order(ca)).issuer == "mock CA"
+
+
+async def test_an_order_outlasts_failed_polls_and_a_lost_response(ca):
+    ca.loses_response = True
+    for path in ("authz", "order", "chain"):
+        ca.faults[path] = [(502, b"<html>", {}), problem("serverInternal", 500)] * 2
+    assert ((await order(ca)).issuer, len(ca.sent("finalize"))) == ("mock CA", 1)
+
+
 INVALID = {"status": "invalid", "challenges": [
     {"type": "http-01", "url": "u", "token": "t" * 43, "status": "invalid", "error": problem("connection")[1]}
 ]}  # fmt: skip
@@ -207,6 +344,10 @@ INVALID = {"status": "invalid", "challenges": [
         ("account", problem("externalAccountRequired"), "set --acme-eab-kid", 0, False),
         ("authz", (200, INVALID, {}), r"could not validate the name: it says why \(connection", 0, False),
         ("authz", (200, {"status": "pending", "challenges": []}, {}), "offers no HTTP-01", 0, False),
+        ("authz", problem("rateLimited", 429, **{"Retry-After": "900"}), "rateLimited", 900, False),
+        ("challenge", problem("malformed"), "malformed", 0, False),
+        ("order", (502, b"<html>", {}), "status 502", 0, False),
+        ("finalize", problem("serverInternal", 503, **{"Retry-After": "60"}), "serverInternal", 60, True),
         ("finalize", problem("caa", 403), r"\(caa\)", 0, False),
         ("finalize", problem("serverInternal", 500), "serverInternal", 0, True),
         ("chain", (200, b"<html>", {}), "cannot use the CA's certificate", 0, True),
@@ -256,12 +397,11 @@ async def test_a_proxy_is_used_with_the_same_trust(ca, monkeypatch):
 
 async def test_an_order_that_never_ends_is_given_up_with_its_thread(ca, monkeypatch):
     monkeypatch.setattr(acme_client, "ISSUE_SECONDS_MAX", 0.3)
-    ca.faults["order"] = [(200, {"status": "pending"}, {})] * 100
-    with pytest.raises(AcmeError, match="has not finished"):
+    ca.faults["order"] = [(200, {"status": "pending"}, {"Retry-After": "86400"})] * 1000
+    with pytest.raises(AcmeError, match="has not finished") as raised:
         await order(ca)
-    async with asyncio.timeout(30):
-        while any(one.name == "acme" for one in threading.enumerate()):
-            await asyncio.sleep(0.01)
+    assert raised.value.retry_seconds == 0
+    await until(has_no_thread)
 
 
 @pytest.mark.parametrize(
