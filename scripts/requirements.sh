@@ -73,7 +73,9 @@ package_of() {
         *:libnftables.so.1) echo nftables ;;
         apt-get:libseccomp.so.2 | zypper:libseccomp.so.2) echo libseccomp2 ;;
         *:libseccomp.so.2) echo libseccomp ;;
-        apt-get:libwrap.so.0) echo libwrap0 ;;
+        apt-get:libpython3*) echo "${1%.so.*}" ;;
+        apt-get:lib*[0-9].so.*) echo "${1%.so.*}-${1##*.so.}" ;; # Debian's rule for the names of library packages
+        apt-get:lib*.so.*) echo "${1%.so.*}${1##*.so.}" ;;
         dnf:busybox | pacman:busybox) echo busybox ;;
         *:busybox) echo busybox-static ;;
         dnf:ps | pacman:ps) echo procps-ng ;;

@@ -4,7 +4,7 @@
 cluster_needs="$requirements busybox curl"
 integration_needs="crun git haproxy iptables mkfs.ext4 mkfs.xfs pebble restic rsync runc skopeo ssh systemd-analyze wireguard-go"
 # shellcheck disable=SC2034 # for test.sh
-extracted="docker docker-registry prometheus sshd"
+extracted="docker docker-registry knotd pdns_server prometheus sshd unbound"
 # They only check the dashboard's page, which has no build step. New releases find new faults in unchanged code.
 page_tools="typescript@5.9.3 @biomejs/biome@2.6.11"
 
@@ -57,6 +57,19 @@ need_debian_client() {
 need_sshd() {
     need_program openssh-server usr/sbin/sshd
     ! command -v apt-get >/dev/null || need libwrap.so.0 # of Debian's
+}
+
+missing_libraries() { ldd "$(command -v "$1")" | sed -n 's/ => not found//p'; }
+
+need_name_servers() {
+    need_program knot usr/sbin/knotd usr/sbin/knotc
+    need_program unbound usr/sbin/unbound
+    need_program pdns-server usr/sbin/pdns_server
+    [ -e "$venv/bin/schema.sqlite3.sql" ] || [ -d /usr/share/pdns-backend-sqlite3 ] ||
+        extract pdns-backend-sqlite3 "$venv/bin/" "usr/lib/$(uname -m)-linux-gnu/pdns/libgsqlite3backend.so" \
+            usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql
+    # shellcheck disable=SC2046 # a list of words
+    need $(for program in knotd knotc unbound pdns_server; do missing_libraries "$program"; done)
 }
 
 # need_conda DIRECTORY PROGRAM PACKAGE...: programs that Debian lacks, or has only in older releases.
@@ -113,6 +126,7 @@ install_tools_for() {
             try need_program docker-registry usr/bin/docker-registry
             try need_program prometheus usr/bin/prometheus usr/bin/promtool
             try need_sshd
+            try need_name_servers
             try need_conda newest pip python pip # the newest Python, for a smoke test
             ;;
     esac

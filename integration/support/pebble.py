@@ -1,20 +1,23 @@
-"""Debian's Pebble as the ACME CA of a lab, with a DNS server that leads every name to one of its hosts."""
+"""Debian's Pebble as the ACME CA of a lab. It resolves names through ``serve_names`` or ``name_servers``."""
 
 import contextlib
-import ipaddress
 import json
 import os
-import re
 import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 
 from integration.support.cluster import Cluster
 from integration.support.host import wait_for
 from integration.support.links import inside, run
+from integration.support.resolvers import (
+    CA_NAME,
+    CA_RESOLVER_PORT,
+    capture_queries,
+    machine_resolver,
+)
 from tests.support.web_certificates import WebAuthority
 
-NAME, PORT, MANAGEMENT_PORT, DNS_PORT = "ca.test", 14000, 15000, 8053
+NAME, PORT, MANAGEMENT_PORT, DNS_PORT = CA_NAME, 14000, 15000, CA_RESOLVER_PORT
 _VARIABLES = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "20", "PEBBLE_AUTHZREUSE": "0"}
 EAB_KEY_ID, EAB_HMAC = "kid-1", "c2VjcmV0LWhtYWMta2V5LW9mLXRoZS1sYWItMzItYnl0ZXM"
 
@@ -33,15 +36,11 @@ class Pebble:
         self._process: subprocess.Popen[bytes] | None = None
 
     def serve_names(self, address: str) -> None:
-        """Each host gets the address of the machine's name server on its own loopback, so no query leaves it."""
-        listed = re.findall(
-            r"^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text(), re.MULTILINE
-        )
-        server = ipaddress.ip_address(listed[0] if listed else "127.0.0.1")
+        """Leads every name to this address. A lab with ``name_servers`` does not call it."""
+        server = machine_resolver()
         listen = f"[{server}]:53" if server.version == 6 else f"{server}:53"
         for host in self._cluster.hosts.values():
-            if not server.is_loopback:
-                host.inside("ip", "addr", "add", str(server), "dev", "lo")
+            capture_queries(host.name)
             self._serve_dns(host.name, listen, address)
         self._serve_dns(self._switch.namespace, f"127.0.0.1:{DNS_PORT}", address)
 
