@@ -81,7 +81,7 @@ def test_one_order_serves_all_nodes_through_a_leader_change_and_a_restore(
     monkeypatch.setenv("no_proxy", "*")
     with lab(f"swarmd-a{os.getpid()}", NAMES) as cluster, pebble(cluster) as ca:
         m1 = cluster["m1"]
-        ca.serve_names(cluster["m3"].address)
+        ca.serve_names(cluster["m3"].address, cluster.hosts.values())
         root = ca.start(FIRST_LIFETIME_SECONDS)
         cluster.start()
         cluster.form(NAMES)

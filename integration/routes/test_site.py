@@ -46,7 +46,7 @@ def import_stand_ins(host: Host) -> None:
 def site() -> Iterator[Site]:
     with lab(f"swarmd-s{os.getpid()}", ("m1", "w1")) as cluster, pebble(cluster) as ca:
         m1, w1 = cluster["m1"], cluster["w1"]
-        ca.serve_names(w1.address)
+        ca.serve_names(w1.address, (m1, w1))
         (root := cluster.directory / "root.pem").write_text(ca.start(24 * 3600))
         cluster.start()
         cluster.form(("m1",), ("w1",))

@@ -7,15 +7,17 @@
 | server | zones | a provider writes |
 |---|---|---|
 | root (Knot) | the root, with ``ca.test``; ``elsewhere.test`` | nothing |
-| primary and secondary (Knot) | ``example.com``, ``example.net`` | by RFC 2136, with a key that may not transfer zones |
+| primary and secondary (Knot) | ``example.com``, ``example.net`` | by RFC 2136; its key may not transfer zones |
 | PowerDNS | ``example.org`` | through its API |
 
-They run in the namespace of the switch. Each host has a caching Unbound; that of the clients and of Pebble caches nothing.
+They run in the namespace of the switch. Each host has a caching Unbound.
+That of the clients and of Pebble caches nothing. ``lab_dns.py`` runs all this beside ``swarmctl lab``.
 """
 
 import contextlib
 import ipaddress
 import json
+import re
 import shutil
 import socket
 import sqlite3
@@ -27,7 +29,6 @@ from typing import NamedTuple
 import dns.message
 import dns.query
 import dns.rcode
-import dns.rdatatype
 import dns.update
 
 from cli.lab.host import Host
@@ -116,14 +117,18 @@ class NameServers:
 
     def hold_secondary(self) -> None:
         """It keeps answering, but transfers no changes."""
-        self._control_secondary("zone-freeze")
+        self._control_secondary("--blocking", "zone-freeze")
 
     def release_secondary(self) -> None:
-        self._control_secondary("zone-thaw")
-        self._control_secondary("zone-refresh")
+        self._control_secondary("--blocking", "zone-thaw")
+        self._control_secondary("--blocking", "zone-refresh")
 
-    def _control_secondary(self, action: str) -> None:
-        run("knotc", "--socket", str(self._directory / "secondary/knot.sock"), "--blocking", action)
+    def secondary_txt_queries(self) -> int:
+        counters = self._control_secondary("stats", "mod-stats.query-type")
+        return sum(map(int, re.findall(r"\[TXT\] = (\d+)", counters)))
+
+    def _control_secondary(self, *words: str) -> str:
+        return run("knotc", "--socket", self._directory / "secondary/knot.sock", *words).stdout
 
     def _zone_of(self, name: str) -> str:
         [zone] = (zone for zone in self._servers if f".{name}".endswith(f".{zone}"))
@@ -206,7 +211,9 @@ class NameServers:
             "  - id: owner", f"    address: [{self._switch.address}, {self.primary}]",
             "    action: [transfer, update, notify]",
             "  - id: swarmd", "    key: swarmd", "    action: update",
-            "template:", "  - id: default", f"    storage: {directory}", *(f"    {one}" for one in settings),
+            "mod-stats:", "  - id: types", "    query-type: on",
+            "template:", "  - id: default", f"    storage: {directory}", "    global-module: mod-stats/types",
+            *(f"    {one}" for one in settings),
             "zone:",
         ]  # fmt: skip
         for number, zone in enumerate(zones):
@@ -267,7 +274,7 @@ class NameServers:
 
 def _entries(response: dns.message.Message) -> list[Entry]:
     return [
-        Entry(rrset.name.to_text(True), dns.rdatatype.to_text(rrset.rdtype), str(data), rrset.ttl)
+        Entry(str(rrset.name).rstrip("."), rrset.rdtype.name, str(data), rrset.ttl)
         for rrset in response.answer
         for data in rrset
     ]

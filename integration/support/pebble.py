@@ -4,10 +4,12 @@ import contextlib
 import json
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 
+from cli.lab.links import Switch
 from integration.support.cluster import Cluster
-from integration.support.host import wait_for
+from integration.support.host import Host, wait_for
 from integration.support.links import inside, run
 from integration.support.resolvers import (
     CA_NAME,
@@ -27,19 +29,19 @@ class Pebble:
 
     directory_url = f"https://{NAME}:{PORT}/dir"
 
-    def __init__(self, cluster: Cluster, stack: contextlib.ExitStack) -> None:
-        self._cluster, self._stack = cluster, stack
-        self._switch, self._log = cluster.switch, cluster.directory / "pebble.log"
-        self._authority = WebAuthority(cluster.directory)
+    def __init__(self, switch: Switch, directory: Path, stack: contextlib.ExitStack) -> None:
+        self._switch, self._directory, self._stack = switch, directory, stack
+        self._log = directory / "pebble.log"
+        self._authority = WebAuthority(directory)
         self.ca_file = self._authority.file
         """For ``--acme-ca``."""
         self._process: subprocess.Popen[bytes] | None = None
 
-    def serve_names(self, address: str) -> None:
+    def serve_names(self, address: str, hosts: Iterable[Host]) -> None:
         """Leads every name to this address. A lab with ``name_servers`` does not call it."""
         server = machine_resolver()
         listen = f"[{server}]:53" if server.version == 6 else f"{server}:53"
-        for host in self._cluster.hosts.values():
+        for host in hosts:
             capture_queries(host.name)
             self._serve_dns(host.name, listen, address)
         self._serve_dns(self._switch.namespace, f"127.0.0.1:{DNS_PORT}", address)
@@ -60,16 +62,28 @@ class Pebble:
             "externalAccountBindingRequired": True,
             "externalAccountMACKeys": {EAB_KEY_ID: EAB_HMAC},
         }
-        (file := self._cluster.directory / "pebble.json").write_text(json.dumps({"pebble": config}))
+        (file := self._directory / "pebble.json").write_text(json.dumps({"pebble": config}))
         self._process = self._run(
             self._switch.namespace, "pebble", "-config", str(file), "-dnsserver", f"127.0.0.1:{DNS_PORT}"
         )  # fmt: skip
         url = f"https://127.0.0.1:{MANAGEMENT_PORT}/roots/0"
         return wait_for("Pebble", lambda: _curl(self._switch.namespace, "-k", url).stdout)
 
+    def flags(self) -> list[str]:
+        """Those of ``swarm update`` that turn ACME on with this CA."""
+        (hmac := self._directory / "eab-hmac").write_text(EAB_HMAC)
+        return [
+            "--acme-email=ops@shop.test", f"--acme-directory={self.directory_url}", f"--acme-ca={self.ca_file}",
+            f"--acme-eab-kid={EAB_KEY_ID}", f"--acme-eab-hmac-file={hmac}",
+        ]  # fmt: skip
+
     def orders(self) -> int:
         """How many all of its runs have accepted."""
         return self._log.read_text().count("Added order")
+
+    def validations(self) -> int:
+        """How many challenges it has been asked to validate."""
+        return self._log.read_text().count("Pulled a task from the Tasks queue")
 
     def _serve_dns(self, namespace: str, listen: str, address: str) -> None:
         self._run(
@@ -105,4 +119,4 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 def pebble(cluster: Cluster) -> Iterator[Pebble]:
     """Ends its processes with the context."""
     with contextlib.ExitStack() as stack:
-        yield Pebble(cluster, stack)
+        yield Pebble(cluster.switch, cluster.directory, stack)
