@@ -1,0 +1,123 @@
+"""The HTTP transport of lexicon's process: timeouts, swarmd's CAs and proxy, and the cause of each failure."""
+
+import ssl
+from contextlib import suppress
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
+from typing import Any, Final
+
+import requests
+from lexicon.exceptions import LexiconError
+from requests.adapters import HTTPAdapter
+from typing_extensions import override
+from yarl import URL
+
+from common.network.http_proxy import proxy_for
+from common.pki.web_tls import client_context
+from common.system.clock import SystemClock
+from manager.routes.dns.interfaces import Cause, DnsError
+
+REQUEST_SECONDS_MAX: Final = 20
+RETRY_SECONDS_MAX: Final = 3600.0
+_DENIED: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+
+
+class Abort(BaseException):
+    """Passes the handlers of providers, some of which ignore errors or report all as failed authentication."""
+
+    def __init__(self, error: DnsError) -> None:
+        super().__init__()
+        self.error = error
+
+
+class Transport(HTTPAdapter):
+    """Its messages name the provider and not the host, which may be an option."""
+
+    def __init__(self, provider: str) -> None:
+        super().__init__()
+        self._provider, self._context = provider, client_context()
+        self._last: requests.Response | None = None
+
+    def install(self) -> None:
+        """Takes over all sessions of this process: providers create their own."""
+        session: Any = requests.Session
+        session.get_adapter = lambda *_, **__: self
+        session.trust_env = property(lambda _: False, lambda *_: None)  # it would send ~/.netrc
+
+    @override
+    def build_connection_pool_key_attributes(self, *args: Any, **kwargs: Any) -> Any:
+        host, _ = super().build_connection_pool_key_attributes(*args, **kwargs)
+        return host, {"ssl_context": self._context, "cert_reqs": "CERT_REQUIRED"}
+
+    @override
+    def cert_verify(self, *args: Any, **kwargs: Any) -> None:
+        """Would add the bundle of ``requests`` to the context."""
+
+    @override
+    def send(self, request: requests.PreparedRequest, *_: Any, **__: Any) -> requests.Response:
+        url = URL(request.url or "")
+        proxies = {url.scheme: proxy} if (proxy := proxy_for(url)) else {}
+        try:
+            response = super().send(request, timeout=REQUEST_SECONDS_MAX, proxies=proxies)
+            response.content  # noqa: B018 - reads the body, which can fail too
+        except requests.RequestException as error:
+            raise Abort(unreachable(self._provider, error)) from None
+        self._last, status = response, response.status_code
+        delay = _retry_seconds(response.headers.get("Retry-After", ""))
+        if status == HTTPStatus.TOO_MANY_REQUESTS:
+            reason = f"{self._provider} limits the rate of requests ({_status(response)})"
+            raise Abort(DnsError(reason, Cause.LIMITED, delay))
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.REQUEST_TIMEOUT:
+            reason = f"{self._provider} is unavailable ({_status(response)})"
+            raise Abort(DnsError(reason, Cause.UNAVAILABLE, delay))
+        if (
+            response.is_redirect
+            and url.join(URL(response.headers["Location"])).origin() != url.origin()
+        ):
+            # requests would send a token in a custom header there.
+            raise Abort(DnsError(f"{self._provider} redirects to another server"))
+        return response
+
+    def explain(self, error: Exception, zone: str, *, is_open: bool) -> DnsError:
+        """What a provider's exception means. ``is_open``: it has accepted the credentials and the zone."""
+        last, name = self._last, self._provider
+        if last is not None and last.status_code in _DENIED:
+            reason = f"{name} denies access to zone {zone} ({_status(last)})"
+            return DnsError(f"{reason}: check the DNS secret and its permissions", Cause.REFUSED)
+        failed = f" ({_status(last)})" if last is not None and not last.ok else ""
+        is_deliberate = isinstance(error, LexiconError) or type(error) is Exception
+        if not is_open and (failed or is_deliberate or last is None):
+            reason = f"{name} has no zone {zone} for the options of the DNS secret{failed}"
+            return DnsError(reason, Cause.REFUSED)
+        if failed or is_deliberate:
+            return DnsError(f"{name} has rejected a request for zone {zone}{failed}")
+        return DnsError(f"unexpected response from {name} ({type(error).__name__})")
+
+
+def unreachable(provider: str, error: BaseException) -> DnsError:
+    """Explains a failed connection by its first cause."""
+    while error.__context__ is not None:
+        error = error.__context__
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return DnsError(f"certificate verification failed for {provider}")
+    if isinstance(error, TimeoutError):
+        return DnsError(f"no response from {provider} within {REQUEST_SECONDS_MAX} s")
+    text = error.strerror if isinstance(error, OSError) else None
+    return DnsError(f"cannot reach {provider}: {text.lower() if text else type(error).__name__}")
+
+
+def _status(response: requests.Response) -> str:
+    """With the number of the error, if it has one where Cloudflare puts it."""
+    with suppress(ValueError, LookupError, TypeError):
+        if (code := response.json()["errors"][0]["code"]) in range(100_000):
+            return f"status {response.status_code}, error {code}"
+    return f"status {response.status_code}"
+
+
+def _retry_seconds(header: str) -> float:
+    try:
+        is_number, now = header.strip().isdecimal(), SystemClock().now()
+        seconds = float(header) if is_number else parsedate_to_datetime(header).timestamp() - now
+    except (ValueError, OverflowError):
+        return 0.0
+    return min(max(seconds, 0.0), RETRY_SECONDS_MAX)
