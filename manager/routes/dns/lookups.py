@@ -99,7 +99,7 @@ class Lookup:
         if len(host) <= _TOP_LEVEL_LABELS:
             return None
         # A private zone may lack a delegation. Without recursion, nothing enters the resolver's cache.
-        known = await self._ask(self._resolvers[0], host, SOA, attempts=ATTEMPTS_SECONDS[:1])
+        known = await self._ask(self._resolvers[0], host, SOA, attempts=1)
         if known is not None and known.flags & dns.flags.AA:
             zone = _zone_in(known, host)
             if zone is not None and len(zone) > _TOP_LEVEL_LABELS:
@@ -193,12 +193,12 @@ class Lookup:
         kind: RdataType,
         *,
         recurses: bool = False,
-        attempts: Sequence[float] = ATTEMPTS_SECONDS,
+        attempts: int = len(ATTEMPTS_SECONDS),
     ) -> Message | None:
         """None if the server is down or fails. A truncated response is fetched over TCP."""
         flags = dns.flags.RD if recurses else 0
         query = dns.message.make_query(name, kind, use_edns=0, payload=1232, flags=flags)
-        for seconds in attempts:
+        for seconds in ATTEMPTS_SECONDS[:attempts]:
             try:
                 response, _ = await dns.asyncquery.udp_with_fallback(
                     query,
