@@ -1,0 +1,128 @@
+"""The provider's process and the lookups against real Knot, PowerDNS and Unbound, without a daemon."""
+
+import asyncio
+import os
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from integration.support.cluster import lab
+from integration.support.host import wait_for
+from integration.support.name_servers import (
+    FOREIGN_ZONE,
+    KNOT_ZONE,
+    POWERDNS_ZONE,
+    TSIG_SECRET,
+    Entry,
+    name_servers,
+)
+from manager.routes.dns.interfaces import Account, Cause, DnsError, Record
+from manager.routes.dns.name_servers import SystemNameServers
+from manager.routes.dns.options import parse_options
+from manager.routes.dns.provider import LexiconProvider
+from worker.kernel.syscalls import CLONE_NEWNET, setns
+
+ZONES = {"ddns": KNOT_ZONE, "powerdns": POWERDNS_ZONE}
+
+
+@pytest.fixture(scope="module")
+def world():
+    """The name servers, and a function that runs a coroutine in the network of a host."""
+    with (
+        lab(f"swarmd-p{os.getpid()}", ["m1"]) as cluster,
+        name_servers(cluster.switch, cluster.directory, cluster.hosts.values()) as servers,
+        Path("/run/netns", cluster["m1"].name).open("rb") as namespace,
+        ThreadPoolExecutor(
+            1, initializer=setns, initargs=(namespace.fileno(), CLONE_NEWNET)
+        ) as thread,
+        pytest.MonkeyPatch.context() as environment,
+    ):
+        environment.setenv("no_proxy", "*")
+        yield servers, lambda work: thread.submit(asyncio.run, work).result()
+
+
+def account_for(servers, provider: str) -> Account:
+    options = parse_options(provider, servers.secret(provider).encode())
+    return Account(provider=provider, options=options)
+
+
+@pytest.mark.parametrize(("provider", "zone"), ZONES.items())
+def test_single_values_are_added_and_removed(world, provider, zone):
+    (servers, run), client = world, LexiconProvider()
+    account, wildcard, app = account_for(servers, provider), f"*.one.{zone}", f"app.one.{zone}"
+    servers.add(wildcard, "A", "192.0.2.1")
+    servers.add(zone, "TXT", '"theirs"')
+    servers.add(f"alias.{zone}", "CNAME", f"{FOREIGN_ZONE}.")
+    before = servers.dump(zone)
+    ours = [
+        Record("A", app, "192.0.2.1"),  # the wildcard answers with it already
+        Record("A", wildcard, "192.0.2.2"),
+        Record("AAAA", zone, "2001:db8::1"),
+        Record("TXT", zone, "-our_token"),
+    ]
+    run(client.write(account, zone, ours, []))
+    assert servers.dump(zone) - before == {
+        Entry(name, kind, f'"{value}"' if kind == "TXT" else value) for kind, name, value, _ in ours
+    }
+    names = [zone, app, wildcard, f"alias.{zone}", f"missing.one.{zone}"]
+    assert set(run(client.read(account, zone, names))) == {
+        *ours,
+        Record("A", wildcard, "192.0.2.1"),
+        Record("TXT", zone, "theirs"),
+        Record("CNAME", f"alias.{zone}", FOREIGN_ZONE),
+    }
+    run(client.write(account, zone, [], [*ours, Record("A", wildcard, "192.0.2.99")]))
+    assert servers.dump(zone) == before
+
+
+@pytest.mark.parametrize(("provider", "zone"), ZONES.items())
+def test_another_zone_and_a_wrong_key_are_refused(world, provider, zone):
+    servers, run = world
+    account = account_for(servers, provider)
+    token = account.options["auth_token"].replace(TSIG_SECRET, "d3Jvbmc=").replace("api", "old")
+    wrong = replace(account, options={**account.options, "auth_token": token})
+    for used, asked in ((account, FOREIGN_ZONE), (account, f"sub.{zone}"), (wrong, zone)):
+        with pytest.raises(DnsError) as raised:
+            run(LexiconProvider().read(used, asked, []))
+        assert raised.value.cause is Cause.REFUSED, raised.value
+
+
+def test_a_delegated_challenge_waits_for_the_secondary(world):
+    (servers, run), lookups = world, SystemNameServers()
+    record = Record("TXT", f"delegated.{KNOT_ZONE}", "token")
+    servers.add(alias := f"_acme-challenge.shop.{FOREIGN_ZONE}", "CNAME", f"{record.name}.")
+    assert run(lookups.locate(alias, follows_cname=True)) == (record.name, KNOT_ZONE)
+    assert run(lookups.locate(alias, follows_cname=False)) == (alias, FOREIGN_ZONE)
+    assert run(lookups.locate("www.unknown.test", follows_cname=True)) is None
+    servers.hold_secondary()
+    try:
+        run(LexiconProvider().write(account_for(servers, "ddns"), KNOT_ZONE, [record], []))
+        assert run(lookups.lacking(KNOT_ZONE, record)) == [f"ns2.{KNOT_ZONE}"]
+    finally:
+        servers.release_secondary()
+    wait_for("the secondary", lambda: not run(lookups.lacking(KNOT_ZONE, record)))
+
+
+def test_a_wildcards_cname_is_not_followed(world):
+    servers, run = world
+    servers.add(f"*.cdn.{POWERDNS_ZONE}", "CNAME", f"edge.{FOREIGN_ZONE}.")
+    name = f"_acme-challenge.app.cdn.{POWERDNS_ZONE}"
+    assert run(SystemNameServers().locate(name, follows_cname=True)) == (name, POWERDNS_ZONE)
+
+
+def test_many_names_are_read_by_a_transfer_if_the_key_allows_it(world):
+    servers, run = world
+    servers.add(f"n7.{KNOT_ZONE}", "A", "192.0.2.7")
+    names = [f"n{number}.{KNOT_ZONE}" for number in range(1000)]
+    config, log = (servers._directory / name for name in ("primary/knot.conf", "primary.log"))
+    config.write_text(
+        config.read_text().replace("action: update\n", "action: [update, transfer]\n")
+    )
+    subprocess.run(["knotc", "-b", "-s", config.with_name("knot.sock"), "reload"], check=True)
+    before = log.read_text().count("DDNS, processing")
+    found = run(LexiconProvider().read(account_for(servers, "ddns"), KNOT_ZONE, names))
+    assert found == [Record("A", names[7], "192.0.2.7")]
+    assert log.read_text().count("DDNS, processing") == before + 1
