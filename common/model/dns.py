@@ -29,6 +29,10 @@ class DnsZone(Stored):
     error: str = ""
     failing_since: Timestamp = 0.0
     retry_at: Timestamp = 0.0
+    cause: str = ""
+    """Of the last failure: ``refused``, ``limited`` or ``unavailable``."""
+    has_failed_write: bool = False
+    """A read that succeeds does not end these failures: the token may be read-only."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
