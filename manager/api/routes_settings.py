@@ -24,6 +24,7 @@ from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
+from manager.routes.acme_names import is_orderable
 from manager.routes.proxies import nodes_named, overlap_warnings
 from manager.routes.routers import has_routes, is_selected, routing_of, selected_nodes
 from manager.routes.tls.keys import new_key, pem_of, thumbprint_of
@@ -212,13 +213,26 @@ def _acme(old: AcmeSettings, wanted: _Acme) -> AcmeSettings:
         if wanted.email and not re.fullmatch(_EMAIL, wanted.email):
             raise InvalidInputError(
                 f"invalid email address {wanted.email[:100]!r}",
-                hint="use one, such as ops@example.com",
+                hint="use one address of your own, as NAME@DOMAIN",
             )
         new = replace(new, email=wanted.email)
+    if new.email and (new.email, new.directory) != (old.email, old.directory):
+        _check_contact(new)
     if new.email and not new.account_key:
         key = new_key()
         new = replace(new, account_key=pem_of(key), thumbprint=thumbprint_of(key))
     return old if new == old else replace(new, revision=old.revision + 1)
+
+
+def _check_contact(settings: AcmeSettings) -> None:
+    """Let's Encrypt, also its staging CA, would refuse the account, and so every order."""
+    domain = settings.email.rpartition("@")[2].lower()
+    is_lets_encrypt = (URL(settings.directory).host or "").endswith(".letsencrypt.org")
+    if is_lets_encrypt and not is_orderable(settings, domain):
+        raise InvalidInputError(
+            f"Let's Encrypt refuses contacts at {domain}, which is a reserved name",
+            hint="give --acme-email an address of your own, or name your CA with --acme-directory",
+        )
 
 
 def _directory(text: str) -> str:

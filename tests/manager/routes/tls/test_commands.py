@@ -16,6 +16,7 @@ from tests.support.routes import host, routed, router
 from tests.support.two_stacks import VIEWER, two_stacks
 
 HMAC = "c2VjcmV0LWhtYWMta2V5LWNhbmFyeQ"
+STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory"
 LEAF = made("leaf", "*.shop.test", "shop.test")
 FAILED = Backoff(directory=PRIVATE.directory, orders=1, error="it is down", retry_at=NOW + 300)
 CHANGES = [
@@ -67,6 +68,14 @@ async def test_acme_is_set_shown_and_turned_off(swarm, swarmctl, update, file):
     )
 
 
+async def test_a_reserved_contact_is_checked_only_when_it_or_the_ca_changes(swarm, update):
+    await swarm.add(Routing(id=ROUTING_ID, acme=AcmeSettings(email="ops@example.com")))
+    assert (await update("--acme-email", "ops@example.com", "--route-access-log"))[0] == 0
+    assert (await update("--acme-directory", PRIVATE.directory))[0] == 0
+    assert "refuses contacts" in (await update("--acme-directory", "default"))[2]
+    assert (await update("--acme-email", "ops@myexample.com", "--acme-directory", STAGING))[0] == 0
+
+
 async def test_the_lists_of_routers_are_edited_in_canonical_form(swarm, update):
     _, _, warning = await update(
         "--route-constraint-add", "node.labels.edge == true", "--route-access-log",
@@ -86,6 +95,9 @@ async def test_the_lists_of_routers_are_edited_in_canonical_form(swarm, update):
     [
         (["--acme-email", ""], "use none to reset it"),
         (["--acme-email", "a@b.test,c@d.test"], "invalid email address"),
+        (["--acme-email", "ops@Example.COM"], "refuses contacts at example.com"),
+        (["--acme-email", "ops@mail.example.org"], "refuses contacts"),
+        (["--acme-email", "ops@shop.test", "--acme-directory", STAGING], "refuses contacts"),
         (["--acme-directory", "http://ca.test/dir"], "invalid ACME directory"),
         (["--acme-directory", "https://me:pass@ca.test/"], "invalid ACME directory"),
         (["--acme-directory", "https://[ca.test/"], "invalid ACME directory"),
