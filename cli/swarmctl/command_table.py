@@ -63,6 +63,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "route": {
         "commands.route": "ca ls retry",
+        "commands.route_dns": "dns",
         "commands.route_logs": "logs",
         "commands.route_settings": "settings",
     },

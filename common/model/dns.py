@@ -16,6 +16,8 @@ class DnsSettings:
     manages_records: bool = False
     revision: int = 0
     """Counts the changes: each ends the backoff of all zones."""
+    is_paused: bool = False
+    """A restore or a rollback has turned ``manages_records`` off. A request that sets that field clears this one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,8 +53,23 @@ class DnsName(Stored):
     """The address records of a route's host name, which is its id."""
 
     zone: str = ""
+    """As DNS tells it; "": there is none, or it is not known."""
     owned: tuple[str, ...] = ()
     """The addresses that swarmd may remove. One is stored before its record is created."""
     is_proxied: bool = False
     """Cloudflare's flag, which new records get too."""
     error: str = ""
+    addresses: tuple[str, ...] = ()
+    """Of all its A and AAAA records, as last read or written."""
+    alias: str = ""
+    """The target of its CNAME record."""
+    is_outside: bool = False
+    """It is in no zone of the provider."""
+    hides_wildcard: bool = False
+    """It exists in its zone, so a wildcard record does not answer for it."""
+    is_adopted: bool = False
+    """The user had records here before, so they outlast the route."""
+    unrouted_at: Timestamp = 0.0
+    """When its last route was found to be gone."""
+    unsettled_until: Timestamp = 0.0
+    """Set before a write, and reset once it has succeeded. Until then the write may still take effect."""
