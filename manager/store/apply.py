@@ -17,6 +17,7 @@ from common.model.log_holder import LogHolder, with_removal
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import Node, is_down_or_removed, node_name
+from common.model.routes import ROUTING_ID, Routing
 from common.model.secret import Secret
 from common.model.service import Revision, Service
 from common.model.task import Task, TaskState, TaskStatus
@@ -193,6 +194,8 @@ def _create(draft: _Draft, change: Create) -> None:
         raise ConflictError(f"{_word(kind)} {new.id} already exists")
     if isinstance(new, BackupConfig):
         _check_backup_secrets(draft, new)
+    elif isinstance(new, Routing):
+        _check_dns_secret(draft, new)
     stamp = {"version": draft.index, "created_at": draft.at, "updated_at": draft.at}
     if isinstance(new, Service):
         _take_name(draft, new)
@@ -239,6 +242,8 @@ def _update(draft: _Draft, change: Update) -> None:
         _only_labels(old, new)
     elif isinstance(new, BackupConfig):
         _check_backup_secrets(draft, new)
+    elif isinstance(new, Routing):
+        _check_dns_secret(draft, new)
     elif isinstance(new, VolumeCopy) and isinstance(old, VolumeCopy):
         # The stack label says nothing about the data, and managers of release 0.2.0 do not read it.
         before, after = (one.facts and changed(one.facts, stack="") for one in (old, new))
@@ -319,6 +324,7 @@ def _check_references(draft: _Draft, new: Service, old: Service | None) -> None:
     container = new.spec.task_template.container_spec
     if container is None or not (container.secrets or container.configs):
         return
+    _refuse_dns_secret(draft, secrets_of(new))
     if old is not None and (new.spec is old.spec or new.spec == old.previous_spec):
         return
     for kind, keys_of in ((Secret, secrets_of), (Config, configs_of)):
@@ -338,9 +344,39 @@ def _check_backup_secrets(draft: _Draft, config: BackupConfig) -> None:
     for key in config.spec.secret_ids:
         if draft.get(Secret, key) is None:
             raise InvalidInputError(f"secret not found: {key}")
+    _refuse_dns_secret(draft, config.spec.secret_ids)
+
+
+def _dns_secret_id(draft: _Draft) -> str:
+    routing = draft.get(Routing, ROUTING_ID)
+    return routing.dns.secret_id if isinstance(routing, Routing) else ""
+
+
+def _check_dns_secret(draft: _Draft, routing: Routing) -> None:
+    if (key := routing.dns.secret_id) in ("", _dns_secret_id(draft)):
+        return
+    from manager.store.dns_secret import check_unused  # noqa: PLC0415 - only with a DNS provider
+
+    if not isinstance(secret := draft.get(Secret, key), Secret):
+        raise InvalidInputError(f"secret not found: {key}")
+    check_unused(draft.state, secret)
+    _refuse_in_use(draft, secret)  # by earlier changes of this entry
+
+
+def _refuse_dns_secret(draft: _Draft, keys: Iterable[str]) -> None:
+    key = _dns_secret_id(draft)
+    if key and key in keys and isinstance(secret := draft.get(Secret, key), Secret):
+        from manager.store.dns_secret import refusal  # noqa: PLC0415 - only with a DNS provider
+
+        raise refusal(secret)
 
 
 def _refuse_in_use(draft: _Draft, item: Secret | Config) -> None:
+    if isinstance(item, Secret) and item.id == _dns_secret_id(draft):
+        raise InvalidInputError(
+            f"secret '{item.spec.name}' is in use by the DNS provider: "
+            "run swarmctl swarm update with another --dns-secret, or with --dns-provider none"
+        )
     backups = draft.get(BackupConfig, CONFIG_ID)
     if isinstance(backups, BackupConfig) and item.id in backups.spec.secret_ids:
         raise InvalidInputError(

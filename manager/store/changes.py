@@ -44,8 +44,8 @@ class Update:
 class Delete:
     """Deletes an object; ``basis`` 0 takes any version. A secret, config or network in use by a service is kept.
 
-    So is a network with a standalone container, and a secret that the backup settings name. A service's failure
-    history is deleted with it.
+    So is a network with a standalone container, and a secret that the backup or DNS settings name. A service's
+    failure history is deleted with it.
     """
 
     table: str

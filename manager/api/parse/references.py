@@ -17,6 +17,7 @@ from common.model.task import NetworkAttachmentConfig
 from common.network.etc_text import check_alias
 from common.services.file_targets import FILES_BYTES_MAX, file_bytes
 from common.specs.references import Reference, check_together, parts_of
+from manager.store.filtered import unfiltered
 from manager.store.state import State
 
 
@@ -36,6 +37,13 @@ def check_named_exist(state: State, spec: ContainerSpec | None) -> None:
         if missing:
             noun = kind if len(missing) == 1 else f"{kind}s"
             raise InvalidInputError(f"{noun} not found: {', '.join(missing)}")
+    for routing in unfiltered(
+        state
+    ).routings.values():  # as the store does, but before a deploy begins
+        if any(item.secret_id == routing.dns.secret_id for item in spec.secrets):
+            from manager.store.dns_secret import refusal  # noqa: PLC0415 - only with a DNS provider
+
+            raise refusal(state.secrets[routing.dns.secret_id])
     size = sum(len(state.secrets[item.secret_id].spec.data) for item in spec.secrets)
     size += sum(
         file_bytes(state.configs[item.config_id].spec.data, is_archive=item.is_archive)

@@ -76,12 +76,13 @@ def needs_among(
 
 
 def find_in(state: State, node_id: str) -> Callable[[Key], Secret | Config | None]:
-    """Looks up a secret or config as agents get it: without labels."""
+    """Looks up a secret or config as agents get it: without labels. They never get the DNS provider's secret."""
 
     def find(key: Key) -> Secret | Config | None:
         kind, item_id = key
         if kind == "secret":
-            secret = state.secrets.get(item_id)
+            is_withheld = any(one.dns.secret_id == item_id for one in state.routings.values())
+            secret = None if is_withheld else state.secrets.get(item_id)
             return secret and changed(secret, spec=changed(secret.spec, labels={}))
         config, node = state.configs.get(item_id), state.nodes.get(node_id)
         if (
