@@ -35,6 +35,8 @@ class DnsZone(Stored):
     """Of the last failure: ``refused``, ``limited`` or ``unavailable``."""
     has_failed_write: bool = False
     """A read that succeeds does not end these failures: the token may be read-only."""
+    delegating_host: str = ""
+    """A route's name outside of it, whose challenges a CNAME leads here. It counts as a use of the zone."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +48,11 @@ class DnsChallenge(Stored):
     name: str
     value: str
     written_at: Timestamp
+    provider: str = ""
+    """Only this one can remove it."""
+    failures: int = 0
+    error: str = ""
+    """Why its last removal has failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -28,6 +28,7 @@ from manager.routes.tls.pem_files import lacks_issuer, read_certificate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.filtered import unfiltered
 from manager.store.state import State
+from manager.store.store import MAX_CHANGES_PER_ENTRY
 
 CERTIFICATES_MAX: Final = 1000
 FILES_MAX: Final = 8
@@ -144,7 +145,12 @@ def _retried(state: State, name: str, now: float) -> list[Change]:
         raise ConflictError(
             f"the CA has asked for no order for {name} before {rfc3339_seconds(backoff.refused_until)}"
         )
-    return [Update(object=acme_steps.retried(host, settings))]
+    changes: list[Change] = [Update(object=acme_steps.retried(host, settings))]
+    if state.dns_zones:
+        from manager.routes.dns.zone_backoff import reopened  # noqa: PLC0415 - only with a DNS provider
+
+        changes += (Update(object=one) for one in reopened(state, routing_of(state).dns, name))
+    return changes[:MAX_CHANGES_PER_ENTRY]
 
 
 def _render(own: UserCertificate) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from common.aio.backoff import backoff_seconds
-from common.model.dns import DnsSettings, DnsZone
+from common.model.dns import DnsChallenge, DnsSettings, DnsZone
 from manager.routes.dns.interfaces import Cause, DnsError
 from manager.store.state import State
 
@@ -67,6 +67,7 @@ def succeeded(zone: DnsZone, settings: DnsSettings, now: float, *, is_write: boo
         updated_at=zone.updated_at,
         provider=settings.provider,
         revision=settings.revision,
+        delegating_host=zone.delegating_host,
     )
 
 
@@ -103,17 +104,37 @@ def domains_of(name: str) -> Iterator[str]:
         name = name.partition(".")[2]
 
 
+def with_delegation(zone: DnsZone, challenges: Iterable[DnsChallenge]) -> DnsZone:
+    """Notes a name that uses the zone through a CNAME, so that it is still known at the renewal."""
+    hosts = (one.host for one in challenges if one.zone == zone.id)
+    outside = (host for host in hosts if zone.id not in domains_of(host))
+    return replace(zone, delegating_host=min(outside, default=zone.delegating_host))
+
+
+def reopened(state: State, settings: DnsSettings, host: str) -> list[DnsZone]:
+    """The failing zones that a name may use, without their backoff. A rate limit stays."""
+    others = used_zones(state) - set(domains_of(host))
+    return [
+        replace(zone, retry_at=0.0)
+        for zone in state.dns_zones.values()
+        if is_failing(zone, settings)
+        and zone.cause != Cause.LIMITED
+        and (zone.id not in others or zone.delegating_host)
+    ]
+
+
 def used_zones(state: State) -> set[str]:
     """The stored zones that contain a route's name, or a record of the swarm."""
-    hosts = (one.id for one in state.route_hosts.values() if not one.released_at)
+    hosts = {one.id for one in state.route_hosts.values() if not one.released_at}
     used = {domain for host in hosts for domain in domains_of(host)}
     used.update(one.zone for one in state.dns_challenges.values())
     used.update(one.zone for one in state.dns_names.values())
+    used.update(one.id for one in state.dns_zones.values() if one.delegating_host in hosts)
     return used & state.dns_zones.keys()
 
 
 def expired(state: State, now: float) -> list[DnsZone]:
-    """The zones to forget. The delay keeps the backoff of one that only a CNAME leads to."""
+    """The zones to forget. The delay keeps the backoff of one that a CNAME leads to, before its first challenge."""
     used = used_zones(state)
     unused = (one for one in state.dns_zones.values() if one.id not in used)
     return [one for one in unused if abs(now - one.updated_at) >= UNUSED_SECONDS]

@@ -143,6 +143,7 @@ class Zones:
     async def _save(self, zone: DnsZone, settings: DnsSettings) -> None:
         """An answer to the previous settings says nothing about the present ones."""
         zones = self._store.state.dns_zones
+        zone = backoff.with_delegation(zone, self._store.state.dns_challenges.values())
         if settings != self._settings or zone == zones.get(zone.id):
             return
         changes: list[Change] = [Update(object=zone) if zone.version else Create(object=zone)]

@@ -13,7 +13,7 @@ from common.model.routes import RouteHost
 from manager.routes.dns import zone_backoff, zones
 from manager.routes.dns.interfaces import Cause, DnsError, Record
 from manager.routes.dns.zones import Zones
-from manager.store.changes import Create
+from manager.store.changes import Create, Delete
 from manager.store.store import memory_store
 from tests.support.acme_world import CLUSTER, HOUR
 from tests.support.dns_world import SETTINGS, FakeDns, set_provider
@@ -213,6 +213,22 @@ async def test_zones_that_nothing_uses_are_forgotten(world):
     assert len(world.state.dns_zones) == 5
     await world.run(HOUR)
     assert sorted(world.state.dns_zones) == ["acme.test", "name.test", "shop.test"]
+
+
+@in_world
+async def test_a_zone_behind_a_cname_is_known_for_as_long_as_the_route_exists(world):
+    challenge = DnsChallenge(
+        id="c", host="*.other.test", zone="shop.test", name="n", value="v", written_at=1.0
+    )
+    await world.add(RouteHost(id=challenge.host), challenge)
+    await world.zones.write("shop.test", [RECORD], [])
+    await world.store.propose([Delete(table="dns_challenge", id="c")])
+    await world.zones.read("shop.test", [])
+    await world.run(2 * HOUR)
+    assert [*world.state.dns_zones] == ["shop.test"]
+    await world.store.propose([Delete(table="route_host", id=challenge.host)])
+    await world.run(2 * HOUR)
+    assert not world.state.dns_zones
 
 
 @in_world
