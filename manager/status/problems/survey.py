@@ -85,6 +85,7 @@ class Survey:
             for webhook in state.webhooks.values():
                 self._add(webhook_problems(webhook))
             yield from self._check_backups()
+            self._check_dns()
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
@@ -152,6 +153,12 @@ class Survey:
         for node in list(state.nodes.values()):
             self._add(backups.restic_problems(state, node))
             yield
+
+    def _check_dns(self) -> None:
+        if self._state.dns_zones or self._state.dns_challenges:
+            from manager.status.problems.dns import dns_problems  # noqa: PLC0415 - only with a DNS provider
+
+            self._add(dns_problems(self._state, self._now))
 
     def _check_sleeping(self, only: Sequence[Service] | None) -> Iterator[None]:
         services = self._state.services.values() if only is None else only
