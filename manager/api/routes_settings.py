@@ -1,4 +1,4 @@
-"""``/swarmd/routes/settings``: shows and changes the settings of routers and of ACME. Loaded on first use."""
+"""``/swarmd/routes/settings``: shows and changes the settings of routers, ACME and DNS. Loaded on first use."""
 
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -54,6 +54,13 @@ class _Acme:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class _Dns:
+    provider: str | None = None
+    secret: str | None = None
+    records: bool | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class _Settings:
     add_constraints: tuple[str, ...] = ()
     remove_constraints: tuple[str, ...] = ()
@@ -64,6 +71,7 @@ class _Settings:
     access_log: bool | None = None
     compression: bool | None = None
     acme: _Acme | None = called("ACME", default=None)
+    dns: _Dns | None = called("DNS", default=None)
 
 
 class RouteSettings:
@@ -74,10 +82,10 @@ class RouteSettings:
 
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /swarmd/routes/settings``."""
-        return json_response(_render(routing_of(state_of(self._node, request))))
+        return json_response(_render(state_of(self._node, request)))
 
     async def update(self, request: web.Request) -> web.Response:
-        """``POST /swarmd/routes/settings``. It does not contact the CA."""
+        """``POST /swarmd/routes/settings``. It tries new DNS settings, but does not contact the CA."""
         store = ClientStore(self._node, request)
         require_feature(store.state, "a setting of routes", ROUTES)
         wanted = parse(_Settings, body_object(await read_json(request)), "Settings")
@@ -87,17 +95,32 @@ class RouteSettings:
             require_feature(store.state, "compression", PROTECTION)
         given = (one for one in fields(wanted) if getattr(wanted, one.name) not in (None, ()))
         audit_detail(request, ",".join(map(json_name, given)))
+        dns = None
+        if (asked := wanted.dns) is not None:
+            require_feature(store.state, "a DNS provider", PROTECTION)
+            from manager.api.routes_dns_settings import checked_change  # noqa: PLC0415 - only with a DNS provider
+
+            dns = await checked_change(
+                store.state, asked.provider, asked.secret, records=asked.records
+            )
 
         def decide() -> list[Change]:
             old = routing_of(store.state)
-            if (new := _changed(old, wanted)) == old:
+            new = _changed(old, wanted)
+            if dns is not None:
+                new = replace(new, dns=dns.applied_to(old.dns))
+            if new == old:
                 return []
             _check_routers_remain(store.state, new)
             return [Update(object=new) if old.version else Create(object=new)]
 
         await update_in_sequence(store, decide)
-        warnings = [*dict.fromkeys(_warnings(store.state, wanted))]
-        return json_response(_render(routing_of(store.state)) | {"Warnings": warnings})
+        body, warnings = _render(store.state), [*_warnings(store.state, wanted)]
+        if dns is not None:
+            await dns.forget_zones(store)
+            body["DNSCheck"] = dns.render()
+            warnings += dns.warnings(store.state)
+        return json_response(body | {"Warnings": [*dict.fromkeys(warnings)]})
 
 
 def _warnings(state: State, wanted: _Settings) -> Iterator[str]:
@@ -264,8 +287,9 @@ def _with_binding(old: AcmeSettings, key_id: str, hmac: str) -> AcmeSettings:
     return replace(old, eab_key_id=key_id, eab_hmac=hmac)
 
 
-def _render(routing: Routing) -> dict[str, Any]:
-    acme = routing.acme
+def _render(state: State) -> dict[str, Any]:
+    routing = routing_of(state)
+    acme, secret = routing.acme, state.secrets.get(routing.dns.secret_id)
     return {
         "Constraints": list(routing.constraints),
         "TrustedProxies": list(routing.trusted_proxies),
@@ -278,5 +302,10 @@ def _render(routing: Routing) -> dict[str, Any]:
             "Directory": acme.directory,
             "CA": acme.ca,
             "EABKeyID": acme.eab_key_id,
+        },
+        "DNS": {
+            "Provider": routing.dns.provider,
+            "Secret": secret.spec.name if secret else "",
+            "Records": routing.dns.manages_records,
         },
     }

@@ -12,6 +12,7 @@ from cli.swarmctl.flags.declaration import command, option, repeatable, switch
 from cli.swarmctl.flags.list_flags import INSPECT_FORMAT
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_objects, show_warnings
+from common.text.wording import and_more, named
 
 FILE_BYTES_MAX: Final = 64 * 1024
 _SETTINGS: Final = f"{PATH}/settings"
@@ -62,6 +63,18 @@ ROUTE_FLAGS: Final = (
         read=_or_reset("none"),
     ),
     option("--acme-eab-hmac-file FILE", "File with the HMAC key of that binding; - reads STDIN"),
+    option(
+        "--dns-provider NAME",
+        "Answer ACME challenges through this DNS provider, as wildcards need; none turns it off",
+        read=_or_reset("none"),
+    ),
+    option("--dns-secret SECRET", "Secret with the DNS provider's options", completes="secret"),
+    switch(
+        "--dns-records",
+        "Keep the A and AAAA records of routes at the routers' addresses; shows its plan first",
+        default=None,
+    ),
+    switch("-y --yes", "Turn --dns-records on without a prompt for confirmation"),
     repeatable("--route-constraint-add CONSTRAINT", "Serve routes only on nodes that satisfy this"),
     repeatable("--route-constraint-rm CONSTRAINT", "Remove a constraint for routers"),
     repeatable("--route-trusted-proxy-add CIDR", "Trust the X-Forwarded-* headers of this proxy"),
@@ -107,27 +120,63 @@ def route_settings(given: Mapping[str, Any]) -> dict[str, Any]:
     }
     body = {field: list(given[name]) or None for name, field in _LISTS.items()}
     switches = {"AccessLog": given["route_access_log"], "Compression": given["route_compression"]}
-    return _given(body | switches | {"ACME": _given(acme) or None})
+    dns = {field: given[f"dns_{field.lower()}"] for field in ("Provider", "Secret", "Records")}
+    if dns["Provider"] == "" and (dns["Secret"] or dns["Records"]):
+        raise wrong_usage("--dns-provider none excludes --dns-secret and --dns-records")
+    return _given(body | switches | {"ACME": _given(acme) or None, "DNS": _given(dns) or None})
 
 
-def update_route_settings(body: Mapping[str, Any]) -> None:
-    """Sends the request of ``route_settings``."""
+def update_route_settings(body: Mapping[str, Any], *, yes: bool) -> None:
+    """Sends the request of ``route_settings``. Records are turned on only after their plan was shown."""
+    dns = body.get("DNS", {})
+    if dns.get("Records"):
+        from cli.swarmctl.commands.route_dns import confirm_records  # noqa: PLC0415 - only for this flag
+
+        if account := {field: value for field, value in dns.items() if field != "Records"}:
+            _send({**body, "DNS": account})  # the plan needs the provider
+            body = {"DNS": {"Records": True}}
+        confirm_records(yes=yes)
+    _send(body)
+
+
+def _send(body: Mapping[str, Any]) -> None:
     with supported():
         if body.keys() & _SINCE_0_4_0 and "Compression" not in current_client().get(_SETTINGS):
             raise failure(
                 "this swarmd has neither compression nor the PROXY protocol: upgrade it to 0.4.0 or later"
             )
+        if "DNS" in body and "DNS" not in current_client().get(_SETTINGS):
+            raise failure("this swarmd has no DNS providers: upgrade it to 0.4.0 or later")
         stored = current_client().post(_SETTINGS, body)
     show_warnings(stored)
     if "ACME" in body and stored["ACME"]["Email"]:
         echo(f"Certificates are ordered from {stored['ACME']['Directory']}.")
     elif body.get("ACME", {}).get("Email") == "":
         echo("ACME is off. Its certificates are served until they expire.")
+    if stored.get("DNSCheck"):
+        _show_dns_check(stored["DNS"]["Provider"], stored["DNSCheck"])
+    elif body.get("DNS", {}).get("Provider") == "":
+        echo("The DNS provider is off. Certificates are ordered by HTTP-01, which needs port 80.")
+    elif body.get("DNS", {}).get("Records") is False:
+        echo("DNS records are off. The existing ones remain, and no longer follow the routers.")
+
+
+def _show_dns_check(provider: str, check: Mapping[str, list[str]]) -> None:
+    if not any(check.values()):
+        echo(
+            f"No route exists yet. The credentials for {provider} are first tried with the first route."
+        )
+    if zones := check["Zones"]:
+        echo(f"DNS-01 through {provider} is used in {named('zone', zones)}.")
+    if names := [one for one in check["ForeignNames"] if not one.startswith("*.")]:
+        echo(f"HTTP-01 remains for {and_more(names)}.")
+    if names := check["UncheckedNames"]:
+        echo(f"The credentials could not be tried for {and_more(names)}.")
 
 
 @command(INSPECT_FORMAT)
 def settings(format_: str | None) -> None:
-    """Show the settings of routers and ACME, which `swarm update` changes."""
+    """Show the settings of routers, ACME and DNS, which `swarm update` changes."""
     with supported():
         show_objects([current_client().get(_SETTINGS)], format_=format_, pretty=_pretty)
 
@@ -157,5 +206,11 @@ def _pretty(stored: dict[str, Any]) -> str:
             "Compression": "on" if stored["Compression"] else "off",
             "PROXY protocol": ", ".join(stored["ProxyProtocolPeers"]) or "none",
             "Router subnet": stored["RouterSubnet"],
+        }
+    if dns := stored.get("DNS"):  # since 0.4.0
+        lines |= {
+            "DNS provider": dns["Provider"] or "none",
+            "DNS secret": dns["Secret"] or "none",
+            "DNS records": "on" if dns["Records"] else "off",
         }
     return "\n".join(f"{name + ':':<18}{value}" for name, value in lines.items())

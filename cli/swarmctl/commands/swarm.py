@@ -261,7 +261,7 @@ def update(**given: Any) -> None:  # noqa: ANN401 - the options
     api = _api_settings(given["api_port"], given["api_name"], given["api_name_rm"])
     spec = _with_flags(before["Spec"], given)
     if routes:  # first, since it is the most likely to be refused
-        update_route_settings(routes)
+        update_route_settings(routes, yes=given["yes"])
     if not (api or routes) or spec != before["Spec"]:
         client.post("/swarm/update", spec, version=str(before["Version"]["Index"]))
     if given["autolock"] and not is_locking(before) and api:
