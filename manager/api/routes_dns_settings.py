@@ -14,7 +14,7 @@ from common.routes.hosts import WILDCARD
 from common.text.wording import and_more, named
 from manager.api.client_store import ClientStore
 from manager.api.version_check import update_in_sequence
-from manager.routes.dns.account_check import Findings, check_account, route_names
+from manager.routes.dns.account_check import AccountCheck, check_account, route_names
 from manager.routes.dns.interfaces import Account, Cause, DnsError
 from manager.routes.dns.name_servers import SystemNameServers
 from manager.routes.dns.options import account_of, parse_options
@@ -34,7 +34,7 @@ class DnsChange:
 
     old: DnsSettings
     new: DnsSettings
-    findings: Findings | None = None
+    check: AccountCheck | None = None
     """None if the request names no provider and no secret."""
 
     def applied_to(self, present: DnsSettings) -> DnsSettings:
@@ -60,7 +60,7 @@ class DnsChange:
 
     def render(self) -> dict[str, Any] | None:
         """``DNSCheck`` of the response."""
-        if (found := self.findings) is None:
+        if (found := self.check) is None:
             return None
         return {
             "Zones": list(found.zones),
@@ -70,8 +70,8 @@ class DnsChange:
 
     def warnings(self, state: State) -> Iterator[str]:
         """What the user should know once the settings are stored."""
-        if self.findings is not None:
-            yield from _check_warnings(self.new.provider, self.findings)
+        if self.check is not None:
+            yield from _check_warnings(self.new.provider, self.check)
             if not routing_of(state).acme.email:
                 yield "ACME is off until you set --acme-email"
         if self.old.provider not in ("", self.new.provider):
@@ -100,7 +100,7 @@ async def checked_change(
     is_tried = bool(new.provider and (provider or secret))
     if is_tried or new != old:
         new = replace(new, revision=old.revision + 1)
-    return DnsChange(old=old, new=new, findings=await _tried(state, new) if is_tried else None)
+    return DnsChange(old=old, new=new, check=await _tried(state, new) if is_tried else None)
 
 
 def _requested(
@@ -140,7 +140,7 @@ def _check_secret(state: State, secret: Secret) -> None:
     check_unused(state, secret)
 
 
-async def _tried(state: State, new: DnsSettings) -> Findings:
+async def _tried(state: State, new: DnsSettings) -> AccountCheck:
     if (secret := state.secrets.get(new.secret_id)) is None:
         raise InvalidInputError("the DNS secret is missing", hint="set --dns-secret")
     account = Account(provider=new.provider, options=parse_options(new.provider, secret.spec.data))
@@ -154,17 +154,17 @@ async def _tried(state: State, new: DnsSettings) -> Findings:
         raise UnavailableError(f"cannot check the DNS secret: {error}") from error
     found = await check_account(state, account, present, provider, SystemNameServers())
     if found.lost:
-        error = found.errors[found.lost[0]]
+        first = found.errors[found.lost[0]]
         raise InvalidInputError(
-            f"the new DNS settings fail for {named('zone', found.lost)}, which the present ones serve: {error}",
+            f"the new DNS settings fail for {named('zone', found.lost)}, which the present ones serve: {first}",
             hint="check the token's zones and permissions; to give a zone up, first set --dns-provider none"
-            if error.cause is Cause.REFUSED
+            if first.cause is Cause.REFUSED
             else "check the options, or try again later",
         )
     return found
 
 
-def _check_warnings(provider: str, found: Findings) -> Iterator[str]:
+def _check_warnings(provider: str, found: AccountCheck) -> Iterator[str]:
     errors = found.errors
     if failed := [zone for zone in errors if errors[zone].cause is not Cause.REFUSED]:
         yield f"{provider} could not be asked for {named('zone', failed)}: {errors[failed[0]]}"

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Findings:
+class AccountCheck:
     """What an account can do for the routes."""
 
     zones: Sequence[str] = ()
@@ -48,7 +48,7 @@ async def check_account(
     present: Account | None,
     provider: Provider,
     name_servers: NameServers,
-) -> Findings:
+) -> AccountCheck:
     """Failures are part of the result."""
     names, settings = route_names(state), routing_of(state).dns
     stored = (state.dns_zones[name] for name in sorted(used_zones(state)))
@@ -76,7 +76,7 @@ async def check_account(
     refused = {zone for zone, error in errors.items() if error.cause is Cause.REFUSED}
     accepted = {zone for zone in zones if zone not in errors}
     foreign = {name for name, one in places.items() if one is None or zone_of.get(name) in refused}
-    return Findings(
+    return AccountCheck(
         zones=sorted(accepted),
         errors=errors,
         lost=sorted(filter(is_served, errors)),
