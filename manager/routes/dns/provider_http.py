@@ -2,13 +2,11 @@
 
 import ssl
 from contextlib import suppress
-from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any, Final
 
 import requests
 from lexicon.exceptions import LexiconError
-from requests.adapters import HTTPAdapter
 from typing_extensions import override
 from yarl import URL
 
@@ -16,6 +14,7 @@ from common.network.http_proxy import proxy_for
 from common.pki.web_tls import client_context
 from common.system.clock import SystemClock
 from manager.routes.dns.interfaces import Cause, DnsError
+from manager.routes.tls.requests_adapter import ContextAdapter, retry_seconds
 
 REQUEST_SECONDS_MAX: Final = 20
 RETRY_SECONDS_MAX: Final = 3600.0
@@ -30,12 +29,12 @@ class Abort(BaseException):
         self.error = error
 
 
-class Transport(HTTPAdapter):
+class Transport(ContextAdapter):
     """Its messages name the provider and not the host, which may be an option."""
 
     def __init__(self, provider: str) -> None:
-        super().__init__()
-        self._provider, self._context = provider, client_context()
+        super().__init__(client_context())
+        self._provider = provider
         self._last: requests.Response | None = None
 
     def install(self) -> None:
@@ -43,15 +42,6 @@ class Transport(HTTPAdapter):
         session: Any = requests.Session
         session.get_adapter = lambda *_, **__: self
         session.trust_env = property(lambda _: False, lambda *_: None)  # it would send ~/.netrc
-
-    @override
-    def build_connection_pool_key_attributes(self, *args: Any, **kwargs: Any) -> Any:
-        host, _ = super().build_connection_pool_key_attributes(*args, **kwargs)
-        return host, {"ssl_context": self._context, "cert_reqs": "CERT_REQUIRED"}
-
-    @override
-    def cert_verify(self, *args: Any, **kwargs: Any) -> None:
-        """Would add the bundle of ``requests`` to the context."""
 
     @override
     def send(self, request: requests.PreparedRequest, *_: Any, **__: Any) -> requests.Response:
@@ -63,7 +53,8 @@ class Transport(HTTPAdapter):
         except requests.RequestException as error:
             raise Abort(unreachable(self._provider, error)) from None
         self._last, status = response, response.status_code
-        delay = _retry_seconds(response.headers.get("Retry-After", ""))
+        asked = retry_seconds(response.headers.get("Retry-After", ""), SystemClock().now())
+        delay = min(asked, RETRY_SECONDS_MAX)
         if status == HTTPStatus.TOO_MANY_REQUESTS:
             reason = f"{self._provider} limits the rate of requests ({_status(response)})"
             raise Abort(DnsError(reason, Cause.LIMITED, delay))
@@ -112,12 +103,3 @@ def _status(response: requests.Response) -> str:
         if (code := response.json()["errors"][0]["code"]) in range(100_000):
             return f"status {response.status_code}, error {code}"
     return f"status {response.status_code}"
-
-
-def _retry_seconds(header: str) -> float:
-    try:
-        is_number, now = header.strip().isdecimal(), SystemClock().now()
-        seconds = float(header) if is_number else parsedate_to_datetime(header).timestamp() - now
-    except (ValueError, OverflowError):
-        return 0.0
-    return min(max(seconds, 0.0), RETRY_SECONDS_MAX)

@@ -13,7 +13,6 @@ import re
 import ssl
 import threading
 from collections.abc import Callable
-from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -26,8 +25,6 @@ from josepy.interfaces import JSONDeSerializable
 from josepy.json_util import field
 from josepy.jwa import ES256
 from josepy.jwk import JWKEC
-from requests.adapters import HTTPAdapter
-from typing_extensions import override
 from yarl import URL
 
 from common.errors import InvalidInputError
@@ -42,6 +39,7 @@ from manager.routes.tls.challenges import Challenge, Solver
 from manager.routes.tls.errors import AcmeError
 from manager.routes.tls.keys import base64url, new_key, pem_of
 from manager.routes.tls.pem_files import read_certificate
+from manager.routes.tls.requests_adapter import ContextAdapter, retry_seconds
 
 REQUEST_SECONDS_MAX: Final = 20
 STEP_SECONDS_MAX: Final = 180.0
@@ -113,31 +111,6 @@ class _NewOrder(messages.NewOrder):
     replaces: str | None = field("replaces", omitempty=True)
 
 
-class _Adapter(HTTPAdapter):
-    """Trusts the CAs of our TLS context, and not those that ``requests`` brings."""
-
-    def __init__(self, context: ssl.SSLContext) -> None:
-        super().__init__()
-        self._context = context
-
-    @override
-    def build_connection_pool_key_attributes(self, *args: Any, **kwargs: Any) -> Any:
-        host, _ = super().build_connection_pool_key_attributes(*args, **kwargs)
-        return host, {"ssl_context": self._context, "cert_reqs": "CERT_REQUIRED"}
-
-    @override
-    def cert_verify(self, *args: Any, **kwargs: Any) -> None:
-        """Would add the bundle of ``requests`` to the context."""
-
-    @override
-    def close(self) -> None:
-        """urllib3 would leave the connections to the garbage collector."""
-        for pools in (one.pools for one in (self.poolmanager, *self.proxy_manager.values())):
-            for key in pools.keys():  # noqa: SIM118 - it cannot be iterated
-                pools[key].close()
-        super().close()
-
-
 class _Session:
     """The requests of one order, or for one renewal window."""
 
@@ -185,7 +158,7 @@ class _Session:
             http.trust_env = False  # it would send ~/.netrc
             http.proxies = {"https": proxy} if (proxy := proxy_for(url)) else {}
             http.adapters.clear()  # RFC 8555 allows only HTTPS
-            http.mount("https://", _Adapter(client_context(cadata=self._settings.ca or None)))
+            http.mount("https://", ContextAdapter(client_context(cadata=self._settings.ca or None)))
             http.hooks["response"] = [self._note]
             try:
                 if not self._has_directory:
@@ -428,16 +401,6 @@ class _Session:
             return ""
         serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
         return f"{base64url(issuer.key_identifier or b'')}.{base64url(serial)}"
-
-
-def retry_seconds(header: str, now: float) -> float:
-    """The delay in a ``Retry-After`` header, which has seconds or a date; 0.0 if it has neither."""
-    try:
-        if header.strip().isdecimal():
-            return float(header)
-        return max(parsedate_to_datetime(header).timestamp() - now, 0.0)
-    except (ValueError, OverflowError):
-        return 0.0
 
 
 def _error_of(authorization: _Json) -> messages.Error | None:

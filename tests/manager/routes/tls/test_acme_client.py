@@ -21,6 +21,7 @@ from manager.routes.tls import acme_client
 from manager.routes.tls.challenges import Challenge
 from manager.routes.tls.errors import AcmeError
 from manager.routes.tls.keys import base64url, new_key, pem_of, thumbprint_of
+from manager.routes.tls.requests_adapter import retry_seconds
 from tests.support.pem_certificates import made
 from tests.support.web_certificates import WebAuthority
 
@@ -409,4 +410,4 @@ async def test_an_order_that_never_ends_is_given_up_with_its_thread(ca, monkeypa
     [("", 0), ("120", 120), ("-1", 0), ("nan", 0), ("Thu, 01 Jan 1970 01:00:00 GMT", 3500)],
 )
 def test_retry_after(header, seconds):
-    assert acme_client.retry_seconds(header, 100.0) == seconds
+    assert retry_seconds(header, 100.0) == seconds
