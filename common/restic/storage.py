@@ -10,6 +10,7 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from common.errors import InvalidInputError
+from common.text.assignments import QUOTED, decode_text, parse_value
 
 LOCATION_CHARS_MAX: Final = 1024
 ENVIRONMENT_BYTES_MAX: Final = 32 * 1024
@@ -44,7 +45,6 @@ _FORMS: Final = {
 _URL_PASSWORD: Final = re.compile(r"(://[^/\s:@\[]*:)((?!\d+/)\S*)@")
 """Also matches a password with an unescaped slash, as base64 has them, but not a port and a path."""
 QUOTING_HINT: Final = 'quote the value: NAME="a #b" keeps the #, and NAME="a" #b has a comment'
-_QUOTED: Final = re.compile(r"""(['"])(.*?)\1(?:\s+#.*)?""")
 _NEEDS_ESCAPE: Final = re.compile(r"[/?#]|%(?![0-9A-Fa-f]{2})")
 
 
@@ -98,7 +98,7 @@ def parse_environment(data: bytes, *, has_comments: bool = True) -> dict[str, st
     if text.lstrip().startswith("{"):
         _check_google_key(text)
         return {GOOGLE_KEY: text}
-    read = _value if has_comments else _whole_value
+    read = parse_value if has_comments else _whole_value
     variables = {name: read(value) for _, name, value in _assignments(text)}
     if variables.get(_GOOGLE_KEY_PATH, "").startswith("{"):
         variables[GOOGLE_KEY] = variables.pop(_GOOGLE_KEY_PATH)
@@ -112,18 +112,13 @@ def ambiguous_lines(data: bytes) -> list[int]:
     return [
         number
         for number, _, value in (() if text.lstrip().startswith("{") else _assignments(text))
-        if _value(value) != _whole_value(value)
-        and (_is_quoted(value.lstrip()) or not _QUOTED.fullmatch(value.lstrip()))
+        if parse_value(value) != _whole_value(value)
+        and (_is_quoted(value.lstrip()) or not QUOTED.fullmatch(value.lstrip()))
     ]
 
 
 def _decoded(data: bytes) -> str:
-    if len(data) > ENVIRONMENT_BYTES_MAX:
-        raise InvalidInputError(f"the storage environment exceeds {ENVIRONMENT_BYTES_MAX} bytes")
-    try:
-        return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
-    except UnicodeDecodeError:
-        raise InvalidInputError("the storage environment is not text") from None
+    return decode_text(data, "the storage environment", ENVIRONMENT_BYTES_MAX)
 
 
 def _assignments(text: str) -> Iterator[tuple[int, str, str]]:
@@ -135,13 +130,6 @@ def _assignments(text: str) -> Iterator[tuple[int, str, str]]:
         if match is None:
             raise InvalidInputError(f"line {number} of the storage environment is not NAME=value")
         yield number, match[1], match[2]
-
-
-def _value(text: str) -> str:
-    """The value without its quotes and its comment. As in a shell, ``#`` within a word starts no comment."""
-    if quoted := _QUOTED.fullmatch(text.lstrip()):
-        return quoted[2]
-    return re.split(r"\s#", text, maxsplit=1)[0].strip()
 
 
 def _whole_value(text: str) -> str:

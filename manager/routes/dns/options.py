@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.text.assignments import QUOTED, decode_text, parse_value
 from manager.routes.dns.interfaces import Account
 from manager.routes.routers import routing_of
 from manager.store.state import State
 
 SECRET_BYTES_MAX: Final = 32 * 1024
 _ASSIGNMENT: Final = re.compile(r"(?:export\s+)?(?:--)?([A-Za-z][\w-]*)\s*=(.*)", re.ASCII)
-_QUOTED: Final = re.compile(r"""(['"])(.*?)\1(?:\s+#.*)?""")
 _TOKEN: Final = re.compile(r"(?!auth[_-]|lexicon_)[\w.:,+/~-]+={0,2}", re.ASCII | re.IGNORECASE)
 """It may end with the padding of Base64."""
 _FORMAT_HINT: Final = "write one NAME=VALUE on each line, such as auth_token=TOKEN"
@@ -36,11 +36,12 @@ def parse_options(provider: str, data: bytes) -> Mapping[str, str]:
     Raises:
         InvalidInputError: the format is wrong. ``LexiconProvider.check_options`` checks the names.
     """
-    numbered = enumerate(map(str.strip, _decoded(data).splitlines()), 1)
+    text = decode_text(data, "the DNS secret", SECRET_BYTES_MAX)
+    numbered = enumerate(map(str.strip, text.splitlines()), 1)
     lines = {number: line for number, line in numbered if line and not line.startswith("#")}
     if not lines:
         raise InvalidInputError("the DNS secret has no options", hint=_FORMAT_HINT)
-    if len(lines) == 1 and _TOKEN.fullmatch(token := _value(*lines.values())):
+    if len(lines) == 1 and _TOKEN.fullmatch(token := parse_value(*lines.values())):
         return {"auth_token": token}
     options: dict[str, str] = {}
     for number, line in lines.items():
@@ -48,7 +49,7 @@ def parse_options(provider: str, data: bytes) -> Mapping[str, str]:
         if (match := _ASSIGNMENT.fullmatch(line)) is None:
             raise InvalidInputError(f"{where} is not NAME=VALUE", hint=_FORMAT_HINT)
         name = match[1].lower().replace("-", "_").removeprefix(f"lexicon_{provider}_")
-        value = _value(match[2])
+        value = parse_value(match[2])
         if fault := _fault(match[2].strip(), value):
             raise InvalidInputError(f"{where} {fault}")
         if options.setdefault(name, value) != value:
@@ -56,27 +57,11 @@ def parse_options(provider: str, data: bytes) -> Mapping[str, str]:
     return options
 
 
-def _decoded(data: bytes) -> str:
-    if len(data) > SECRET_BYTES_MAX:
-        raise InvalidInputError(f"the DNS secret exceeds {SECRET_BYTES_MAX} bytes")
-    try:
-        return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
-    except UnicodeDecodeError:
-        raise InvalidInputError("the DNS secret is not text", hint="save it as UTF-8") from None
-
-
-def _value(text: str) -> str:
-    """Without its quotes and its comment. As in a shell, ``#`` within a word starts no comment."""
-    if quoted := _QUOTED.fullmatch(text.strip()):
-        return quoted[2]
-    return re.split(r"\s#", text, maxsplit=1)[0].strip()
-
-
 def _fault(written: str, value: str) -> str:
     if not value:
         return "has no value"
     if not value.isprintable():
         return "has an invisible character"
-    if written[0] in "'\"“”„‘’" and not _QUOTED.fullmatch(written):  # noqa: RUF001 - from a word processor
+    if written[0] in "'\"“”„‘’" and not QUOTED.fullmatch(written):  # noqa: RUF001 - from a word processor
         return "has a quote that is not closed, or not a plain one"
     return ""
