@@ -1,7 +1,9 @@
 """The HTTP transport of lexicon's process: timeouts, swarmd's CAs and proxy, and the cause of each failure."""
 
 import ssl
-from contextlib import suppress
+import xmlrpc.client
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -36,12 +38,24 @@ class Transport(ContextAdapter):
         super().__init__(client_context())
         self._provider = provider
         self._last: requests.Response | None = None
+        self._failures: list[requests.Response] = []
 
     def install(self) -> None:
         """Takes over all sessions of this process: providers create their own."""
         session: Any = requests.Session
         session.get_adapter = lambda *_, **__: self
         session.trust_env = property(lambda _: False, lambda *_: None)  # it would send ~/.netrc
+        xml_rpc: Any = xmlrpc.client.SafeTransport
+        xml_rpc.request = _call_xml_rpc
+
+    @contextmanager
+    def listing(self) -> Iterator[None]:
+        """Raises an error that the provider has ignored meanwhile: some return an empty list instead."""
+        self._failures.clear()
+        yield
+        if self._failures:
+            self._last = self._failures[0]
+            raise requests.HTTPError(response=self._last)
 
     @override
     def send(self, request: requests.PreparedRequest, *_: Any, **__: Any) -> requests.Response:
@@ -53,6 +67,8 @@ class Transport(ContextAdapter):
         except requests.RequestException as error:
             raise Abort(unreachable(self._provider, error)) from None
         self._last, status = response, response.status_code
+        if _lists_nothing(response):
+            self._failures.append(response)
         asked = retry_seconds(response.headers.get("Retry-After", ""), SystemClock().now())
         delay = min(asked, RETRY_SECONDS_MAX)
         if status == HTTPStatus.TOO_MANY_REQUESTS:
@@ -95,6 +111,23 @@ def unreachable(provider: str, error: BaseException) -> DnsError:
         return DnsError(f"no response from {provider} within {REQUEST_SECONDS_MAX} s")
     text = error.strerror if isinstance(error, OSError) else None
     return DnsError(f"cannot reach {provider}: {text.lower() if text else type(error).__name__}")
+
+
+def _lists_nothing(response: requests.Response) -> bool:
+    """Whether it is an error, whatever its status, or lacks even an empty list."""
+    if not (response.ok and response.content):
+        return not response.is_redirect
+    with suppress(ValueError, AttributeError):
+        return bool(response.json().get("error"))
+    return False
+
+
+def _call_xml_rpc(_: object, host: str, path: str, body: bytes, **__: object) -> object:
+    """The standard library would open a connection of its own."""
+    url, headers = f"https://{host}{path}", {"Content-Type": "text/xml"}
+    response = requests.post(url, body, headers=headers, timeout=REQUEST_SECONDS_MAX)
+    response.raise_for_status()
+    return xmlrpc.client.loads(response.content)[0]
 
 
 def _status(response: requests.Response) -> str:

@@ -21,6 +21,8 @@ class Traits:
     """Higher only where that is the provider's minimum."""
     apex: str = ""
     """What lexicon needs before the name of a zone's apex. Without it, it sends an empty name."""
+    has_relative_names: bool = False
+    """lexicon passes names through, and the provider's lack the zone."""
     removes_by_value: bool = False
     """Its identifiers name whole record sets, or are short hashes."""
     lists_by_name: bool = False
@@ -33,6 +35,7 @@ class Traits:
 
 _TSIG_KEY: Final = r"(?i)hmac-[\w.-]+:[^:\s]+:[a-z0-9+/]+=*", "hmac-sha256:KEY_NAME:BASE64_SECRET"
 _SERVER: Final = r"[\w.-]+(:\d{1,5})?|\[[\w:.]+\](:\d{1,5})?|[\w.]*:[\w.]*:[\w:.]*", "HOST[:PORT]"
+_URL: Final = r"https?://[^/\s]+\S*", "http[s]://HOST:PORT"
 _ANY: Final = r".+", "VALUE"
 OFFERED: Final[Mapping[str, Traits]] = {
     "aliyun": Traits(ttl_seconds=600, apex="@.", lists_by_name=True),
@@ -40,18 +43,23 @@ OFFERED: Final[Mapping[str, Traits]] = {
     "azure": Traits(apex="@.", removes_by_value=True),
     "cloudflare": Traits(forms={"auth_token": _ANY}),
     "cloudns": Traits(fixed={"weight": None, "port": None}),
+    "conoha": Traits(),
     "ddns": Traits(removes_by_value=True, forms={"auth_token": _TSIG_KEY, "ddns_server": _SERVER}),
     "desec": Traits(ttl_seconds=3600, removes_by_value=True),
     "devnomads": Traits(),
     "digitalocean": Traits(apex="@."),
+    "directadmin": Traits(forms={"endpoint": _URL}),
     "dnsimple": Traits(lists_by_name=True, fixed={"auth_2fa": None}),
     "dnsmadeeasy": Traits(),
+    "dnspark": Traits(),
     "dnsservices": Traits(),
     "dreamhost": Traits(),
     "easydns": Traits(ttl_seconds=300, apex="@."),
+    "euserv": Traits(apex="@."),
     "gandi": Traits(
         ttl_seconds=300, apex="@.", removes_by_value=True, fixed={"api_protocol": "rest"}
     ),
+    "glesys": Traits(apex="@.", has_relative_names=True),
     "googleclouddns": Traits(
         removes_by_value=True,
         forms={"auth_service_account_info": (r"base64::[\w+/=-]+", "base64::KEY_FILE_IN_BASE64")},
@@ -61,20 +69,28 @@ OFFERED: Final[Mapping[str, Traits]] = {
     "hostingde": Traits(),
     "httpnet": Traits(),
     "infomaniak": Traits(ttl_seconds=300),
+    "internetbs": Traits(removes_by_value=True),
+    "inwx": Traits(ttl_seconds=300),
     "ionos": Traits(ttl_seconds=300),
+    "linode": Traits(),
     "luadns": Traits(ttl_seconds=300),
     "mythicbeasts": Traits(apex="@.", removes_by_value=True),
     "namecom": Traits(ttl_seconds=300),
     "namesilo": Traits(ttl_seconds=3600),
     "netcup": Traits(apex="@."),
     "nfsn": Traits(ttl_seconds=180),
+    "njalla": Traits(apex="@.", has_relative_names=True),
     "nsone": Traits(removes_by_value=True),
+    "onapp": Traits(apex="@.", forms={"auth_server": _URL}),
     "ovh": Traits(lists_by_name=True),
+    "plesk": Traits(forms={"plesk_server": _URL}),
+    "pointhq": Traits(),
     "porkbun": Traits(ttl_seconds=600),
     "powerdns": Traits(
-        forms={"auth_token": _ANY, "pdns_server": (r"https?://[^/\s]+\S*", "http[s]://HOST:PORT")},
+        forms={"auth_token": _ANY, "pdns_server": _URL},
         fixed={"pdns_disable_notify": None},  # lexicon never reads it
     ),
+    "rage4": Traits(),
     "rcodezero": Traits(removes_by_value=True),
     "regfish": Traits(),
     "safedns": Traits(),
@@ -85,21 +101,25 @@ OFFERED: Final[Mapping[str, Traits]] = {
 REFUSED: Final[Mapping[str, str]] = {
     "runs a program, or uses local files": "auto localzone transip",
     "needs a library that swarmd does not include": "gransy oci qcloud route53 softlayer",
-    "downloads the public suffix list": "godaddy namecheap",
+    "rewrites other records of the zone to change one": "godaddy namecheap",
     "can overwrite or remove other records": (
-        "constellix flexibleengine infoblox joker online sakuracloud zonomi"
+        "constellix dinahosting flexibleengine infoblox joker online sakuracloud yandexcloud zonomi"
     ),
     "does not list all records of a zone": (
-        "arvancloud duckdns gehirn linode4 memset misaka rackspace ultradns vercel zeit"
+        "arvancloud dnspod duckdns gehirn memset misaka rackspace ultradns vercel zeit"
     ),
     "does not recognize zones reliably": "dynu wedos",
-    "bypasses swarmd's proxy settings and error handling": "inwx valuedomain",
-    "has not been reviewed for use with swarmd": (
-        "cloudxns conoha dinahosting directadmin dnspark dnspod easyname euserv exoscale glesys gratisdns henet hover "
-        "internetbs linode njalla onapp plesk pointhq rage4 timeweb yandex yandexcloud"
-    ),
+    "bypasses swarmd's proxy settings and error handling": "valuedomain",
+    "can report an error as an empty zone": "timeweb",
+    "logs in to a website instead of using an API": "easyname gratisdns henet hover",
+    "uses an API that the provider has retired": "cloudxns exoscale yandex",
+    "has been renamed to linode": "linode4",
 }
 """The other providers, by what lexicon's code for them does."""
+_REFUSED_HINT: Final = (
+    "for certificates, point a CNAME at _acme-challenge.NAME into a zone of a supported provider; "
+    "see docs/reference/dns-providers.md"
+)
 _HINT: Final = (
     "see docs/reference/dns-providers.md for the providers, such as cloudflare, hetzner, digitalocean, powerdns, "
     "and ddns for RFC 2136"
@@ -113,7 +133,7 @@ def traits_of(provider: str) -> Traits:
     for why, names in REFUSED.items():
         if provider in names.split():
             raise InvalidInputError(
-                f"DNS provider {provider} is not supported: its client {why}", hint=_HINT
+                f"DNS provider {provider} is not supported: its client {why}", hint=_REFUSED_HINT
             )
     raise InvalidInputError(f"unknown DNS provider {provider[:40]!r}", hint=_HINT)
 

@@ -68,7 +68,7 @@ def _serve(request: dict[str, Any]) -> list[Record]:
     transport = Transport(account.provider)
     transport.install()
     _confine()
-    zone = _zone(kind, account, request["zone"])
+    zone = _zone(kind, account, request["zone"], transport)
     if request["action"] == "check":
         return []
     is_open = False
@@ -87,7 +87,7 @@ def _serve(request: dict[str, Any]) -> list[Record]:
     return []
 
 
-def _zone(kind: type[Provider], account: Account, name: str) -> Zone:
+def _zone(kind: type[Provider], account: Account, name: str, transport: Transport) -> Zone:
     """Uses no ``lexicon.Client``, which would download the public suffix list or look the zone up."""
     parser, traits = argparse.ArgumentParser(add_help=False), traits_of(account.provider)
     kind.configure_parser(parser)
@@ -101,7 +101,7 @@ def _zone(kind: type[Provider], account: Account, name: str) -> Zone:
     }
     try:
         client = kind(config.ConfigResolver().with_dict(settings))  # type: ignore[no-untyped-call]
-        return zone_class(account.provider)(client, account, name)
+        return zone_class(account.provider)(client, account, name, transport)
     except Exception:  # noqa: BLE001 - providers raise any kind
         names = ", ".join(one for one in declared if one not in traits.fixed)
         raise InvalidInputError(

@@ -22,7 +22,7 @@ import dns.update
 from typing_extensions import override
 
 from manager.routes.dns.interfaces import Account, Cause, DnsError, Record
-from manager.routes.dns.provider_http import REQUEST_SECONDS_MAX, unreachable
+from manager.routes.dns.provider_http import REQUEST_SECONDS_MAX, Transport, unreachable
 from manager.routes.dns.provider_list import traits_of
 
 TYPES: Final = ("A", "AAAA", "CNAME", "TXT")
@@ -40,9 +40,9 @@ Listing = dict[tuple[str, str, str], list[Entry]]
 class Zone:
     """A zone at any provider."""
 
-    def __init__(self, client: Any, account: Account, name: str) -> None:  # noqa: ANN401 - each has its own methods
+    def __init__(self, client: Any, account: Account, name: str, transport: Transport) -> None:  # noqa: ANN401 - each has its own methods
         self._client, self._account, self._name = client, account, name
-        self._traits = traits_of(account.provider)
+        self._traits, self._transport = traits_of(account.provider), transport
 
     def open(self) -> None:
         """Raises an exception unless the account has the zone."""
@@ -92,8 +92,13 @@ class Zone:
         for name in wanted:
             if not f".{name}".endswith(f".{self._name}"):  # lexicon would append the zone
                 raise DnsError(f"{name} is not in zone {self._name}")
-        for entry in self._entries(sorted(wanted)) if wanted else ():
-            name = entry["name"].lower().removeprefix("@").strip(".").replace("\\052", "*")
+        with self._transport.listing():
+            found = list(self._entries(sorted(wanted))) if wanted else []
+        for entry in found:
+            name = entry["name"].lower()
+            if self._traits.has_relative_names:
+                name = self._client._full_name(name)  # noqa: SLF001
+            name = name.removeprefix("@").strip(".").replace("\\052", "*")
             if name in wanted and entry["type"] in TYPES:
                 entries = listing.setdefault(
                     _key(Record(entry["type"], name, entry["content"])), []
@@ -114,7 +119,10 @@ class Zone:
         self._client.create_record(record.type, self._spelled(record.name), record.value)
 
     def _spelled(self, name: str) -> str:
-        return self._traits.apex + name if name == self._name else name
+        spelled = self._traits.apex + name if name == self._name else name
+        return (
+            spelled.removesuffix(f".{self._name}") if self._traits.has_relative_names else spelled
+        )
 
 
 class _Cloudflare(Zone):

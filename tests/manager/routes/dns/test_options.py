@@ -14,7 +14,7 @@ from common.model.dns import DnsSettings
 from common.model.routes import ROUTING_ID, Routing
 from manager.routes.dns.interfaces import Account
 from manager.routes.dns.options import account_of, parse_options
-from manager.routes.dns.provider_list import OFFERED, REFUSED
+from manager.routes.dns.provider_list import OFFERED, REFUSED, traits_of
 from tests.support.builders import secret, state_of
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -92,8 +92,17 @@ def test_offered_providers_use_no_suffix_list_program_or_other_transport():
 def test_the_manual_lists_the_providers_and_their_ttls():
     page = (ROOT / "docs/reference/dns-providers.md").read_text()
     rows = re.findall(r"^\| `(\w+)` \|.*\| (\d+|the zone's) \|$", page, re.MULTILINE)
-    own = {"dreamhost", "netcup", "safedns"}  # lexicon sends them no TTL
+    # lexicon sends these no TTL.
+    own = {"dnspark", "dreamhost", "linode", "netcup", "plesk", "pointhq", "safedns"}
     assert dict(rows) == {
         name: "the zone's" if name in own else str(traits.ttl_seconds)
         for name, traits in OFFERED.items()
     }
+
+
+def test_a_refusal_has_its_reason_and_an_alternative_as_in_the_manual():
+    page = (ROOT / "docs/reference/dns-providers.md").read_text()
+    for why, names in REFUSED.items():
+        assert f"| `{'`, `'.join(names.split())}` | {why} |" in page
+        with pytest.raises(InvalidInputError, match=f"{why} .*CNAME at _acme-challenge"):
+            traits_of(names.split()[0])

@@ -4,6 +4,7 @@ import asyncio
 import os
 import signal
 import sys
+import xmlrpc.client
 from pathlib import Path
 
 import pytest
@@ -258,6 +259,7 @@ async def test_a_broken_process(program, expected):
         ("ddns", {"auth_token": TOKEN, "ddns_server": "::1"}, "auth_token=hmac-sha256:KEY_NAME"),
         ("powerdns", {"auth_token": TOKEN, "pdns_server": "/no/such.sock"}, "pdns_server=http"),
         ("googleclouddns", {"auth_service_account_info": "file::/no/such.json"}, "base64::"),
+        ("plesk", {"plesk_server": "panel.test"}, "plesk_server=http"),
         ("ovh", {"auth_consumer_key": TOKEN}, "missing or malformed"),
     ],
 )  # fmt: skip
@@ -315,3 +317,47 @@ async def test_hetzner_gets_its_names_for_an_apex_and_a_wildcard(authority):
     async with serving(handle, authority, "api.hetzner.cloud") as port:
         await offline(port).write(account, ZONE, both, [OLD._replace(name=ZONE)])
     assert values == [("@", NEW.value), ("*", NEW.value)]
+
+
+async def test_glesys_gets_and_lists_names_without_the_zone(authority):
+    records = {1: {"host": "www", "type": "A", "data": OLD.value, "ttl": 60}}
+
+    async def handle(request):
+        body = await request.json()
+        if request.path.endswith("/addrecord"):
+            records[max(records) + 1] = body
+        elif request.path.endswith("/deleterecord"):
+            del records[body["recordid"]]
+        listed = [{"recordid": key, **one} for key, one in records.items()]
+        return web.json_response(
+            {"response": {"domains": [{"domainname": ZONE}], "records": listed}}
+        )
+
+    account = Account(provider="glesys", options={"auth_username": "me", "auth_token": TOKEN})
+    add = [NEW._replace(name=ZONE), NEW._replace(name=f"*.{ZONE}")]
+    async with serving(handle, authority, "api.glesys.com") as port:
+        await offline(port).write(account, ZONE, add, [OLD])
+    assert [one["host"] for one in records.values()] == ["@", "*"]
+
+
+async def test_xml_rpc_goes_through_the_same_transport(authority):
+    records = {1: {"name": WWW, "type": "A", "content": OLD.value, "ttl": 300}}
+
+    async def handle(request):
+        [arguments], method = xmlrpc.client.loads(await request.read())
+        if arguments.get("domain") == "busy.test":
+            return web.Response(status=429, headers={"Retry-After": "86400"})
+        if method == "nameserver.createRecord":
+            records[max(records) + 1] = arguments
+        elif method == "nameserver.deleteRecord":
+            del records[arguments["id"]]
+        listed = [{"id": key, **one} for key, one in records.items()]
+        reply = {"code": 1000, "resData": {"record": listed}}
+        return web.Response(text=xmlrpc.client.dumps((reply,), methodresponse=True))
+
+    account = Account(provider="inwx", options={"auth_username": "me", "auth_password": TOKEN})
+    async with serving(handle, authority, "api.domrobot.com") as port:
+        await offline(port).write(account, ZONE, [NEW], [OLD])
+        error = await error_of(offline(port).read(account, "busy.test", []))
+    assert [one["content"] for one in records.values()] == [NEW.value]
+    assert (error.cause, error.retry_seconds) == (Cause.LIMITED, 3600)
