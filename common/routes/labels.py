@@ -12,7 +12,7 @@ from common.labels import table
 from common.labels.needs import NO_ROUTE_FOR_OPTION
 from common.labels.values import BOOLEAN
 from common.routes.forward_auth import AuthService, parse_auth
-from common.routes.hosts import host_name
+from common.routes.hosts import host_name, route_host
 
 LABEL: Final = table.ROUTE.name
 ROUTES_MAX: Final = 100
@@ -49,6 +49,7 @@ class Route:
     """Requests for a host and a path go to a port of a service's tasks. Nodes get it in their records."""
 
     host: str
+    """A name, or ``*.NAME`` for the names one label below that have no route of their own."""
     path: str = ""
     """In lower case and without a final slash; "" for the whole host."""
     port: int
@@ -212,7 +213,7 @@ def parse_name(text: str) -> tuple[str, str]:
         )
     if f"{path}/".startswith(f"{RESERVED_PATH}/"):
         raise ValueError(f"the path {RESERVED_PATH} is reserved")
-    return host_name(host), path
+    return route_host(host), path
 
 
 def is_path(text: str) -> bool:

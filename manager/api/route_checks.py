@@ -5,11 +5,13 @@ from itertools import chain, islice
 from typing import Final
 
 from common.error_codes import ErrorCode
-from common.errors import InvalidInputError
+from common.errors import ConflictError, InvalidInputError
+from common.features import PROTECTION, is_enabled
 from common.labels.table import ROUTE_BASIC_AUTH
 from common.labels.validation import near_miss_warnings
 from common.model.endpoint import Protocol, PublishMode
 from common.model.service import Service, ServiceSpec
+from common.routes.hosts import is_wildcard
 from common.routes.labels import LABEL, Route, known_routes, plain_routes
 from manager.allocator.published_ports import requested_ports
 from manager.routes.basic_auth import check_users, routes_without_secret
@@ -33,11 +35,18 @@ def check_routes(
 
     Raises:
         InvalidInputError: a route is taken or cannot work, or the service would take the routers' ports.
+        ConflictError: the swarm cannot have wildcards yet.
     """
     _check_ports(state, spec, before)
     routes = known_routes(spec.labels)
     had = {route.name for route in plain_routes(before.spec.labels)} if before else set()
     added = [route for route in routes if route.name not in had]
+    has_wildcard = any(is_wildcard(route.host) for route in routes)
+    if has_wildcard and not is_enabled(unfiltered(state).cluster(), PROTECTION):
+        raise ConflictError(
+            f"a wildcard route needs the feature {PROTECTION}, which this swarm has not enabled yet",
+            hint="upgrade swarmd on all managers; `swarmctl status` lists them",
+        )
     if added and state.route_count() + len(added) > SWARM_ROUTES_MAX:
         raise InvalidInputError(f"a swarm can have at most {SWARM_ROUTES_MAX} routes")
     closed = _closed_routes(spec, before, kept)

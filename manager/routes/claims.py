@@ -13,6 +13,7 @@ from common.model.cluster import Cluster
 from common.model.routes import RouteHost, Source
 from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Release
+from common.routes.hosts import is_wildcard
 from common.routes.labels import Route, known_routes, plain_routes, protection_of
 from manager.store.changes import Create, Delete, Update
 from manager.store.decision import Decision, NewId
@@ -104,7 +105,8 @@ def decide(state: State, name: str, now: float) -> Decision:
     host = state.route_hosts.get(name)
     owner = owner_of(host, state.services_by_host.of(name))
     if host is None:
-        if owner is None or not is_enabled(state.cluster(), ROUTES):
+        feature = PROTECTION if is_wildcard(name) else ROUTES
+        if owner is None or not is_enabled(state.cluster(), feature):
             return Decision()
         return Decision(changes=(Create(object=_owned(state, RouteHost(id=name), owner)),))
     if owner is not None:

@@ -54,7 +54,12 @@ REFUSED = {
     "only one port": [labels("a.test:80:8000")],
     "use true, false, or the text": [labels(maintenance="no"), labels(maintenance="Off")],
     "xn--": [labels("bücher.test:80"), labels("\u212a.test:80")],
-    "wildcards are only for": [labels("*.a.test:80")],
+    "at least two labels after the": [labels("*.com:80"), labels("*.com.:80")],
+    "must be the whole first label": [
+        labels(f"{host}:80") for host in ("*", "*.", "a.*.b", "*a.b", "a*.b.c", "*.*.b.c")
+    ],
+    "longer than 253 characters": [labels(f"*.{'a.' * 125}bc:80")],
+    "name one host, not a wildcard": [labels("a.test:80", redirect="*.b.test")],
     "not an address": [labels("10.0.0.1:80"), labels("[::1]:80")],
     "letters, digits and hyphens": [labels(f"{one}:80") for one in ("a_b.test", "-a.test", "a..test", "a;b", "a" * 64)],
     "invalid path": [labels(f"a.test{one}:80") for one in ("/a/../b", "//", "/a%20b", "/a;b", "/*", "/\u212a")],
