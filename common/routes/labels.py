@@ -12,7 +12,7 @@ from common.labels import table
 from common.labels.needs import NO_ROUTE_FOR_OPTION
 from common.labels.values import BOOLEAN
 from common.routes.forward_auth import AuthService, parse_auth
-from common.routes.hosts import host_name, route_host
+from common.routes.hosts import host_name, is_wildcard, route_host, wildcard_of
 
 LABEL: Final = table.ROUTE.name
 ROUTES_MAX: Final = 100
@@ -84,15 +84,23 @@ def protection_of(route: Route) -> dict[str, object]:
 
 
 def protected_names(services: Iterable[Mapping[str, str]]) -> tuple[str, ...]:
-    """``HOST/PATH`` of the protected routes with a path, given the labels of some services."""
-    routes = (route for labels in services for route in known_routes(labels))
-    names = {route.name for route in routes if route.path and protection_of(route)}
+    """``HOST/PATH`` of the protected routes with a path or below a wildcard, given the labels of some services."""
+    routes = [route for labels in services for route in known_routes(labels)]
+    wildcards = {route.host for route in routes if is_wildcard(route.host)}
+    names = {
+        route.name
+        for route in routes
+        if protection_of(route) and (route.path or wildcard_of(route.host) in wildcards)
+    } - wildcards
     return tuple(sorted(names)[:PROTECTED_NAMES_MAX])
 
 
 def serving(routes: Iterable[Route], host: str, path: str) -> Route | None:
-    """The route that gets the requests for a path."""
-    found = (one for one in routes if one.host == host and f"{path}/".startswith(f"{one.path}/"))
+    """The route that gets the requests for a path. A wildcard gets none of a name that has a route."""
+    known = list(routes)
+    own = [one for one in known if one.host == host]
+    own = own or [one for one in known if one.host == wildcard_of(host)]
+    found = (one for one in own if f"{path}/".startswith(f"{one.path}/"))
     return max(found, key=lambda one: len(one.path), default=None)
 
 

@@ -15,7 +15,7 @@ from common.routes.hosts import is_wildcard
 from common.routes.labels import LABEL, Route, known_routes, plain_routes
 from manager.allocator.published_ports import requested_ports
 from manager.routes.basic_auth import check_users, routes_without_secret
-from manager.routes.claims import conflict_text, rival_of, served_routes, stack_of
+from manager.routes.claims import conflict_of, served_routes, stack_of
 from manager.routes.forward_auth import check_auth
 from manager.routes.routers import PORTS, publish_mode, routing_of
 from manager.store.changes import Change
@@ -76,7 +76,7 @@ def opened_paths(
 
     In a stack, a request may be one of several that move a route, unless the route ``is_named`` in a flag.
     """
-    if not any(one.path for one in plain_routes(before.spec.labels)):
+    if not plain_routes(before.spec.labels):
         return []
     from manager.routes.closed_paths import removed_by_request  # noqa: PLC0415 - only with routes
 
@@ -85,21 +85,24 @@ def opened_paths(
 
 
 def closed_path_warnings(state: State, before: Service) -> list[str]:
-    """For a service that was just written or removed: its former paths that are closed now."""
-    routes = [one for one in plain_routes(before.spec.labels) if one.path]
+    """For a service that was just written or removed: its former paths and names that are closed now."""
+    routes = plain_routes(before.spec.labels)
     if not routes:
         return []
     from manager.routes.closed_paths import closed_paths  # noqa: PLC0415 - only with routes
+    from manager.routes.view import RouteView  # noqa: PLC0415 - likewise
 
     state, names = unfiltered(state), {one.name for one in routes}
     hosts = filter(None, map(state.route_hosts.get, sorted({one.host for one in routes})))
-    return [
-        one.reason
-        for host in hosts
-        if host.protected_paths and host.stack == stack_of(before.spec)
-        for one in closed_paths(state, host, served_routes(state, host.id))
-        if one.name in names
-    ]
+    reasons: list[str] = []
+    for host in (
+        one for one in hosts if one.protected_paths and one.stack == stack_of(before.spec)
+    ):
+        paths = closed_paths(state, host, served_routes(state, host.id))
+        reasons += (one.reason for one in paths if one.name in names)
+        if closed := RouteView(state).closed_name(host.id):
+            reasons.append(closed.reason)
+    return reasons
 
 
 def _closed_routes(spec: ServiceSpec, before: Service | None, kept: Collection[str]) -> list[Route]:
@@ -110,10 +113,9 @@ def _closed_routes(spec: ServiceSpec, before: Service | None, kept: Collection[s
 
 
 def _check_claim(state: State, spec: ServiceSpec, route: Route) -> None:
+    if conflict := conflict_of(state, spec, route):
+        raise InvalidInputError(conflict, code=ErrorCode.ROUTE_IN_USE)
     claimants = state.services_with_host(route.host)
-    rival = rival_of(spec, route, state.route_hosts.get(route.host), claimants)
-    if rival is not None:
-        raise InvalidInputError(conflict_text(spec, route, rival), code=ErrorCode.ROUTE_IN_USE)
     if sum(one.spec.name != spec.name for one in claimants) >= HOST_SERVICES_MAX:
         raise InvalidInputError(f"at most {HOST_SERVICES_MAX} services can share a host name")
 

@@ -93,6 +93,7 @@ class _PlannedState(State):
         self.stacks, self.credentials = actual.stacks, actual.credentials
         self.copies_by_name, self.image_tags = actual.copies_by_name, actual.image_tags
         self.route_hosts, self.routings = actual.route_hosts, actual.routings
+        self.releases = actual.releases
 
     def add(self, item: StoredObject) -> None:
         self.put(0, [Changed(old=None, new=item)])
@@ -128,6 +129,11 @@ class _PlannedState(State):
     def services_with_host(self, name: str) -> Collection[Service]:
         staying = filter(self._stays, self.actual.services_with_host(name))
         return [*super().services_with_host(name), *staying]
+
+    @override
+    def names_below(self, wildcard: str) -> Iterator[str]:
+        yield from self.actual.names_below(wildcard)
+        yield from super().names_below(wildcard)
 
     @override
     def route_count(self) -> int:

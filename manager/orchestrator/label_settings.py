@@ -179,8 +179,8 @@ class _Merge:
             is_closed = any(option_of(name)[0] in CLOSING for name in own)
             if not (is_closed or self._is_exposed(route, new)):
                 continue
-            for parent in _parents(route, new, added if is_closed else ()):
-                heir = replace(parent, path=route.path)
+            for host, parent in _parents(route, new, added if is_closed else ()):
+                heir = replace(parent, host=host, path=route.path)
                 if len(new) + len(extra) >= ROUTES_MAX:
                     self._inherit(own, parent)
                 # The settings of another route that is gone decide about its path.
@@ -299,11 +299,13 @@ def _renamed(route: Route, added: Sequence[Route], gone: Sequence[Route]) -> lis
     return same or [one for one in added if one.path not in paths]
 
 
-def _parents(route: Route, new: Sequence[Route], added: Sequence[Route]) -> Iterator[Route]:
-    """The routes with a shorter path that would get the requests of one that is gone, also under a new host name."""
+def _parents(
+    route: Route, new: Sequence[Route], added: Sequence[Route]
+) -> Iterator[tuple[str, Route]]:
+    """The wildcard or shorter routes that would get the requests of one that is gone, by its old or a new host name."""
     for host in dict.fromkeys(one.host for one in (route, *added)):
-        if (parent := serving(new, host, route.path)) and parent.path != route.path:
-            yield parent
+        if (parent := serving(new, host, route.path)) and parent.name != host + route.path:
+            yield host, parent
 
 
 def _route_fault(labels: Mapping[str, str]) -> str:

@@ -1,10 +1,11 @@
 """Decides which stack a host name belongs to, and which service gets each of its paths. Pure.
 
 The API refuses a second claim, but two requests can race, and a rollback can return to a name that was given away.
-So the owner is stored, and it keeps the name for as long as it has a route there.
+So the owner is stored, and it keeps the name for as long as it has a route there. ``wildcards.py`` excludes the
+stacks whose claim overlaps another one.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -13,11 +14,11 @@ from common.model.cluster import Cluster
 from common.model.routes import RouteHost, Source
 from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Release
-from common.routes.hosts import is_wildcard
+from common.routes.hosts import is_wildcard, wildcard_of
 from common.routes.labels import Route, known_routes, plain_routes, protection_of
 from manager.store.changes import Create, Delete, Update
 from manager.store.decision import Decision, NewId
-from manager.store.indexes import hosts_of
+from manager.store.indexes import hosts_of, wildcards_over
 from manager.store.state import State
 from manager.store.watch import Changed
 
@@ -49,7 +50,15 @@ def owner_of(host: RouteHost | None, claimants: Collection[Service]) -> str | No
 def served_routes(state: State, name: str) -> Mapping[str, tuple[Service, Route]]:
     """The routes of a host that routers serve, by path."""
     host = state.route_hosts.get(name)
-    return {} if host is None or host.released_at else _served_at(state, host)
+    if host is None or host.released_at or is_overruled(state, host):
+        return {}
+    return _served_at(state, host)
+
+
+def is_overruled(state: State, host: RouteHost) -> bool:
+    """Whether another stack has the wildcard over a name, which the control loop is about to release."""
+    wildcard = state.route_hosts.get(wildcard_of(host.id))
+    return wildcard is not None and not wildcard.released_at and wildcard.stack != host.stack
 
 
 def _served_at(state: State, host: RouteHost) -> dict[str, tuple[Service, Route]]:
@@ -89,9 +98,18 @@ def rival_of(
     return next((one for one in holders[:1] if one.spec.name != spec.name), None)
 
 
-def conflict_text(spec: ServiceSpec, route: Route, rival: Service, *, is_seen: bool = True) -> str:
-    """Why a route of the spec cannot be served. It names the rival only if the client sees it."""
-    if not is_seen:
+def conflict_of(
+    state: State, spec: ServiceSpec, route: Route, sees: Callable[[Service], bool] | None = None
+) -> str:
+    """Why a route of the spec cannot be served; "" if it can. It names a service only if the client ``sees`` it."""
+    from manager.routes import wildcards  # noqa: PLC0415 - only with routes
+
+    if overlap := wildcards.overlap_of(state, route.host, stack_of(spec)):
+        return wildcards.overlap_text(state, route.host, overlap, sees)
+    host = state.route_hosts.get(route.host)
+    if (rival := rival_of(spec, route, host, wildcards.eligible(state, route.host))) is None:
+        return ""
+    if sees is not None and not sees(rival):
         return f"host name {route.host} belongs to another stack"
     stack, name = stack_of(rival.spec), rival.spec.name
     if stack == stack_of(spec):
@@ -102,8 +120,12 @@ def conflict_text(spec: ServiceSpec, route: Route, rival: Service, *, is_seen: b
 
 def decide(state: State, name: str, now: float) -> Decision:
     """Stores the owner of a host name and its protected paths, or that it has no owner."""
+    from manager.routes import handovers, wildcards  # noqa: PLC0415 - only with routes
+
     host = state.route_hosts.get(name)
-    owner = owner_of(host, state.services_by_host.of(name))
+    owner = owner_of(host, wildcards.eligible(state, name))
+    if (wildcard := wildcards.covering(state, name)) and wildcard.stack != owner:
+        owner = None  # until the wildcard is released, because its route may return before that
     if host is None:
         feature = PROTECTION if is_wildcard(name) else ROUTES
         if owner is None or not is_enabled(state.cluster(), feature):
@@ -112,9 +134,7 @@ def decide(state: State, name: str, now: float) -> Decision:
     if owner is not None:
         claimed = _owned(state, host, owner)
         return Decision(changes=() if claimed == host else (Update(object=claimed),))
-    from manager.routes.handovers import is_kept  # noqa: PLC0415 - only with routes
-
-    if is_kept(state, host):
+    if handovers.is_kept(state, host):
         return Decision(look_again_at=now + KEPT_SECONDS)
     released, until = _released(state, host, now)
     if len(state.route_hosts) > HOSTS_MAX:
@@ -149,6 +169,13 @@ def kept_until(host: RouteHost) -> float:
     return host.released_at + (RELEASED_SECONDS if host.acme_thumbprint else 0.0)
 
 
+def _claim_of(host: object) -> tuple[str, bool, bool] | None:
+    """All of a wildcard that matters to the names below it."""
+    if not isinstance(host, RouteHost):
+        return None
+    return host.stack, bool(host.released_at), bool(host.protected_paths)
+
+
 class ClaimLoop:
     """The control loop of ``decide``, by host name."""
 
@@ -161,7 +188,7 @@ class ClaimLoop:
         return {*state.route_hosts, *state.services_by_host.keys()}
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """The names of a service before and after its change; all of them when a feature is enabled."""
+        """The names of a service before and after its change, and those that overlap; all when a feature is enabled."""
         old, new = changed.old, changed.new
         if isinstance(new, Cluster):
             is_same = isinstance(old, Cluster) and all(
@@ -175,8 +202,14 @@ class ClaimLoop:
             services = state.services_labelled(f"{STACK_LABEL}={new.stack}")
             return {name for one in services for name in hosts_of(one)}
         if isinstance(host := new or old, RouteHost):
-            return (host.id,)
-        return [name for one in (old, new) if isinstance(one, Service) for name in hosts_of(one)]
+            names = [host.id]
+            if _claim_of(old) != _claim_of(new):
+                names += state.names_below(host.id)
+        else:
+            services = [one for one in (old, new) if isinstance(one, Service)]
+            names = [name for one in services for name in hosts_of(one)]
+        waiting = (one for one in wildcards_over(names) if state.services_with_host(one))
+        return [*names, *waiting]
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one name."""

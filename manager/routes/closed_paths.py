@@ -6,6 +6,8 @@ remembers its protected paths. One without a route is *closed*, and answers with
 - a route takes it,
 - a request plainly removes it (``removed_by_request``), or
 - a deploy of its stack succeeds without it.
+
+Below a wildcard, that includes the path "": ``wildcards.py`` closes a name that has protected paths and no route.
 """
 
 import hashlib
@@ -17,6 +19,7 @@ from common.features import PROTECTION, is_enabled
 from common.model.routes import ProtectedPath, RouteHost
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
+from common.routes.hosts import is_wildcard, wildcard_of
 from common.routes.labels import Route, known_routes, plain_routes, protection_of, serving
 from manager.store.changes import Change, Update
 from manager.store.state import State
@@ -77,8 +80,9 @@ def remembered(state: State, host: RouteHost, served: Served) -> RouteHost:
             named = _named_by(latest)
             paths = {path: found for path, found in paths.items() if host.id + path in named}
         release_id = latest.id
+    has_root = "" in paths or _is_below_wildcard(state, host.id)
     for path, (_, route) in served.items():
-        if path and (digests := _digests(route)):
+        if (path or has_root) and (digests := _digests(route)):
             paths[path] = digests
         else:
             paths.pop(path, None)
@@ -89,6 +93,11 @@ def remembered(state: State, host: RouteHost, served: Served) -> RouteHost:
     kept = sorted(list(paths.items())[:PATHS_MAX])
     found = tuple(ProtectedPath(path=path, digests=digests) for path, digests in kept)
     return replace(host, protected_paths=found, release_id=release_id)
+
+
+def _is_below_wildcard(state: State, name: str) -> bool:
+    """Other names do not remember the path "", which would cost a write with each deploy."""
+    return not is_wildcard(name) and wildcard_of(name) in state.route_hosts
 
 
 def forgotten(host: RouteHost) -> RouteHost:
@@ -110,14 +119,15 @@ def removed_by_request(state: State, before: Service, after: Service | None) -> 
     staying = {one.name for one in plain_routes(after.spec.labels)} if after else set()
     gone: dict[str, set[str]] = {}
     for route in plain_routes(before.spec.labels):
-        if route.path and route.name not in staying:
+        if route.name not in staying:
             gone.setdefault(route.host, set()).add(route.path)
     changes: list[Change] = []
     for name, paths in gone.items():
         host = state.route_hosts.get(name)
         if host is not None and host.stack == before.spec.labels.get(STACK_LABEL, ""):
             kept = tuple(one for one in host.protected_paths if one.path not in paths)
-            changes.append(Update(object=replace(host, protected_paths=kept)))
+            if any(paths) or kept != host.protected_paths or _is_below_wildcard(state, name):
+                changes.append(Update(object=replace(host, protected_paths=kept)))
     return changes
 
 
@@ -138,7 +148,7 @@ def _expected(
 ) -> Iterator[str]:
     """The paths that a pending release will protect, and those of routes whose options cannot be read."""
     if latest is not None and latest.outcome is Outcome.PENDING:
-        names = (one for one in latest.protected_routes if one.startswith(f"{host.id}/"))
+        names = (one for one in latest.protected_routes if f"{one}/".startswith(f"{host.id}/"))
         yield from (name.removeprefix(host.id) for name in names)
     for service in state.services_with_host(host.id):
         labels = service.spec.labels

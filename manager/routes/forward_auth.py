@@ -7,7 +7,7 @@ from common.labels.table import ROUTE_AUTH
 from common.model.service import Service, ServiceSpec
 from common.routes.forward_auth import AuthService
 from common.routes.labels import Route, known_routes, plain_routes
-from manager.routes.claims import rival_of, stack_of
+from manager.routes.claims import conflict_of, stack_of
 from manager.store.state import State
 
 
@@ -74,7 +74,6 @@ def auth_fault(state: State, spec: ServiceSpec, named: AuthService) -> str:
         service, own = auth_route_of(state, spec, named)
     except InvalidInputError as error:
         return str(error)
-    host, claimants = state.route_hosts.get(own.host), state.services_with_host(own.host)
-    if rival_of(service.spec, own, host, claimants) is not None:
+    if conflict_of(state, service.spec, own):
         return f"{ROUTE_AUTH.name}: the route of service {service.spec.name} to port {named.port} is not served"
     return ""

@@ -1,4 +1,4 @@
-"""Warns of routers whose release lacks an option that a service uses. Pure."""
+"""Warns of routers whose release lacks an option or the wildcards that a service uses. Pure."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -9,7 +9,8 @@ from common.labels.table import ROUTE_HEADERS, ROUTE_RATE_LIMIT
 from common.labels.validation import service_rows
 from common.model.node import node_name
 from common.model.service import ServiceSpec
-from common.routes.labels import is_closing
+from common.routes.hosts import is_wildcard
+from common.routes.labels import is_closing, plain_routes
 from common.text.wording import and_more
 from manager.routes.basic_auth import has_hashes
 from manager.routes.routers import is_selected
@@ -29,15 +30,17 @@ def old_router_warnings(state: State, spec: ServiceSpec) -> Iterator[str]:
     }
     if has_hashes(state, spec):
         used.add(_HASHES)
+    wildcards = {one.host for one in plain_routes(spec.labels) if is_wildcard(one.host)}
     names = sorted(
         node_name(node)
-        for node in (state.nodes.values() if used else ())
+        for node in (state.nodes.values() if used or wildcards else ())
         if supports(node, ROUTES) and not supports(node, PROTECTION) and is_selected(state, node)
     )
     for effect, options in (
         ("ignore", used & _IGNORED),
         ("refuse every request for a route with", used - _IGNORED - {_HASHES}),
         ("admit no user with", used & {_HASHES}),
+        ("do not serve", wildcards),
     ):
         if names and options:
             yield (

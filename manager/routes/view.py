@@ -1,14 +1,17 @@
 """The routes of a swarm as one client may see them, for ``route ls`` and ``status``. Pure."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from common.model.node import Node
 from common.model.routes import RouteHost
 from common.model.service import Service
+from common.routes.hosts import wildcard_of
 from common.routes.labels import Route, plain_routes
-from manager.routes.claims import conflict_text, rival_of, served_routes, stack_of
+from manager.routes.claims import conflict_of, served_routes, stack_of
 from manager.routes.closed_paths import ClosedPath, closed_paths
 from manager.routes.routers import fault_of
+from manager.routes.wildcards import is_closed
 from manager.store.filtered import unfiltered
 from manager.store.state import State
 
@@ -40,30 +43,36 @@ class RouteView:
 
     def conflict_of(self, service: Service, route: Route) -> str:
         """Why another service has the route or its name; "" if none has."""
-        claimants = self.state.services_with_host(route.host)
-        if len(claimants) == 1 or self._is_served(service, route):
+        if self._is_served(service, route):
             return ""
-        rival = rival_of(service.spec, route, self.state.route_hosts.get(route.host), claimants)
-        if rival is None:
-            return ""
-        return conflict_text(service.spec, route, rival, is_seen=self._sees(rival))
+        sees = self._sees if self.is_confined else None
+        return conflict_of(self.state, service.spec, route, sees)
 
     def closed_below(self, service: Service) -> list[ClosedPath]:
-        """The closed paths whose requests would otherwise go to the service."""
+        """The closed paths and names whose requests would otherwise go to the service."""
         names = sorted({route.host for route in plain_routes(service.spec.labels)})
         hosts = filter(None, map(self.state.route_hosts.get, names))
         return [
-            one
-            for host in hosts
-            if host.protected_paths
-            for one in self._closed_at(host)
-            if one.service.id == service.id
+            one for host in hosts for one in self._closed_at(host) if one.service.id == service.id
         ]
+
+    def closed_name(self, name: str) -> ClosedPath | None:
+        """A name that has lost its routes, if it answers with 503 instead of the wildcard over it."""
+        is_lost = not self.state.services_with_host(name) and is_closed(self.state, name)
+        if not (is_lost and (served := self._served_at(wildcard_of(name)))):
+            return None
+        service, route = served[min(served)]
+        return ClosedPath("", service, replace(route, host=name))
 
     def _closed_at(self, host: RouteHost) -> list[ClosedPath]:
         if host.id not in self._closed:
-            self._closed[host.id] = list(closed_paths(self.state, host, self._served_at(host.id)))
+            self._closed[host.id] = list(self._find_closed(host))
         return self._closed[host.id]
+
+    def _find_closed(self, host: RouteHost) -> Iterator[ClosedPath]:
+        if host.protected_paths:
+            yield from closed_paths(self.state, host, self._served_at(host.id))
+        yield from filter(None, map(self.closed_name, sorted({*self.state.names_below(host.id)})))
 
     def fault_of(self, node: Node) -> str:
         """As ``routers.fault_of``."""

@@ -20,6 +20,7 @@ from common.model.stack import STACK_LABEL
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeUser
 from common.network.host_ports import ports_at_of
+from common.routes.hosts import is_wildcard, wildcard_of
 from common.routes.labels import known_routes, plain_routes
 from common.services.depends_on import known_dependencies
 from common.system.untracked import untrack
@@ -336,6 +337,11 @@ def networks_of(service: Service) -> Iterable[str]:
 def hosts_of(service: Service) -> Iterable[str]:
     """The host names of a service's routes."""
     return {route.host for route in plain_routes(service.spec.labels)}
+
+
+def wildcards_over(hosts: Iterable[str]) -> Iterable[str]:
+    """The wildcards that would cover these host names."""
+    return {wildcard_of(host) for host in hosts if not is_wildcard(host)}
 
 
 def auth_services_of(service: Service) -> Collection[str]:

@@ -113,6 +113,9 @@ class SwarmTables(Tables):
         self.services_by_volume = by_keys(Service, volume_keys)
         self.services_by_kept_volume = by_keys(Service, kept_volume_keys)
         self.services_by_host = by_keys(Service, indexes.hosts_of)
+        self.services_by_wildcard = by_keys(
+            Service, lambda one: indexes.wildcards_over(indexes.hosts_of(one))
+        )
         self.services_by_auth = by_keys(Service, indexes.auth_services_of)
         self.services_by_route = by_keys(Service, indexes.route_names_of)
         self.services_by_measure = by_keys(Service, measures_of)
@@ -190,6 +193,7 @@ class SwarmTables(Tables):
         self.routings = declare(Routing, "routing", ROUTES, COPY, REVERT)
 
         self.route_hosts = declare(RouteHost, "route_host", ROUTES, COPY, REVERT)
+        self.hosts_by_wildcard = by_keys(RouteHost, lambda one: indexes.wildcards_over([one.id]))
 
         self.user_certificates = declare(UserCertificate, "user_certificate", ROUTES, COPY, REVERT)
         self.user_certificates_by_host = by_keys(UserCertificate, lambda one: one.hosts)

@@ -16,7 +16,7 @@ from common.model.service import Service
 from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
 from common.text.matches import listed
-from manager.store.indexes import MANY_LABELS, Names, image_word
+from manager.store.indexes import MANY_LABELS, Names, hosts_of, image_word, wildcards_over
 from manager.store.kinds import KINDS, StoredObject, SwarmTables
 from manager.store.queries import BackupQueries, RestoreQueries, VolumeQueries
 from manager.store.watch import Changed
@@ -136,6 +136,13 @@ class State(SwarmTables):
     def services_with_host(self, name: str) -> Collection[Service]:
         """The services with a route for a host name."""
         return self.services_by_host.of(name)
+
+    def names_below(self, wildcard: str) -> Iterator[str]:
+        """The stored and the requested host names that a wildcard covers. The latter may repeat."""
+        yield from (one.id for one in self.hosts_by_wildcard.of(wildcard))
+        for service in self.services_by_wildcard.of(wildcard):
+            names = sorted(one for one in hosts_of(service) if one not in self.route_hosts)
+            yield from (one for one in names if wildcard in wildcards_over([one]))
 
     def route_count(self) -> int:
         """The number of routes of all services."""

@@ -16,6 +16,7 @@ from common.protocol.network_records import (
     Record,
     ServiceRecord,
 )
+from common.routes.hosts import is_wildcard
 from manager.store.weights import PORT_WEIGHT, WEIGHT_MAX
 
 ROUTE_BYTES_PER_MESSAGE: Final = 512 * 1024
@@ -73,7 +74,11 @@ class RecordDiff:
 
 
 def split_records(records: Sequence[Record]) -> tuple[tuple[Record, ...], ...]:
-    """Splits records into parts that each fit a message."""
+    """Splits records into parts that each fit a message.
+
+    Routers apply each part by itself. So wildcards come last, after the names that must not reach them.
+    """
+    records = sorted(records, key=lambda one: isinstance(one, HostRecord) and is_wildcard(one.host))
     parts: list[tuple[Record, ...]] = []
     start = weight = 0
     for end, record in enumerate(records, 1):

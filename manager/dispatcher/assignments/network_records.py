@@ -42,6 +42,7 @@ from common.protocol.network_records import (
     record_key,
 )
 from common.protocol.record_checksums import RecordSum
+from common.routes.hosts import is_wildcard, wildcard_of
 from common.routes.labels import LABEL, routed_ports
 from common.services.service_labels import client_address_of, is_sticky
 from common.services.template import expand, facts_of
@@ -103,6 +104,8 @@ class RecordTable:
         """The services for which that may have changed."""
         self._awaiting: set[str] = set()
         """The host names with a route that awaits its service."""
+        self._wildcards: dict[str, str] = {}
+        """The stack of each wildcard that has one, as last seen."""
         self._features: Collection[str] = ()
         self._see_everything()
         self._touched = {}
@@ -117,6 +120,7 @@ class RecordTable:
         self._routes_of.clear()
         self._expected.clear()
         self._awaiting.clear()
+        self._wildcards.clear()
         self._ingress_id = ""
         self._see_everything()
         self._touched = {}
@@ -285,6 +289,23 @@ class RecordTable:
             self._see_host(name)
 
     def _see_host(self, name: str) -> None:
+        """A wildcard and the names below it come from the same state, or a closed one could reach it."""
+        self._renew_host(name)
+        if is_wildcard(name):
+            self._see_names_below(name)
+        elif ("host", name) not in self._keys_of and wildcard_of(name) in self._wildcards:
+            self._see_host(wildcard_of(name))
+
+    def _see_names_below(self, wildcard: str) -> None:
+        """They depend only on its owner."""
+        host, before = self._state.route_hosts.get(wildcard), self._wildcards.pop(wildcard, None)
+        if host is not None and not host.released_at:
+            self._wildcards[wildcard] = host.stack
+        if before != self._wildcards.get(wildcard):
+            for name in sorted({*self._state.names_below(wildcard)}):
+                self._renew_host(name)
+
+    def _renew_host(self, name: str) -> None:
         records = list(route_records.of_host(self._state, name, self._expected))
         self._renew("host", name, records)
         self._awaiting.discard(name)

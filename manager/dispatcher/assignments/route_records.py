@@ -25,7 +25,7 @@ from common.routes.labels import Route, plain_routes, routed_ports
 from common.services.revisions import revision_of_task, spec_of
 from common.services.scaling import is_asleep, sleep_after_seconds
 from manager.routes.canaries import canaries_of
-from manager.routes.claims import served_routes, stack_of
+from manager.routes.claims import is_overruled, served_routes, stack_of
 from manager.routes.routers import routing_of
 from manager.store.indexes import auth_services_of
 from manager.store.state import State
@@ -52,10 +52,11 @@ def of_host(state: State, name: str, expected: Container[str]) -> Iterator[Recor
 
     ``expected`` has the ids of the services that expect a task.
     """
-    if (host := state.route_hosts.get(name)) is None:
-        return
     from manager.routes import closed_paths, handovers  # noqa: PLC0415 - only with routes
 
+    if (host := state.route_hosts.get(name)) is None or is_overruled(state, host):
+        yield from _of_closed_name(state, name)
+        return
     routes = served_routes(state, name)
     closed = closed_paths.closed_paths(state, host, routes) if routes else ()
     routes = {**routes, **{one.path: (one.service, one.route) for one in closed}}
@@ -63,6 +64,7 @@ def of_host(state: State, name: str, expected: Container[str]) -> Iterator[Recor
     for route in handovers.awaited_routes(state, host, [one for _, one in routes.values()]):
         served[route.path] = ServedRoute(route=route, service_id=NO_SERVICE, stack=host.stack)
     if not served:
+        yield from _of_closed_name(state, name)
         return
     if host.certificate is not None:
         yield CertificateRecord(host=name, pem=host.certificate.chain + host.certificate.key)
@@ -72,6 +74,15 @@ def of_host(state: State, name: str, expected: Container[str]) -> Iterator[Recor
         acme_thumbprint=host.acme_thumbprint,
         acme_tokens=_tokens_of(state, host),
     )
+
+
+def _of_closed_name(state: State, name: str) -> Iterator[Record]:
+    """It has the wildcard's certificate."""
+    from manager.routes import closed_paths, wildcards  # noqa: PLC0415 - only with routes
+
+    if wildcards.is_closed(state, name):
+        route = Route(host=name, port=0, maintenance=closed_paths.PAGE)
+        yield HostRecord(host=name, routes=(ServedRoute(route=route, service_id=NO_SERVICE),))
 
 
 def _tokens_of(state: State, host: RouteHost) -> tuple[str, ...] | None:
