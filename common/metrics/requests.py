@@ -4,6 +4,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from common.routes.hosts import is_host_name, patterns_of
+
 REQUESTS_MAX: Final = 1000
 """In one report."""
 PATH_CHARACTERS_MAX: Final = 256
@@ -119,6 +121,12 @@ class Latencies:
     seconds_min: float = 0.0
     seconds_max: float | None = None
     """The least and the greatest time in ``buckets``."""
+
+
+def hosts_for(header: str) -> tuple[str, ...]:
+    """The hosts of the routes that could get a request with this ``Host`` header, in their order."""
+    name = name_in_host(header)
+    return patterns_of(name) if is_host_name(name) else ()
 
 
 def name_in_host(header: str) -> str:

@@ -111,7 +111,8 @@ class LogFiles:
         """The newest entries that match, and whether the search ended early. Raises ``OSError``."""
         matches, found = matcher(query), list[Entry]()
         only_service = query.services[0] if query.services and len(query.services) == 1 else ""
-        needle = json.dumps(name_in_host(query.host) or only_service.lower())[1:-1].encode()
+        host = name_in_host(query.host).removeprefix("*")
+        needle = json.dumps(host or only_service.lower())[1:-1].encode()
         searched = parsed = 0
         for block in self._blocks():
             # The oldest line of each block tells when to stop.

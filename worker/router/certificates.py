@@ -4,19 +4,22 @@ import datetime
 import hashlib
 import logging
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from common.routes.hosts import is_host_name
+from common.routes.hosts import is_route_host, is_wildcard, wildcard_of
 from worker.router.config import CERTIFICATE_LIST
 from worker.router.runtime_api import RefusedError, RuntimeApi
 
 PEM_BYTES_MAX: Final = 15_000
+EXCLUDED_MAX: Final = 50
+"""The names that the entry of one wildcard excludes. It must fit into HAProxy's buffer."""
 _PEM: Final = re.compile(
     rb"(?:-----BEGIN [A-Z ]+-----\n(?:[A-Za-z0-9+/=]{1,64}\n)+-----END [A-Z ]+-----\n)+"
 )
@@ -33,7 +36,28 @@ def file_of(host: str) -> str:
 
 def is_sound(host: str, pem: bytes) -> bool:
     """Whether they may reach HAProxy."""
-    return is_host_name(host) and len(pem) <= PEM_BYTES_MAX and _PEM.fullmatch(pem) is not None
+    return is_route_host(host) and len(pem) <= PEM_BYTES_MAX and _PEM.fullmatch(pem) is not None
+
+
+def _excluded(pems: Mapping[str, bytes], host: str, names: Iterable[str]) -> tuple[str, ...]:
+    """Those of the names that a wildcard must exclude: HAProxy prefers its ECDSA key to a name's own RSA key."""
+    if not (is_wildcard(host) and _is_ecdsa(pems[host])):
+        return ()
+    below = (one for one in names if wildcard_of(one) == host)
+    own = (one for one in below if pems.get(one, pems[host]) != pems[host])
+    return tuple(sorted(one for one in own if not _is_ecdsa(pems[one]))[:EXCLUDED_MAX])
+
+
+def _is_ecdsa(pem: bytes) -> bool:
+    try:
+        key = x509.load_pem_x509_certificate(pem).public_key()
+    except (ValueError, UnsupportedAlgorithm):  # HAProxy refuses it, and that is reported
+        return False
+    return isinstance(key, ec.EllipticCurvePublicKey)
+
+
+def _entry(host: str, excluded: Iterable[str]) -> str:
+    return " ".join((file_of(host), host, *(f"!{one}" for one in excluded)))
 
 
 class Certificates:
@@ -47,6 +71,9 @@ class Certificates:
         """Those that the next worker loads; None until this swarmd has written files."""
         self.refused: dict[str, bytes] = {}
         """Those that HAProxy cannot use, by host name. They must not keep it from starting."""
+        self._excluded: dict[str, tuple[str, ...]] = {}
+        """By wildcard, the names that its entry in the running worker excludes."""
+        self._written_excluded: dict[str, tuple[str, ...]] = {}
 
     def saved(self, hosts: Iterable[str]) -> dict[str, bytes]:
         """The certificates that an earlier swarmd has left."""
@@ -73,7 +100,14 @@ class Certificates:
         for path, pem in files.items():
             path.write_bytes(pem)
         (self._directory / _FALLBACK).write_bytes(_fallback(now))
-        lines = (f"{file_of(host)} {host}\n" for host in self._written)
+        below: dict[str, list[str]] = {}
+        for host in self._written:
+            below.setdefault(wildcard_of(host), []).append(host)
+        self._written_excluded = excluded = {
+            host: _excluded(self._written, host, below[host])
+            for host in filter(is_wildcard, self._written)
+        }
+        lines = (f"{_entry(host, excluded.get(host, ()))}\n" for host in self._written)
         (self._directory / CERTIFICATE_LIST).write_text(f"{_FALLBACK} !*\n" + "".join(lines))
 
     def refuse_named(self, alerts: str) -> bool:
@@ -88,6 +122,7 @@ class Certificates:
     def note_start(self) -> None:
         """A worker has loaded the files."""
         self._loaded = dict(self._written or {})
+        self._excluded = dict(self._written_excluded)
 
     async def put(self, api: RuntimeApi, host: str, pem: bytes) -> None:
         """Adds or replaces a certificate. If HAProxy refuses it, the host keeps the one that it had."""
@@ -102,7 +137,8 @@ class Certificates:
                 await api.ask(f"new ssl cert {name}")
             await self._commit(api, name, pem, is_new=is_new)
             if is_new:
-                await api.confirm(f"add ssl crt-list {CERTIFICATE_LIST}", f"{name} {host}".encode())
+                pems = {**self._loaded, host: pem} if is_wildcard(host) else {}
+                await self._add_entry(api, host, _excluded(pems, host, pems))
         except OSError:
             del self.refused[host]
             raise
@@ -112,6 +148,24 @@ class Certificates:
         del self.refused[host]
         self._loaded[host] = pem
         (self._directory / name).write_bytes(pem)
+
+    async def update_exclusions(
+        self, api: RuntimeApi, changed: Collection[str], leaving: Collection[str]
+    ) -> None:
+        """Follows ``put`` for the changed names, and precedes ``remove`` for those of them that are leaving."""
+        for host in sorted((self._excluded.keys() & map(wildcard_of, changed)).difference(leaving)):
+            names = self._loaded.keys() if host in changed else {*self._excluded[host], *changed}
+            excluded = _excluded(self._loaded, host, (one for one in names if one not in leaving))
+            if excluded != self._excluded[host]:
+                listed = await api.ask(f"show ssl crt-list -n {CERTIFICATE_LIST}")
+                former = re.findall(rf"^{re.escape(file_of(host))}:[0-9]+", listed, re.MULTILINE)
+                await self._add_entry(api, host, excluded)
+                await api.run(f"del ssl crt-list {CERTIFICATE_LIST} {one}" for one in former)
+
+    async def _add_entry(self, api: RuntimeApi, host: str, excluded: tuple[str, ...]) -> None:
+        await api.confirm(f"add ssl crt-list {CERTIFICATE_LIST}", _entry(host, excluded).encode())
+        if is_wildcard(host):
+            self._excluded[host] = excluded
 
     async def _commit(self, api: RuntimeApi, name: str, pem: bytes, *, is_new: bool) -> None:
         try:
@@ -127,6 +181,7 @@ class Certificates:
     async def remove(self, api: RuntimeApi, host: str) -> None:
         """Removes a certificate, if the host has one."""
         self.refused.pop(host, None)
+        self._excluded.pop(host, None)
         if self._loaded.pop(host, None) is not None:
             name = file_of(host)
             (self._directory / name).unlink(missing_ok=True)

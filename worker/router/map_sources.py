@@ -31,7 +31,7 @@ class MapSources:
     is_drained: bool
 
     def entries_of(self, host: str, pool: Pool) -> maps.Entries:
-        """Of a host name, ``NODE`` or ``PEERS``. An invalid record has none."""
+        """Of a host name, ``NODE`` or ``PEERS``. An invalid record has no routes."""
         if host == PEERS:
             if left_out := self.peers.left_out():
                 _log.warning(
@@ -42,16 +42,13 @@ class MapSources:
             return self.peers.entries()
         if host == NODE:
             return {(maps.NODE, "drained"): maps.PRESENT} if self.is_drained else {}
-        record = self.table.hosts.get(host)
+        if (record := self.table.hosts.get(host)) is None:
+            return {}
         try:
-            found = (
-                maps.entries_of(record, lambda one: self._destination_of(one, pool))
-                if record
-                else {}
-            )
+            found = maps.entries_of(record, lambda one: self._destination_of(one, pool))
         except ValueError as error:
             _log.warning("ignoring the routes of %r: %s", host, error)
-            return {}
+            return maps.unrouted_entries(host)
         return {**found, **self.logins.entries_of(host)} if self.logins else found
 
     def _destination_of(self, served: ServedRoute, pool: Pool) -> maps.Destination:

@@ -15,12 +15,14 @@ from common.protocol.network_records import ForwardAuth, HostRecord, ServedRoute
 from common.routes.challenges import CHECK_PREFIX
 from common.routes.forward_auth import is_uri
 from common.routes.headers import check_headers
-from common.routes.hosts import is_host_name
+from common.routes.hosts import is_host_name, is_route_host, is_wildcard
 from common.routes.labels import Route, is_path
 from common.routes.rate_limits import check_rate
 
 HOSTS: Final = "hosts.map"
 """A host name to the value of its only route, or to ``BY_PATH``."""
+WILDCARDS: Final = "wildcards.map"
+"""Likewise for ``*.NAME``. In ``HOSTS``, a request with that very text as its host would match."""
 PATHS: Final = "paths.map"
 """``HOST/PATH/`` to the value of a route: the name of its backend, or its ``Options`` as a ``_record``."""
 SUBNETS: Final = "subnets.map"
@@ -46,11 +48,23 @@ RESUMED: Final = "resumed.map"
 NODE: Final = "node.map"
 TRUSTED, BALANCERS = "trusted.map", "balancers.map"
 """Written by ``peers.py``."""
-ALL: Final = (SUBNETS, USERS, HEADERS, CHALLENGES, RESUMED, PATHS, HOSTS, NODE, TRUSTED, BALANCERS)
+ALL: Final = (
+    SUBNETS,
+    USERS,
+    HEADERS,
+    CHALLENGES,
+    RESUMED,
+    PATHS,
+    HOSTS,
+    WILDCARDS,
+    NODE,
+    TRUSTED,
+    BALANCERS,
+)
 """Entries are added in this order and deleted in reverse, so that none refers to a missing one."""
 BY_PATH: Final = "paths"
 PRESENT: Final = "1"
-_WORD: Final = re.compile(r"[A-Za-z0-9|/+=._~-]{1,8100}")
+_WORD: Final = re.compile(r"[A-Za-z0-9|/+=.*_~-]{1,8100}")
 _NONE: Final = "-"
 _BITS_PER_DIGIT: Final = 4
 
@@ -110,12 +124,13 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
     """
     found: dict[tuple[str, str], str] = {}
     has_paths = any(served.route.path for served in record.routes)
+    names = WILDCARDS if is_wildcard(record.host) else HOSTS
     for served in record.routes:
         route, options = served.route, _options(served, destination_of(served))
         value = _record(*options) if any(options[1:]) else options.backend
-        if not (is_path(route.path) and is_host_name(route.redirect or record.host)):
+        if not (is_path(route.path) and (not route.redirect or is_host_name(route.redirect))):
             raise ValueError("invalid path or redirect")
-        found[HOSTS, record.host] = BY_PATH if has_paths else value
+        found[names, record.host] = BY_PATH if has_paths else value
         if has_paths:
             found[PATHS, f"{record.host}{route.path}/"] = value
         found[RESUMED, _queued_key(served)] = _resumed(served, options)
@@ -131,13 +146,18 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
         found[PATHS, f"{stripped.route.name}{guarded.route.path}/"] = _record(*fields)
     found.update({(CHALLENGES, key): record.acme_thumbprint for key in _challenge_keys(record)})
     words = (word for (_, key), value in found.items() for word in (key, value))
-    if not (is_host_name(record.host) and all(map(_WORD.fullmatch, words))):
+    if not (is_route_host(record.host) and all(map(_WORD.fullmatch, words))):
         raise ValueError("invalid characters")
     return found
 
 
+def unrouted_entries(host: str) -> Entries:
+    """For a name whose record cannot be used: its requests get 404, and do not reach a wildcard."""
+    return {(HOSTS, host): BY_PATH} if is_host_name(host) else {}
+
+
 def _challenge_keys(record: HostRecord) -> list[str]:
-    if not record.acme_thumbprint:
+    if not record.acme_thumbprint or is_wildcard(record.host):
         return []
     if record.acme_tokens is None:
         return [f"{record.host}/"]

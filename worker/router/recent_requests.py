@@ -6,7 +6,14 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from common.metrics.requests import SLOW_SECONDS, LoggedRequest, Outcome, RequestQuery, name_in_host
+from common.metrics.requests import (
+    SLOW_SECONDS,
+    LoggedRequest,
+    Outcome,
+    RequestQuery,
+    hosts_for,
+    name_in_host,
+)
 
 PER_KIND_MAX: Final = 200
 """Of one service and outcome, so that neither another service nor impatient clients displace its failures."""
@@ -34,7 +41,7 @@ def matcher(query: RequestQuery) -> Callable[[LoggedRequest], bool]:
         (services is None or request.service_id in services)
         and request.seconds >= query.slower_than
         and (not statuses or any(low <= request.status <= high for low, high in statuses))
-        and (not host or name_in_host(request.host) == host)
+        and (not host or host in hosts_for(request.host))
     )
 
 

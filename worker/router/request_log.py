@@ -16,9 +16,10 @@ from common.metrics.requests import (
     Outcome,
     RequestLog,
     RequestQuery,
-    name_in_host,
+    hosts_for,
 )
 from common.protocol.network_records import EndpointRecord, HostRecord, Record
+from common.routes.hosts import is_wildcard
 from common.system.clock import Clock
 from worker.router.access_log import PARSED_LINES_MAX, LogFiles, json_line
 from worker.router.log_format import MAINTENANCE, Line, parse
@@ -70,10 +71,8 @@ class Owners:
 
     def route_of(self, line: Line) -> tuple[str, str]:
         """The id of the service, and the name of the route; "" for none."""
-        host, path = (
-            self._hosts.get(name_in_host(line.host)),
-            line.matched_path or line.path.lower(),
-        )
+        host = next(filter(None, map(self._hosts.get, hosts_for(line.host))), None)
+        path = line.matched_path or line.path.lower()
         routes = [
             (len(served.route.path), served.service_id, served.route.name)
             for served in (host.routes if host else ())
@@ -202,8 +201,10 @@ class RequestLogger:
             request = _request_of(line, *self._owners.of(line))
             self._recent.add(entry := Entry(last_id, request))
             if request.service_id and line.weight:
-                self._times.add(request, line.weight * weight, self._clock.monotonic())
                 service_id, route = self._owners.route_of(line)
+                if is_wildcard(route):  # clients choose the names
+                    request = replace(request, host=route.partition("/")[0])
+                self._times.add(request, line.weight * weight, self._clock.monotonic())
                 if service_id == request.service_id:
                     self.routes.add(route, request, line.weight * weight)
             if weight > 1 or (is_in_excess and files is not None):

@@ -330,9 +330,11 @@ class Router:
         commands = state.commands(sources, servers, touched.hosts | moved)
         for host in sorted(touched.certificates & table.certificates.keys()):
             await self._certificates.put(api, host, table.certificates[host])
+        leaving = touched.certificates - table.certificates.keys()
+        await self._certificates.update_exclusions(api, touched.certificates, leaving)
         await api.run((*commands, *pool.abort(self._clock.monotonic())))
         pool.note_lost(touched.lost, self._clock.monotonic())
-        for host in sorted(touched.certificates - table.certificates.keys()):
+        for host in sorted(leaving):
             await self._certificates.remove(api, host)
 
     # --------------------------------------------------------------------------- by a new worker

@@ -144,9 +144,10 @@ def socket_address(path: Path) -> Iterator[str]:
 
 
 def _joined(commands: Iterable[str]) -> Iterator[str]:
+    """HAProxy runs the rest of a line after an error. So a wait, which separates dependent steps, begins a line."""
     line = ""
     for command in commands:
-        if line and len(line) + len(command) > LINE_BYTES_MAX:
+        if line and (command == AWAIT_THREADS or len(line) + len(command) > LINE_BYTES_MAX):
             yield line
             line = ""
         line += f"; {command}" if line else command

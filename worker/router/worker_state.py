@@ -5,6 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from common.protocol.network_records import RouterRecord
+from common.routes.hosts import is_wildcard
 from worker.router import config, maps
 from worker.router.map_sources import NODE, PEERS, MapSources
 from worker.router.pool import Commands, Pool
@@ -69,14 +70,20 @@ class WorkerState:
 
     def commands(self, sources: MapSources, servers: Commands, hosts: Iterable[str]) -> list[str]:
         """Updates the entries. Returns their commands, between those for the slots."""
-        changed, entries = {NODE, *hosts}, list[str]()
+        changed = {NODE, *hosts}
         if sources.peers.is_in_use and sources.peers.entries() is not self._entries.get(PEERS):
             changed.add(PEERS)
+        # A name that has or had a route must not reach a wildcard in between, even if a command is refused.
+        staying, wildcards, leaving = list[str](), list[str](), list[str]()
         for host in sorted(changed):
             former = self._entries.pop(host, {})
             if wanted := sources.entries_of(host, self.pool):
                 self._entries[host] = wanted
-            entries += maps.commands(former, wanted)
+            step = wildcards if is_wildcard(host) else staying if wanted else leaving
+            step += maps.commands(former, wanted)
+        if wildcards:
+            wildcards = [AWAIT_THREADS, *wildcards, AWAIT_THREADS]
+        entries = [*staying, *wildcards, *leaving]
         if entries and servers.after:
             # A request that has just read an old entry has yet to choose a task of that backend.
             entries.append(AWAIT_THREADS)

@@ -5,6 +5,7 @@ from common.routes.labels import Route
 from tests.worker.router.test_pool import task
 from worker.router.map_sources import MapSources
 from worker.router.peers import Peers
+from worker.router.runtime_api import AWAIT_THREADS
 from worker.router.table import RouteTable
 from worker.router.worker_state import WorkerState
 
@@ -34,3 +35,18 @@ def test_the_first_task_of_a_service_moves_no_host_and_changes_only_its_own_entr
         ["hosts.map", "a.test"],
     ]
     assert state.assign(table, put(host("c.test", "new")), 0)[1] == {"c.test"}
+
+
+def test_a_wildcard_changes_after_the_names_that_come_and_before_those_that_go():
+    table, old = RouteTable(), {"host/old.a.test": host("old.a.test", "s")}
+    table.update(old, old)
+    sources = MapSources(table=table, peers=Peers(), logins=None, is_drained=False)
+    state = WorkerState(sources, RouterRecord())
+
+    new = {f"host/{name}": host(name, "s") for name in ("*.a.test", "www.a.test")}
+    touched = table.update(new, {*old, *new})
+    commands = state.commands(sources, state.assign(table, touched, 0)[0], touched.hosts)
+    steps = [
+        one if one == AWAIT_THREADS else one.split()[3] for one in commands if "resumed" not in one
+    ]
+    assert steps == ["www.a.test", AWAIT_THREADS, "*.a.test", AWAIT_THREADS, "old.a.test"]

@@ -60,7 +60,8 @@ end
 
 local function question(txn, route, uri)
   local headers = txn.http:req_get_headers()
-  local host = txn:get_var("txn.host") .. (headers.host[0]:match(":%d+$$") or "")
+  local requested = txn:get_var("txn.requested") or txn:get_var("txn.host")
+  local host = requested .. (headers.host[0]:match(":%d+$$") or "")
   local lines = {
     "GET " .. uri .. " HTTP/1.1", "host: " .. host, "connection: close", "$queued_header: " .. route,
     "x-forwarded-host: " .. host, "x-forwarded-method: " .. txn.sf:method(), "x-forwarded-uri: " .. txn.sf:pathq(),

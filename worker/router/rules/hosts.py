@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
+from common.routes.hosts import DNS_LABEL
 from common.routes.labels import RESERVED_PATH
 from worker.router import maps
 from worker.router.rules.challenges import CHALLENGE_RULE
@@ -20,7 +21,11 @@ def plain_condition(*, has_trusted: bool) -> str:
 
 
 def host_rules(*, has_trusted: bool) -> Iterator[str]:
-    """After ``HOST_LOOKUP``. A request whose route has neither paths nor options passes no further rule."""
+    """After ``HOST_LOOKUP``. A request whose route has neither paths nor options passes no further rule.
+
+    ``txn.host`` becomes the name or the wildcard of the route, so that no client can choose it. With a wildcard,
+    ``txn.requested`` has the name.
+    """
     address, scheme = client_samples(has_trusted=has_trusted)
     host, is_https = f"{HOST},field(1,:),rtrim(.),lower", f"{{ {scheme} -m str https }}"
     # After this upgrade, a client would send the task requests with any path and any headers, which no rule sees.
@@ -35,10 +40,16 @@ def host_rules(*, has_trusted: bool) -> Iterator[str]:
     )
     yield f"return {page(503, 'Draining')} if {is_health} {is_drained}"
     yield f"return {page(200, 'OK')} if {is_health}"
+    wildcard = f"""'{host},set-var(txn.requested),regsub("^[^.]*",*),set-var(txn.wildcard)"""
+    yield (
+        f"set-var(txn.to) {wildcard},map_str({maps.WILDCARDS})' "
+        f"if !{{ var(txn.to) -m found }} {{ {HOST} -m reg -i '^{DNS_LABEL}[.]' }}"
+    )
     yield f"return {page(404, 'Not Found')} unless {{ var(txn.to) -m found }}"
     # Tasks build links from this header.
     yield f"return {page(400, 'Bad Request')} if {{ {HOST} -m reg ':.*[^0-9]' }}"
     yield from (f"set-var(txn.host) {host}", f"set-var(txn.client) {address}")
+    yield "set-var(txn.host) var(txn.wildcard)"
     yield CHALLENGE_RULE
-    yield f"redirect code 308 location https://%[var(txn.host)]%[pathq] unless {is_https}"
+    yield f"redirect code 308 location https://%[{host}]%[pathq] unless {is_https}"
     yield "allow if { var(txn.to) -m beg b }"
