@@ -14,6 +14,7 @@ from common.routes.labels import (
     known_routes,
     option_of,
     protection_of,
+    serving,
 )
 
 _QUOTED_MAX: Final = 100
@@ -85,6 +86,8 @@ def _of_redirect(text: str, own: Sequence[Route], routes: Sequence[Route]) -> It
         yield "has no effect: it takes a host name, and HTTP is always redirected to HTTPS"
     elif not target and text not in ("", *NO_REDIRECT_WORDS):
         yield f"has no effect: it redirects other names to {own[0].host}, and applies to no route of another name"
+    elif target and any(serving(routes, target, one.path) is one for one in own if one.redirect):
+        yield f"redirects {target} to itself, unless another service has a route for that name"
     elif target and "." not in target and all(one.host != target for one in routes):
         yield f"redirects permanently to https://{target}/, which is no public name"
 

@@ -172,6 +172,29 @@ def only_routers_have_keys(swarm):
     swarm.cluster[HOME].wait_networks()
 
 
+def a_wildcard_serves_the_names_that_have_no_route(swarm):
+    chat = swarm.sites["chat"]
+    swarm.ctl(
+        "service", "update", "--route-add=*.pr.test:80", "--route-add=admin.pr.test:80",
+        "--label-add=swarmd.route.allow.admin.pr.test=192.0.2.1", "chat",
+    )  # fmt: skip
+    for node in swarm.cluster.running:
+        assert swarm.ask(node, "7.pr.test") == Answer(200, "chat", chat.build)
+        assert swarm.ask(node, "admin.pr.test").status == 403
+    assert "*.pr.test" in swarm.ctl("route", "ls").stdout
+    for name in ("*.pr.test", "7.pr.test"):
+        swarm.ctl("route", "logs", name)
+
+    foreign = ("--label=com.docker.stack.namespace=other", "--route=8.pr.test:80", IMAGE)
+    refused = swarm.ctl("service", "create", *foreign, check=False)
+    assert "host name 8.pr.test is covered by *.pr.test" in refused.stderr
+
+    swarm.ctl("service", "update", "--route-rm=admin.pr.test", "chat")
+    wait_for("the wildcard", lambda: swarm.ask(HOME, "admin.pr.test").status == 200)
+    swarm.ctl("service", "update", "--route-rm=*.pr.test", "chat")
+    wait_for("its end", lambda: swarm.ask(HOME, "7.pr.test", verifies=False).status == 404)
+
+
 def requests_for_a_lost_host_go_to_another_task(swarm):
     shop, home = swarm.sites["shop"], swarm.cluster[HOME]
     swarm.ctl("service", "update", "--replicas=3", "--force", "--update-parallelism=0", "shop")
@@ -196,6 +219,7 @@ def test_routes_from_changes_under_load_to_the_removal_of_the_last(swarm, tmp_pa
     no_request_fails(swarm)
     a_routed_service_publishes_no_port_and_reaches_no_other(swarm)
     a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path)
+    a_wildcard_serves_the_names_that_have_no_route(swarm)
     a_deploy_warns_while_a_name_waits_for_its_order(swarm)
     the_proxy_is_unprivileged_outlives_swarmd_and_is_restarted(swarm)
     only_routers_have_keys(swarm)

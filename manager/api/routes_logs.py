@@ -16,7 +16,7 @@ from common.metrics.requests import REQUESTS_MAX, RequestQuery
 from common.metrics.statuses import status_ranges
 from common.model.node import Node
 from common.model.stack import STACK_LABEL
-from common.routes.hosts import host_name
+from common.routes.hosts import patterns_of, route_host
 from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
@@ -83,14 +83,15 @@ class RouteLogs:
 
 
 def _has_route(visible: State, host: str) -> bool:
-    return any(one.id in visible.services for one in visible.services_with_host(host))
+    services = (one for name in patterns_of(host) for one in visible.services_with_host(name))
+    return any(one.id in visible.services for one in services)
 
 
 def _query(request: web.Request, visible: State) -> RequestQuery:
     given = request.query
     tail = REQUESTS_MAX if given.get("tail") == "all" else integer(request, "tail", default=-1)
     try:
-        host = host_name(given["host"]) if given.get("host") else ""
+        host = route_host(given["host"]) if given.get("host") else ""
         statuses = status_ranges(given["status"]) if given.get("status") else ()
     except ValueError as error:
         raise InvalidInputError(str(error)) from None

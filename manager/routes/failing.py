@@ -19,6 +19,7 @@ from common.protocol.route_messages import (
     FailedRequests,
     ServiceResults,
 )
+from common.routes.hosts import patterns_of
 
 JITTER_SECONDS: Final = 5.0
 """By how much the reports of one sampling time may differ in their arrival."""
@@ -85,12 +86,12 @@ def with_results(samples: Sequence[Sample], new: ServiceResults, now: float) -> 
 
 
 def checked(example: FailedRequests, hosts: Container[str]) -> FailedRequests:
-    """With texts that are short and plain everywhere; "" for a host that is not one of ``hosts``."""
+    """With texts that are short and plain everywhere; "" for a host that is not one of ``hosts``, or below one."""
     path = quote(example.path[: PATH_CHARACTERS_MAX + 1], safe="/%", errors="replace")
     path = path.replace("~", "%7E") if path.startswith("/") else ""
-    host = name_in_host(example.host)
+    candidates = patterns_of(name_in_host(example.host))
     return FailedRequests(
-        host=host if host in hosts else "",
+        host=next((one for one in candidates if one in hosts), ""),
         path=path if len(path) <= PATH_CHARACTERS_MAX else f"{path[:PATH_CHARACTERS_MAX]}…",
         status=example.status if 0 <= example.status <= _STATUS_MAX else 0,
         grpc_status=example.grpc_status if 0 <= example.grpc_status <= _GRPC_STATUS_MAX else 0,

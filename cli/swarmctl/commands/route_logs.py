@@ -15,7 +15,7 @@ from cli.swarmctl.output.display import echo, echo_as_is
 from cli.swarmctl.output.table import list_lines
 from common.metrics.requests import SLOW_SECONDS
 from common.metrics.statuses import status_ranges
-from common.routes.hosts import host_name
+from common.routes.hosts import route_host
 from common.system.stopwatch import Stopwatch
 from common.text.plain_text import one_line
 
@@ -48,7 +48,7 @@ def _tail(text: str) -> int | None:
 
 
 @command(
-    argument("host", "[HOST]", read=host_name, completes="host"),
+    argument("host", "[HOST]", read=route_host, completes="host"),
     switch("-f --follow", "Follow log output"),
     option("-n --tail N", "Number of requests to show from the end", default="all", read=_tail),
     option("--since TIME", "Show requests since a timestamp, or a relative time such as 10m"),

@@ -146,6 +146,8 @@ def _hint(text: str, line: int) -> str:
         return "replace the non-breaking space with a regular space"
     if any(_PLACEHOLDER.search(one) for one in near[-1:]):
         return _QUOTE_PLACEHOLDER
+    if any(re.search(r"[:,\[-]\s*\*\.", one) for one in near[-1:]):
+        return 'put a value that begins with * in quotes, as in "*.example.com:8000"'
     return ""
 
 

@@ -121,3 +121,10 @@ def test_repeated_lines():
     ]
     assert joined_routes([(ROUTE, "A.test:80")] * 2) == {}
     assert joined_routes([(ROUTE, "a.test"), (ROUTE, "b.test:80")]) == {ROUTE: "a.test,b.test:80"}
+
+
+def test_a_wildcard_that_redirects_to_one_of_its_names_needs_a_route_for_that_name():
+    options = {"redirect.*.a.test": "www.a.test"}
+    (warning,) = mistake_warnings(labels("*.a.test:80", options), {})
+    assert "redirects www.a.test to itself" in warning
+    assert list(mistake_warnings(labels("*.a.test:80 www.a.test:80", options), {})) == []

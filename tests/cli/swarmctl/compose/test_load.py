@@ -110,6 +110,7 @@ NO_YAML = {
     "a: &a [*a]\n": "an alias refers to itself",
     "a: !env X\n": "1.yaml:1: a: unknown tag !env (use !reset or !override)",
     "```yaml\na: b\n```\n": "1.yaml:1: found character '`' that cannot start any token (remove the lines with ```)",
+    "a:\n  swarmd.route: *.a.test:80\n": 'in quotes, as in "*.example.com:8000")',
     "a:\n  b:\N{NO-BREAK SPACE}c\n  d: e\n": "(replace the non-breaking space with a regular space)",
     "# nothing\n": "1.yaml: empty compose file",
     "name: Пего\n": "project name must not be empty",

@@ -14,9 +14,11 @@ const NAMED_ROUTES_MAX = 3;
 const ports = (service) =>
   service.Ports.map((port) => `${port.PublishedPort ?? "*"} → ${port.TargetPort}/${port.Protocol ?? "tcp"}`).join(", ");
 
-/** The scheme is never the label's. @param {string} name */
+/** The scheme is never the label's. A wildcard has no address. @param {string} name */
 export const routeLink = (name) =>
-  h("a", { href: `https://${name}`, target: "_blank", rel: "noopener noreferrer" }, name);
+  name.startsWith("*.")
+    ? h("span", {}, name)
+    : h("a", { href: `https://${name}`, target: "_blank", rel: "noopener noreferrer" }, name);
 
 /** The first routes, and the published ports. @param {Service} service */
 export function routesAndPorts(service) {
