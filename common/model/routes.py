@@ -131,6 +131,12 @@ class RouteHost(Stored):
     """The last successful deploy of its stack whose removals these paths reflect."""
     acme_token: str = ""
     """Of the HTTP-01 challenge of a running order. Written by ``routes.tls.http_challenge``; needs ``protection``."""
+    uses_dns: bool = False
+    """Its last order has used DNS-01. Only a DNS provider leads to this field and the next two."""
+    is_dns_only: bool = False
+    """All its certificates have come by DNS-01, so the CA may be unable to reach it."""
+    shares_certificate: bool = False
+    """``certificate`` was ordered for the wildcard that covers this name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

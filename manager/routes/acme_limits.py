@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from common.model.routes import AcmeOrder, OrderOutcome
+from common.routes.hosts import WILDCARD
 from manager.routes.acme_names import is_lets_encrypt
 from manager.store.state import State
 
@@ -57,11 +58,16 @@ def kept_until(order: AcmeOrder) -> float:
 
 
 def _counted(state: State, order: AcmeOrder) -> Iterator[tuple[Limit, Iterable[AcmeOrder]]]:
-    of_name = state.acme_orders_by_host.of(order.host)
-    yield FAILURES, (one for one in of_name if one.outcome is not OrderOutcome.ISSUED)
+    """``NAME`` and ``*.NAME`` have different certificates, but the CA validates the same name for both."""
+    name, by_host = order.host.removeprefix(WILDCARD), state.acme_orders_by_host
+    validated = (*by_host.of(name), *by_host.of(WILDCARD + name))
+    yield FAILURES, (one for one in validated if one.outcome is not OrderOutcome.ISSUED)
     if not is_lets_encrypt(order.directory):
         return
-    yield PER_NAME, (one for one in of_name if one.outcome is not OrderOutcome.FAILED)
+    yield (
+        PER_NAME,
+        (one for one in by_host.of(order.host) if one.outcome is not OrderOutcome.FAILED),
+    )
     hours = range(order.hour - int(PER_ACCOUNT.seconds / _HOUR), order.hour + 2)
     yield PER_ACCOUNT, (one for hour in hours for one in state.acme_orders_by_hour.of(hour))
     if not order.is_renewal:

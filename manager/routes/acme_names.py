@@ -4,6 +4,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from common.model.routes import LETS_ENCRYPT, AcmeSettings
+from common.routes.hosts import WILDCARD
 
 _PUBLIC_CAS: Final = ("letsencrypt.org", "zerossl.com", "pki.goog", "ssl.com")
 _NOT_PUBLIC: Final = (
@@ -16,6 +17,7 @@ _COUNTRY_LETTERS: Final = 2
 
 def is_orderable(settings: AcmeSettings, host: str) -> bool:
     """Whether ACME is on, and its CA can issue for the name. A private CA can for any name that it reaches."""
+    host = host.removeprefix(WILDCARD)
     if not settings.email or _is_under(host, "localhost"):
         return False
     if _is_under(_host_of(settings.directory), *_PUBLIC_CAS):
@@ -33,7 +35,7 @@ def registered_domain(host: str) -> str:
 
     Without the Public Suffix List, some domains share a limit that they need not share, which is the safe error.
     """
-    labels = host.split(".")
+    labels = host.removeprefix(WILDCARD).split(".")
     is_nested = len(labels[-1]) == _COUNTRY_LETTERS and "".join(labels[-2:-1]) in _SECOND_LEVELS
     return ".".join(labels[-3 if is_nested else -2 :])
 

@@ -6,7 +6,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from common.aio.backoff import backoff_seconds
-from common.model.routes import AcmeSettings, Backoff, Certificate, RouteHost
+from common.model.routes import AcmeSettings, Backoff, Certificate, RouteHost, Routing
 
 _HOUR: Final = 3600.0
 CHECK_SECONDS: Final = (2.0, 300.0)
@@ -53,6 +53,13 @@ def two_thirds_of(certificate: Certificate) -> float:
     return certificate.not_after - certificate.lifetime_seconds / 3
 
 
+def settings_of(routing: Routing) -> AcmeSettings:
+    """The settings for all functions here: a change of the DNS provider ends the backoff, too."""
+    if not routing.dns.revision:
+        return routing.acme
+    return replace(routing.acme, revision=routing.acme.revision + routing.dns.revision)
+
+
 def backoff_of(host: RouteHost, settings: AcmeSettings) -> Backoff:
     """The attempts that were made with these settings."""
     old, new = host.backoff, Backoff(revision=settings.revision, directory=settings.directory)
@@ -66,6 +73,11 @@ def backoff_of(host: RouteHost, settings: AcmeSettings) -> Backoff:
 def is_renewal(host: RouteHost, settings: AcmeSettings) -> bool:
     """Whether this CA has issued for the host before."""
     return host.acme_certificate is not None and host.acme_certificate.origin == settings.directory
+
+
+def has_passed_http(host: RouteHost) -> bool:
+    """Whether a CA has ever validated the name by HTTP-01."""
+    return host.acme_certificate is not None and not host.is_dns_only
 
 
 def order_at(host: RouteHost, settings: AcmeSettings) -> float:
@@ -111,7 +123,9 @@ def limited(host: RouteHost, settings: AcmeSettings, reason: str, until: float) 
     return replace(host, backoff=new)
 
 
-def started(host: RouteHost, settings: AcmeSettings, now: float) -> RouteHost:
+def started(
+    host: RouteHost, settings: AcmeSettings, now: float, *, uses_dns: bool = False
+) -> RouteHost:
     """Backs off before the order is placed, as if it had failed: the leader may not live to see its end."""
     old, last = backoff_of(host, settings), host.acme_certificate
     delay = backoff_seconds(*ORDER_SECONDS, old.orders)
@@ -119,7 +133,7 @@ def started(host: RouteHost, settings: AcmeSettings, now: float) -> RouteHost:
         delay = min(delay, last.lifetime_seconds / 30)
     error = old.error if old.orders else ""
     new = replace(old, orders=old.orders + 1, error=error, retry_at=now + delay, skips_check=False)
-    return replace(host, backoff=new)
+    return replace(host, backoff=new, uses_dns=uses_dns)
 
 
 def failed(
@@ -137,6 +151,7 @@ def issued(host: RouteHost, settings: AcmeSettings, new: Certificate, now: float
     return replace(
         host,
         acme_certificate=new,
+        is_dns_only=host.uses_dns and not has_passed_http(host),
         renew_at=two_thirds_of(new),
         renewal_info_at=now,
         backoff=Backoff(

@@ -1,21 +1,28 @@
 """Decides which certificate a host serves, and whether ACME has work to do for it. Pure."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
 
-from common.model.routes import Certificate, RouteHost, Source, UserCertificate
-from common.routes.hosts import patterns_of
+from common.model.routes import AcmeSettings, Certificate, RouteHost, Source, UserCertificate
+from common.routes.hosts import is_wildcard, patterns_of, wildcard_of
 from manager.routes.acme_names import is_orderable
-from manager.routes.acme_steps import order_at, two_thirds_of
+from manager.routes.acme_steps import backoff_of, order_at, settings_of, two_thirds_of
 from manager.routes.routers import routing_of
-from manager.store.decision import soonest
+from manager.store.decision import NEVER, soonest
 from manager.store.state import State
 
 LOCAL_SECONDS: Final = 90 * 24 * 3600.0
 """The lifetime of a certificate of the local CA."""
 TAKE_OVER_SECONDS: Final = 3 * 24 * 3600.0
 """ACME orders a certificate this long before the user's expires, so that the host is never without one."""
+WILDCARD_ORDERS_MAX: Final = 2
+WILDCARD_CHECKS_MAX: Final = 8
+WILDCARD_WAIT_SECONDS_MAX: Final = 900.0
+"""Beyond one of these, names no longer count on their wildcard's next attempt: after 15 minutes at most."""
+NEEDS_PROVIDER: Final = (
+    "a wildcard needs `swarmctl swarm update --dns-provider` or `swarmctl route cert add`"
+)
 
 
 class Job(Enum):
@@ -31,6 +38,8 @@ class Plan:
 
     certificate: Certificate | None
     """The one to serve; None: a new one of the local CA."""
+    is_shared: bool = False
+    """It was ordered for a wildcard that covers the name."""
     thumbprint: str = ""
     job: Job | None = None
     look_again_at: float | None = None
@@ -51,37 +60,118 @@ def usable_ca(state: State, now: float) -> Certificate | None:
     return ca if ca is not None and now + LOCAL_SECONDS < ca.not_after else None
 
 
+def wildcard_above(state: State, host: RouteHost) -> RouteHost | None:
+    """The wildcard route whose ACME certificate the name shares."""
+    wildcard = state.route_hosts.get(wildcard_of(host.id))
+    if wildcard is None or wildcard.id == host.id or wildcard.released_at:
+        return None
+    return wildcard if wildcard.stack == host.stack else None
+
+
+def lacks_provider(state: State, name: str) -> bool:
+    """Whether it is a wildcard that the CA would issue for, if there were a DNS provider."""
+    routing = routing_of(state)
+    return is_wildcard(name) and not routing.dns.provider and is_orderable(routing.acme, name)
+
+
+def ordering_host(state: State, host: RouteHost) -> RouteHost | None:
+    """The host whose orders give this one its next certificate: itself, its wildcard, or none."""
+    if host.acme_thumbprint:
+        return host
+    wildcard = wildcard_above(state, host)
+    is_waiting = wildcard is not None and wildcard.acme_thumbprint and not serves_user(host)
+    return wildcard if is_waiting else None
+
+
+def serves_user(host: RouteHost) -> bool:
+    """Whether it serves a certificate that a user has added."""
+    return host.certificate is not None and host.certificate.source is Source.USER
+
+
 def plan(state: State, host: RouteHost, now: float) -> Plan:
     """Decides about one host. A released one is left as it is, for the case that its route returns."""
     if host.released_at:
-        return Plan(certificate=host.certificate, thumbprint=host.acme_thumbprint)
+        return Plan(
+            certificate=host.certificate,
+            is_shared=host.shares_certificate,
+            thumbprint=host.acme_thumbprint,
+        )
+    settings = settings_of(routing_of(state))
     own = [one.certificate for one in covering(state, host.id)]
-    served, served_until = _served(state, host, own, now)
-    settings = routing_of(state).acme
-    if not is_orderable(settings, host.id):
-        return Plan(certificate=served, look_again_at=served_until)
-    managed_from = max(map(_take_over_at, own), default=0.0)
+    shared, shared_until = _shared(state, host, settings, now)
+    ordered = [one for one in (shared, host.acme_certificate) if one is not None]
+    if now >= shared_until:
+        ordered.sort(key=lambda one: (one.origin != settings.directory, -one.not_after))
+    elif shared is not None and shared.origin != settings.directory:
+        ordered.reverse()
+    served, served_until = _served(state, host, [*own, *ordered], now)
+    serving = Plan(
+        certificate=served,
+        is_shared=served is not None and served is shared,
+        look_again_at=served_until,
+    )
+    if not _can_order(state, host.id):
+        return serving
+    managed_from = max([shared_until, *map(_take_over_at, own)])
     if now < managed_from:
-        return Plan(certificate=served, look_again_at=soonest(served_until, managed_from))
+        until = None if managed_from == NEVER else managed_from
+        return replace(serving, look_again_at=soonest(served_until, until))
     times = {Job.ORDER: order_at(host, settings)}
-    ordered = host.acme_certificate
-    if ordered is not None and ordered.origin == settings.directory and now < ordered.not_after:
+    last = host.acme_certificate
+    if last is not None and last.origin == settings.directory and now < last.not_after:
         times[Job.RENEWAL_INFO] = host.renewal_info_at
     due = next((job for job, at in times.items() if at <= now), None)
-    return Plan(
-        certificate=served,
+    return replace(
+        serving,
         thumbprint=settings.thumbprint,
         job=due if host.acme_thumbprint == settings.thumbprint else None,
         look_again_at=soonest(served_until, *(at for at in times.values() if at > now)),
     )
 
 
+def _can_order(state: State, name: str) -> bool:
+    return is_orderable(routing_of(state).acme, name) and not lacks_provider(state, name)
+
+
+def _shared(
+    state: State, host: RouteHost, settings: AcmeSettings, now: float
+) -> tuple[Certificate | None, float]:
+    """The certificate of the name's wildcard, and until when the name needs none of its own.
+
+    It keeps the certificate of a route that is gone, so replacing that route causes no order.
+    """
+    wildcard = wildcard_above(state, host)
+    kept = host.certificate if host.shares_certificate else None
+    shared = (wildcard and wildcard.acme_certificate) or kept
+    if (
+        wildcard is not None
+        and _can_order(state, wildcard.id)
+        and not _is_stuck(wildcard, settings, now)
+    ):
+        return shared, NEVER
+    if shared is None or shared.origin != settings.directory:
+        return shared, 0.0
+    return shared, _shared_until(shared)
+
+
+def _shared_until(shared: Certificate) -> float:
+    """When names stop waiting for the renewal of their wildcard: each needs an order, and those are limited."""
+    return shared.not_after - shared.lifetime_seconds / 6
+
+
+def _is_stuck(wildcard: RouteHost, settings: AcmeSettings, now: float) -> bool:
+    backoff = backoff_of(wildcard, settings)
+    is_delayed = order_at(wildcard, settings) > now + WILDCARD_WAIT_SECONDS_MAX
+    has_tried = backoff.orders > WILDCARD_ORDERS_MAX or backoff.checks > WILDCARD_CHECKS_MAX
+    return has_tried or (bool(backoff.error) and is_delayed)
+
+
 def _served(
-    state: State, host: RouteHost, own: list[Certificate], now: float
+    state: State, host: RouteHost, best_first: list[Certificate], now: float
 ) -> tuple[Certificate | None, float | None]:
     """The best valid certificate, and when it has to be replaced."""
-    for one in (*own, host.acme_certificate):
-        if one is not None and now < one.not_after:
+    for one in best_first:
+        if now < one.not_after:
             return one, one.not_after
     local, ca = host.certificate, routing_of(state).local_ca
     if local is None or ca is None or (local.source, local.issuer) != (Source.LOCAL, ca.issuer):

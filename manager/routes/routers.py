@@ -39,6 +39,12 @@ def routing_of(state: State) -> Routing:
     return state.routings.get(ROUTING_ID, _DEFAULTS)
 
 
+def uses_dns(state: State) -> bool:
+    """Whether there is a DNS provider, or something that one has left behind."""
+    leftovers = state.dns_challenges or state.dns_names or state.dns_zones
+    return bool(routing_of(state).dns.provider or leftovers)
+
+
 def has_routes(state: State) -> bool:
     """Whether any service has a route."""
     return bool(state.services_by_host.keys())

@@ -61,6 +61,15 @@ class FakeNetwork:
         self.clock = clock
         self.reach, self.error, self.info = Reach.SWARM, None, RenewalInfo(retry_seconds=DAY)
         self.orders, self.issued, self.checks = [], [], 0
+        self.provider, self.types = None, []
+        """A ``FakeDns``; the challenge type of each order."""
+        self.is_http_open = True
+        """Whether the CA reaches the routers."""
+
+    async def dns(self, store, clock, new_id):
+        from manager.routes.dns.run import Dns  # noqa: PLC0415 - a test checks what is loaded
+
+        return Dns(store, clock, new_id, self.provider, self.provider)
 
     async def check(self, host, thumbprint):
         self.checks += 1
@@ -69,13 +78,26 @@ class FakeNetwork:
 
     async def order(self, settings, host, replaces, solver):
         self.orders.append((self.clock.now(), host, replaces))
-        if (error := self.error) is None:
-            self.issued.append((self.clock.now(), host))
-        async with solver.published(Challenge(f"token-{len(self.orders)}", "validation")):
+        self.types.append(solver.type)
+        # Like a CA, it repeats a challenge until that has been validated.
+        token = f"token-{host}-{sum(name == host for _, name in self.issued)}"
+        async with solver.published(Challenge(token, token)):
+            error = self.error or self._fault(host, solver.type, token)
+            if error is None:
+                self.issued.append((self.clock.now(), host))
             await self.clock.sleep(3)
         if error is not None:
             raise AcmeError(*error)
         return certificate(start=self.clock.now(), origin=settings.directory)
+
+    def _fault(self, host, challenge_type, value):
+        if challenge_type == "http-01":
+            assert not host.startswith("*.")
+            return None if self.is_http_open else ("port 80 is closed",)
+        name = f"_acme-challenge.{host.removeprefix('*.')}"
+        names = name, self.provider.cnames.get(name)
+        is_found = any(value in self.provider.values(one, "TXT") for one in names)
+        return None if is_found else ("no TXT record",)
 
     async def renewal_info(self, settings, certificate):
         return self.info

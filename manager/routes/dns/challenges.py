@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from typing import Final
 
 from common.aio.backoff import doubling
@@ -10,12 +9,11 @@ from common.model.dns import DnsChallenge
 from common.routes.hosts import WILDCARD
 from common.system.clock import Clock
 from common.text.wording import and_more
+from manager.routes.acme_choice import DnsCheck, Zone
 from manager.routes.dns.challenge_cleanup import Cleanup, record_of
 from manager.routes.dns.interfaces import DnsError, Location, NameServers
 from manager.routes.dns.zones import Zones
 from manager.routes.routers import routing_of
-from manager.routes.tls.challenges import Challenge
-from manager.routes.tls.errors import AcmeError
 from manager.store.changes import Create
 from manager.store.decision import NewId
 from manager.store.store import Store
@@ -24,15 +22,6 @@ PROPAGATION_SECONDS_MAX: Final = 600.0
 POLL_SECONDS: Final = (0.5, 10.0)
 """The first and the longest pause between two queries to the name servers."""
 CHALLENGES_MAX: Final = 1000
-
-
-@dataclass(frozen=True, slots=True)
-class Unsolvable:
-    """Why a name cannot use DNS-01 now."""
-
-    reason: str
-    is_foreign: bool = False
-    """Nothing has failed: its zone is not the provider's."""
 
 
 class Challenges:
@@ -45,23 +34,26 @@ class Challenges:
         self._zones, self._name_servers = zones, name_servers
         self.cleanup = Cleanup(store, clock, zones)
 
-    async def solver_for(self, host: str) -> "DnsSolver | Unsolvable":
-        """Asks DNS and the provider, which costs nothing at the CA."""
-        if len(self._store.state.dns_challenges) >= CHALLENGES_MAX:
-            return Unsolvable(f"{CHALLENGES_MAX} earlier TXT records have not been removed yet")
+    async def locate(self, host: str) -> tuple[Location | None, DnsCheck]:
+        """Where the record of a name can be written, or why it cannot. That costs nothing at the CA."""
         name = f"_acme-challenge.{host.removeprefix(WILDCARD)}"
+        if len(self._store.state.dns_challenges) >= CHALLENGES_MAX:
+            reason = (
+                f"cannot use DNS-01: {CHALLENGES_MAX} TXT records are waiting for their removal"
+            )
+            return None, DnsCheck(Zone.FAILING, reason)
         try:
-            found = await self._name_servers.locate(name, follows_cname=True)
-            if found is not None and await self._zones.has(found.zone):
-                return DnsSolver(self, host, found)
-            if (found is None or found.name != name) and (own := await self._unaliased(name)):
-                return DnsSolver(self, host, own)
+            at = found = await self._name_servers.locate(name, follows_cname=True)
+            if found is None or not await self._zones.has(found.zone):
+                at = None if found and found.name == name else await self._unaliased(name)
         except DnsError as error:
-            return Unsolvable(f"cannot use DNS-01: {error}")
+            return None, DnsCheck(Zone.FAILING, f"cannot use DNS-01: {error}")
+        if at is not None:
+            return at, DnsCheck(Zone.USABLE)
         if found is None:
-            return Unsolvable(f"no DNS zone contains {name}", is_foreign=True)
+            return None, DnsCheck(Zone.FOREIGN, f"no DNS zone contains {name}")
         reason = f"the DNS provider has no zone {found.zone}, or refuses the credentials"
-        return Unsolvable(reason, is_foreign=True)
+        return None, DnsCheck(Zone.FOREIGN, reason)
 
     async def _unaliased(self, name: str) -> Location | None:
         """The name itself, if its CNAME comes from a wildcard record: a record of its own overrides that."""
@@ -73,7 +65,7 @@ class Challenges:
 
     @asynccontextmanager
     async def published(self, host: str, at: Location, value: str) -> AsyncIterator[None]:
-        """Enters once all authoritative servers have the record. After the exit, ``Cleanup`` removes it."""
+        """Enters once all authoritative servers have the record, or raises ``DnsError``. ``Cleanup`` removes it."""
         challenge = DnsChallenge(
             id=self._new_id(),
             host=host,
@@ -88,7 +80,7 @@ class Challenges:
             try:
                 await self._zones.write(at.zone, [record_of(challenge)], [])
             except DnsError as error:
-                raise AcmeError(f"cannot write the TXT record {at.name}: {error}") from error
+                raise DnsError(f"cannot write the TXT record {at.name}: {error}") from error
             self.cleanup.note_written(challenge)
             await self._propagated(challenge)
             yield
@@ -100,7 +92,7 @@ class Challenges:
                 return
             if self._clock.monotonic() + pause > ends:
                 waited = f"{PROPAGATION_SECONDS_MAX / 60:g} minutes"
-                raise AcmeError(f"after {waited}, the TXT record {challenge.name} {fault}")
+                raise DnsError(f"after {waited}, the TXT record {challenge.name} {fault}")
             await self._clock.sleep(pause)
 
     async def _fault_of(self, challenge: DnsChallenge) -> str:
@@ -110,18 +102,3 @@ class Challenges:
             return f"cannot be looked up: {error}"
         advice = f"are these the provider's name servers for {challenge.zone}?"
         return f"is missing on {and_more(servers)}: {advice}" if servers else ""
-
-
-class DnsSolver:
-    """A ``Solver`` for one host name."""
-
-    type = "dns-01"
-
-    def __init__(self, challenges: Challenges, host: str, at: Location) -> None:
-        self._challenges, self._host, self._at = challenges, host, at
-
-    @asynccontextmanager
-    async def published(self, challenge: Challenge) -> AsyncIterator[None]:
-        """As ``Challenges.published``."""
-        async with self._challenges.published(self._host, self._at, challenge.validation):
-            yield

@@ -1,17 +1,18 @@
-"""Runs the ACME jobs that ``plan`` finds due, a few at a time: checks a name, stores the attempt, then orders."""
+"""Runs the ACME jobs that ``plan`` finds due, a few at a time: chooses a challenge, stores the attempt, then orders."""
 
 import asyncio
-import importlib
 import logging
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, Never
+from typing import Final, NamedTuple, Never
 
 from common.errors import StaleVersionError, SwarmdError
-from common.model.routes import AcmeOrder, AcmeSettings, Certificate, OrderOutcome, RouteHost
+from common.model.routes import AcmeOrder, AcmeSettings, OrderOutcome, RouteHost
 from common.system.clock import Clock
-from common.system.lazy_import import LazyPackage
+from manager.routes import acme_choice as choices
 from manager.routes import acme_steps as steps
+from manager.routes.acme_choice import DnsCheck, Zone
 from manager.routes.acme_limits import wait_for
 from manager.routes.acme_names import registered_domain
 from manager.routes.acme_steps import Check, Reach, RenewalInfo
@@ -20,17 +21,15 @@ from manager.routes.routers import is_selected, is_serving, routing_of
 from manager.routes.tls.challenges import Solver
 from manager.routes.tls.errors import AcmeError
 from manager.routes.tls.http_challenge import HttpChallenges
+from manager.routes.tls.network import LazyDns, Network
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import NewId
 from manager.store.store import Store
 
-if TYPE_CHECKING:
-    import manager.routes.tls.acme_client
-    import manager.routes.tls.name_check
-else:
-    manager = LazyPackage("manager")
-
 JOBS_MAX: Final = 4
+"""At once, and as many orders by DNS-01."""
+CHOICE_SECONDS: Final = 5.0
+"""An order that has waited longer checks again: the provider may have failed meanwhile."""
 PAUSE_SECONDS: Final = 5.0
 """After a job whose result could not be stored."""
 SAVE_ATTEMPTS_MAX: Final = 10
@@ -38,39 +37,38 @@ RENEWAL_INFO_RETRY_SECONDS: Final = 3600.0
 log = logging.getLogger("swarmd.certificates")
 
 
-class Network:
-    """The requests of jobs. Their modules are loaded by the first."""
+class _Choice(NamedTuple):
+    """How the name will be validated."""
 
-    async def check(self, host: str, thumbprint: str) -> Check:
-        """Whether the name reaches the swarm."""
-        return await manager.routes.tls.name_check.check_name(host, thumbprint)
+    solver: Solver | None
+    """None: no order is placed."""
+    reason: str
+    """What speaks against the other challenge, or against both."""
+    settings: AcmeSettings
+    made_at: float
 
-    async def order(
-        self, settings: AcmeSettings, host: str, replaces: Certificate | None, solver: Solver
-    ) -> Certificate:
-        """Orders a certificate; raises ``AcmeError``."""
-        await self._load()
-        return await manager.routes.tls.acme_client.order(settings, host, replaces, solver)
-
-    async def renewal_info(self, settings: AcmeSettings, certificate: Certificate) -> RenewalInfo:
-        """Asks the CA when to renew; raises ``AcmeError``."""
-        await self._load()
-        return await manager.routes.tls.acme_client.renewal_info(settings, certificate)
-
-    async def _load(self) -> None:
-        """Importing ``acme`` takes too long for the event loop of a leader."""
-        await asyncio.to_thread(importlib.import_module, "manager.routes.tls.acme_client")
+    @property
+    def uses_dns(self) -> bool:
+        return self.solver is not None and self.solver.type == "dns-01"
 
 
 class Jobs:
     """A queue of hosts, and its workers."""
 
     def __init__(
-        self, store: Store, clock: Clock, new_id: NewId, network: Network, http: HttpChallenges
+        self,
+        store: Store,
+        clock: Clock,
+        new_id: NewId,
+        network: Network,
+        http: HttpChallenges,
+        dns: LazyDns,
     ) -> None:
         self._store, self._clock, self._new_id, self._network = store, clock, new_id, network
-        self._http = http
+        self._http, self._dns = http, dns
         self._waiting: asyncio.Queue[str] = asyncio.Queue()
+        self._waiting_for_dns: asyncio.Queue[tuple[str, _Choice]] = asyncio.Queue()
+        """These have workers of their own: a record can take minutes to reach all name servers."""
         self._taken: set[str] = set()
         """The hosts that wait or are being worked on."""
         self._counting = asyncio.Lock()
@@ -87,45 +85,101 @@ class Jobs:
         async with asyncio.TaskGroup() as group:
             for _ in range(JOBS_MAX):
                 group.create_task(self._work())
+                group.create_task(self._work_with_dns())
         raise AssertionError("they run until they are cancelled")
 
     async def _work(self) -> Never:
         while True:
-            name = await self._waiting.get()
-            try:
-                await self._do(name)
-            except SwarmdError as error:
-                log.warning("the certificate job of %s will be retried: %s", name, error)
-                await self._clock.sleep(PAUSE_SECONDS)
-            except Exception:  # an error for one host must not stop the others
-                log.exception("the certificate job of %s failed", name)
-                await self._clock.sleep(PAUSE_SECONDS)
-            self._taken.remove(name)
-            if self._job_of(name) is not None:
-                self.queue(name)
+            name, choice = await self._waiting.get(), None
+            async with self._guarded(name):
+                choice = await self._do(name)
+            if choice is None:
+                self._release(name)
+            else:
+                self._waiting_for_dns.put_nowait((name, choice))
+
+    async def _work_with_dns(self) -> Never:
+        while True:
+            name, choice = await self._waiting_for_dns.get()
+            async with self._guarded(name):
+                if self._job_of(name) is Job.ORDER:
+                    if self._clock.monotonic() > choice.made_at + CHOICE_SECONDS:
+                        choice = await self._choose(name)
+                    await self._order(name, choice)
+            self._release(name)
+
+    @asynccontextmanager
+    async def _guarded(self, name: str) -> AsyncIterator[None]:
+        try:
+            yield
+        except SwarmdError as error:
+            log.warning("the certificate job of %s will be retried: %s", name, error)
+            await self._clock.sleep(PAUSE_SECONDS)
+        except Exception:  # an error for one host must not stop the others
+            log.exception("the certificate job of %s failed", name)
+            await self._clock.sleep(PAUSE_SECONDS)
+
+    def _release(self, name: str) -> None:
+        self._taken.remove(name)
+        if self._job_of(name) is not None:
+            self.queue(name)
 
     def _job_of(self, name: str) -> Job | None:
         state = self._store.state
         host = state.route_hosts.get(name)
         return None if host is None else plan(state, host, self._clock.now()).job
 
-    async def _do(self, name: str) -> None:
-        settings = routing_of(self._store.state).acme
+    @property
+    def _settings(self) -> AcmeSettings:
+        return steps.settings_of(routing_of(self._store.state))
+
+    async def _do(self, name: str) -> _Choice | None:
+        """Leaves an order by DNS-01 to the other workers."""
         match self._job_of(name):
             case Job.ORDER:
-                if order := await self._begin(name, settings):
-                    await self._place(order, settings)
+                if (choice := await self._choose(name)).uses_dns:
+                    return choice
+                await self._order(name, choice)
             case Job.RENEWAL_INFO:
-                await self._ask_for_window(name, settings)
+                await self._ask_for_window(name, self._settings)
             case None:
                 pass
+        return None
 
-    async def _begin(self, name: str, settings: AcmeSettings) -> AcmeOrder | None:
-        """Stores an order, or why there is none."""
+    async def _choose(self, name: str) -> _Choice:
+        """Checks what can be checked without the CA."""
+        host, settings = self._store.state.route_hosts[name], self._settings
+        solver, dns = None, DnsCheck(Zone.FOREIGN)
+        if routing_of(self._store.state).dns.provider:
+            solver, dns = await self._dns.solver_for(name)
+        reasons = [dns.reason]
+        if choices.considers_http(host, settings, dns.zone):
+            http = await self._check(host, settings, dns.zone)
+            if choices.takes_http(host, settings, dns.zone, http.reach):
+                solver = self._http.solver(name)
+            elif solver is None:
+                reasons.append(http.reason)
+        return _Choice(solver, _joined(*reasons), settings, self._clock.monotonic())
+
+    async def _check(self, host: RouteHost, settings: AcmeSettings, zone: Zone) -> Check:
         state = self._store.state
-        check = await self._check(state.route_hosts[name], settings)
+        if not any(
+            is_serving(state, one) and is_selected(state, one) for one in state.nodes.values()
+        ):
+            return Check(Reach.NO_ROUTER, "no node serves routes")
+        if choices.skips_check(host, settings, zone):
+            return Check(Reach.SWARM)
+        return await self._network.check(host.id, settings.thumbprint)
+
+    async def _order(self, name: str, choice: _Choice) -> None:
+        if (order := await self._begin(name, choice)) and choice.solver:
+            await self._place(order, choice, choice.solver)
+
+    async def _begin(self, name: str, choice: _Choice) -> AcmeOrder | None:
+        """Stores an order, or why there is none."""
+        state, settings = self._store.state, choice.settings
         async with self._counting:
-            if self._job_of(name) is not Job.ORDER or routing_of(state).acme != settings:
+            if self._job_of(name) is not Job.ORDER or self._settings != settings:
                 return None
             host, now = state.route_hosts[name], self._clock.now()
             order = AcmeOrder(
@@ -136,35 +190,25 @@ class Jobs:
                 started_at=now,
                 is_renewal=steps.is_renewal(host, settings),
             )
-            if not steps.may_order(host, settings, check.reach):
-                host = steps.check_failed(host, settings, check.reason, now)
+            if choice.solver is None:
+                host = steps.check_failed(host, settings, choice.reason, now)
             elif wait := wait_for(state, order):
                 host = steps.limited(host, settings, wait.reason, wait.until)
             else:
-                host = steps.started(host, settings, now)
+                host = steps.started(host, settings, now, uses_dns=choice.uses_dns)
                 await self._store.propose([Update(object=host), Create(object=order)])
                 return order
             await self._store.propose([Update(object=host)])
             return None
 
-    async def _check(self, host: RouteHost, settings: AcmeSettings) -> Check:
-        state = self._store.state
-        if not any(
-            is_serving(state, one) and is_selected(state, one) for one in state.nodes.values()
-        ):
-            return Check(Reach.NO_ROUTER, "no node serves routes")
-        if steps.backoff_of(host, settings).skips_check:
-            return Check(Reach.SWARM)
-        return await self._network.check(host.id, settings.thumbprint)
-
-    async def _place(self, order: AcmeOrder, settings: AcmeSettings) -> None:
-        name, clock = order.host, self._clock
+    async def _place(self, order: AcmeOrder, choice: _Choice, solver: Solver) -> None:
+        name, settings, clock = order.host, choice.settings, self._clock
         host = self._store.state.route_hosts.get(name)
         last = host.acme_certificate if host is not None and order.is_renewal else None
         try:
-            new = await self._network.order(settings, name, last, self._http.solver(name))
+            new = await self._network.order(settings, name, last, solver)
         except AcmeError as error:
-            reason, seconds = str(error), error.retry_seconds
+            reason, seconds = _joined(str(error), choice.reason), error.retry_seconds
             log.warning("cannot get a certificate for %s: %r", name, reason)
             outcome = OrderOutcome.UNKNOWN if error.may_be_issued else OrderOutcome.FAILED
             await self._save(
@@ -210,3 +254,7 @@ class Jobs:
                     await self._clock.sleep(PAUSE_SECONDS)
             else:
                 return
+
+
+def _joined(*reasons: str) -> str:
+    return "; ".join(filter(None, reasons))

@@ -6,15 +6,15 @@ from dataclasses import replace
 from typing import Any, Final, Never
 
 from common.model.routes import AcmeOrder, RouteHost, Routing, UserCertificate
-from common.routes.hosts import patterns_of
 from common.system.clock import Clock
 from manager.cluster.control_loop import Loop, run_together
 from manager.routes.acme_limits import kept_until
 from manager.routes.certificates import plan, usable_ca
 from manager.routes.routers import routing_of
 from manager.routes.tls.http_challenge import HttpChallenges
-from manager.routes.tls.jobs import Jobs, Network
+from manager.routes.tls.jobs import Jobs
 from manager.routes.tls.local_ca import issue, new_ca
+from manager.routes.tls.network import LazyDns, Network
 from manager.store.changes import Create, Delete, Update
 from manager.store.confirmation import Confirmations
 from manager.store.decision import Decision, NewId, soonest
@@ -37,11 +37,14 @@ async def run_certificates(
 ) -> Never:
     """Runs while this manager leads."""
     http = HttpChallenges(store, confirmations)
-    jobs = Jobs(store, clock, new_id, network or Network(), http)
+    network = network or Network()
+    dns = LazyDns(store, clock, new_id, network)
+    jobs = Jobs(store, clock, new_id, network, http, dns)
     loops: Iterable[Loop[Any]] = (CertificateLoop(jobs.queue), OrderExpiryLoop(), http)
     async with asyncio.TaskGroup() as group:
         group.create_task(run_together(loops, store, clock, new_id))
         group.create_task(jobs.run())
+        group.create_task(dns.run())
     raise AssertionError("they run until they are cancelled")
 
 
@@ -61,17 +64,15 @@ class CertificateLoop:
         return list(state.route_hosts)
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """The host itself, those that a user's certificate covers, or all after a change of a CA."""
+        """The host itself, those that a wildcard or a user's certificate covers, or all after new settings."""
         old, new = changed.old, changed.new
-        if isinstance(new, RouteHost):
-            return (new.id,)
+        if isinstance(host := new or old, RouteHost):
+            return _covered(state, {host.id})
         if isinstance(new, Routing):
-            before = (old.acme, old.local_ca) if isinstance(old, Routing) else None
-            return () if before == (new.acme, new.local_ca) else self.keys(state)
+            before = (old.acme, old.dns, old.local_ca) if isinstance(old, Routing) else None
+            return () if before == (new.acme, new.dns, new.local_ca) else self.keys(state)
         own = [one for one in (old, new) if isinstance(one, UserCertificate)]
-        patterns = {pattern for one in own for pattern in one.hosts}
-        names = state.route_hosts if patterns else ()
-        return [name for name in names if not patterns.isdisjoint(patterns_of(name))]
+        return _covered(state, {pattern for one in own for pattern in one.hosts})
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Stores the certificate and the thumbprint of one host, or queues its job."""
@@ -84,7 +85,12 @@ class CertificateLoop:
             if (ca := usable_ca(state, now)) is None:
                 return self._create_ca(state, now, new_id)
             certificate = issue(ca, key, now)
-        new = replace(host, certificate=certificate, acme_thumbprint=wanted.thumbprint)
+        new = replace(
+            host,
+            certificate=certificate,
+            shares_certificate=wanted.is_shared,
+            acme_thumbprint=wanted.thumbprint,
+        )
         if new != host:
             return Decision(changes=(Update(object=new),))
         if wanted.job is None:
@@ -99,6 +105,11 @@ class CertificateLoop:
         routing = replace(routing_of(state), local_ca=new_ca(new_id(), now))
         change = Update(object=routing) if routing.version else Create(object=routing)
         return Decision(changes=(change,))
+
+
+def _covered(state: State, patterns: set[str]) -> list[str]:
+    below = (host.id for one in patterns for host in state.hosts_by_wildcard.of(one))
+    return [*(name for name in patterns if name in state.route_hosts), *below]
 
 
 class OrderExpiryLoop:

@@ -250,7 +250,7 @@ async def test_route_retry_ends_the_backoff_of_the_zone_but_not_a_rate_limit(
     swarm, swarmctl, update
 ):
     await set_provider(swarm.store)
-    failed = Backoff(directory=PRIVATE.directory, orders=1, error="it is down")
+    failed = Backoff(revision=1, directory=PRIVATE.directory, orders=1, error="it is down")
     causes = {"a.shop.test": "refused", "shop.test": "limited", "blog.test": "refused"}
     await swarm.add(
         host("a.shop.test", acme_thumbprint="print", backoff=failed),

@@ -4,8 +4,19 @@ from dataclasses import replace
 
 import pytest
 
-from common.model.routes import ROUTING_ID, AcmeSettings, Backoff, RouteHost, Routing, Source
+from common.model.dns import DnsSettings
+from common.model.routes import (
+    ROUTING_ID,
+    AcmeOrder,
+    AcmeSettings,
+    Backoff,
+    OrderOutcome,
+    RouteHost,
+    Routing,
+    Source,
+)
 from manager.routes import acme_steps as steps
+from manager.routes.acme_limits import wait_for
 from manager.routes.acme_names import is_orderable, registered_domain
 from manager.routes.acme_steps import Reach, RenewalInfo
 from manager.routes.certificates import Job, plan
@@ -72,6 +83,50 @@ def test_acme_works_only_for_hosts_that_need_it(host, settings, certificates, da
     assert (wanted.thumbprint, wanted.job) == (thumbprint, job)
 
 
+SHARED, STAGING = certificate(start=DAY), certificate(start=2 * DAY, origin="https://staging.test")
+WILDCARD = replace(ISSUED, id="*.shop.test", acme_certificate=SHARED)
+STUCK = Backoff(directory=PRIVATE.directory, orders=3)
+LIMITED = Backoff(directory=PRIVATE.directory, error="rate limit", retry_at=NOW + HOUR)
+UNISSUED = replace(WILDCARD, acme_certificate=None)
+
+
+@pytest.mark.parametrize(
+    ("host", "wildcard", "day", "served", "is_ordered"),
+    [
+        (NEW, WILDCARD, 10, SHARED, False),
+        (ISSUED, WILDCARD, 70, SHARED, False),
+        (NEW, replace(WILDCARD, stack="other"), 10, LOCAL, True),
+        (NEW, replace(WILDCARD, released_at=1.0), 10, LOCAL, True),
+        (replace(NEW, id="b.a.shop.test"), WILDCARD, 10, LOCAL, True),
+        (NEW, UNISSUED, 10, LOCAL, False),
+        (ISSUED, UNISSUED, 10, ACME, False),
+        (NEW, replace(UNISSUED, backoff=STUCK), 10, LOCAL, True),
+        (NEW, replace(UNISSUED, backoff=LIMITED), 10, LOCAL, True),
+        (NEW, replace(WILDCARD, backoff=STUCK), 75, SHARED, False),
+        (NEW, replace(WILDCARD, backoff=STUCK), 76, SHARED, True),
+        (ISSUED, replace(WILDCARD, backoff=STUCK), 76, SHARED, True),
+        (ISSUED, replace(WILDCARD, acme_certificate=STAGING), 10, ACME, False),
+        (NEW, replace(WILDCARD, acme_certificate=STAGING, backoff=STUCK), 10, STAGING, True),
+    ],
+)
+def test_a_name_orders_only_if_its_wildcard_fails_it(host, wildcard, day, served, is_ordered):
+    routing = Routing(id=ROUTING_ID, acme=PRIVATE, local_ca=LOCAL, dns=DnsSettings(provider="ddns"))
+    wanted = plan(state_of([routing, wildcard]), host, day * DAY)
+    assert (wanted.certificate, wanted.job is Job.ORDER) == (served, is_ordered)
+    assert wanted.is_shared == (served in (SHARED, STAGING))
+
+
+@pytest.mark.parametrize(
+    ("outcome", "waits"), [(OrderOutcome.FAILED, True), (OrderOutcome.ISSUED, False)]
+)
+def test_a_name_and_its_wildcard_share_only_the_limit_of_failures(outcome, waits):
+    new = AcmeOrder(
+        id="new", host="*.shop.org", domain="shop.org", directory=PUBLIC.directory, started_at=NOW
+    )
+    old = [replace(new, id=str(n), host="shop.org", outcome=outcome) for n in range(4)]
+    assert (wait_for(state_of(old), new) is not None) == waits
+
+
 @pytest.mark.parametrize(
     ("name", "public", "private"),
     [
@@ -86,6 +141,9 @@ def test_acme_works_only_for_hosts_that_need_it(host, settings, certificates, da
         ("shop", False, True),
         ("shop.localhost", False, False),
         ("localhost", False, False),
+        ("*.swarmd.org", True, True),
+        ("*.example.com", False, True),
+        ("*.shop.localhost", False, False),
     ],
 )
 def test_names_that_a_ca_cannot_issue_for_stay_local(name, public, private):
@@ -98,6 +156,7 @@ def test_names_that_a_ca_cannot_issue_for_stay_local(name, public, private):
         ("a.b.shop.org", "shop.org"),
         ("a.shop.co.uk", "shop.co.uk"),
         ("a.shop.de", "shop.de"),
+        ("*.shop.co.uk", "shop.co.uk"),
         ("uk", "uk"),
     ],
 )

@@ -1,0 +1,29 @@
+"""Solves DNS-01 challenges through ``routes.dns``. Loaded only with a DNS provider."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+
+from manager.routes.dns.challenges import Challenges
+from manager.routes.dns.interfaces import DnsError, Location
+from manager.routes.tls.challenges import Challenge
+from manager.routes.tls.errors import AcmeError
+
+
+@dataclass(frozen=True, slots=True)
+class DnsSolver:
+    """A ``Solver`` for one host name."""
+
+    challenges: Challenges
+    host: str
+    at: Location
+    type: str = "dns-01"
+
+    @asynccontextmanager
+    async def published(self, challenge: Challenge) -> AsyncIterator[None]:
+        """A failure of the provider or of the name servers is one of the order."""
+        try:
+            async with self.challenges.published(self.host, self.at, challenge.validation):
+                yield
+        except DnsError as error:
+            raise AcmeError(str(error)) from error
