@@ -164,8 +164,9 @@ def _released(state: State, host: RouteHost, now: float) -> tuple[RouteHost, flo
 
 def kept_until(host: RouteHost) -> float:
     """When a released name is forgotten. A loop of deploys must not order its certificate again and again."""
-    if host.certificate is not None and host.certificate.source is Source.ACME:
-        return max(host.certificate.not_after, host.released_at + RELEASED_SECONDS)
+    own = host.acme_certificate if host.shares_certificate else host.certificate
+    if own is not None and own.source is Source.ACME:
+        return max(own.not_after, host.released_at + RELEASED_SECONDS)
     return host.released_at + (RELEASED_SECONDS if host.acme_thumbprint else 0.0)
 
 
