@@ -1,0 +1,500 @@
+"""Orders by DNS-01, the fallback to HTTP-01 and the removal of records, in virtual time."""
+
+import asyncio
+import logging
+import subprocess
+import sys
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+
+from common.model.dns import DnsChallenge
+from common.model.routes import ROUTING_ID, RouteHost, Source
+from manager.cluster import control_loop as control
+from manager.routes import acme_steps, claims
+from manager.routes.acme_steps import Reach
+from manager.routes.dns import challenges, zones
+from manager.routes.dns.interfaces import Cause, DnsError, Record
+from manager.routes.tls.driver import drive_certificates
+from manager.routes.tls.network import Network
+from manager.store.changes import Delete
+from tests.support.acme_world import CLUSTER, DAY, HOUR, PRIVATE, PUBLIC, AcmeWorld, acme_world, own
+from tests.support.dns_world import FakeDns, set_provider
+from tests.support.virtual_time import run_virtually
+
+ZONE, WILD, PREVIEW = "shop.org", "*.shop.org", "pr-1.shop.org"
+TXT = "_acme-challenge.shop.org"
+OTHERS = frozenset({Record("TXT", TXT, "of another client"), Record("A", ZONE, "192.0.2.1")})
+DOWN, REFUSED = DnsError("no response"), DnsError("invalid token", Cause.REFUSED)
+LEFT = DnsChallenge(
+    id="left", host=WILD, zone=ZONE, name=TXT, value="old", written_at=0.0, provider="cloudflare"
+)
+
+
+@pytest.fixture(autouse=True)
+def long_sleeps(monkeypatch, caplog):
+    monkeypatch.setattr(control, "SLEEP_SECONDS_MAX", 365 * DAY)
+    monkeypatch.setattr(zones, "ROUND_SECONDS", 6 * HOUR)
+    yield
+    assert [one for one in caplog.get_records("call") if one.levelno >= logging.ERROR] == []
+
+
+def virtually(test):
+    def run():
+        run_virtually(test)
+
+    return run
+
+
+@asynccontextmanager
+async def world_with_provider(settings=PRIVATE, seed=0):
+    async with acme_world(settings, seed=seed) as world:
+        dns = world.network.provider = FakeDns(world.clock, ZONE, foreign=["other.org"])
+        dns.records[ZONE] |= OTHERS
+        await set_provider(world.store)
+        yield world, dns
+
+
+async def route(world, *names, seconds=60.0):
+    await world.add(*(RouteHost(id=name) for name in names))
+    await asyncio.sleep(seconds)
+
+
+def ordered(world):
+    return [
+        (host, kind)
+        for (_, host, _), kind in zip(world.network.orders, world.network.types, strict=True)
+    ]
+
+
+def is_clean(world, dns):
+    return dns.records[ZONE] == OTHERS and not world.state.dns_challenges
+
+
+def sources(world):
+    return {one.certificate.source for one in world.state.route_hosts.values()}
+
+
+@virtually
+async def test_a_name_and_its_wildcard_are_ordered_at_once_without_a_router():
+    async with world_with_provider() as (world, dns):
+        await world.store.propose([Delete(table="node", id="n1")])
+        dns.propagation_seconds = 20
+        await route(world, ZONE, WILD, seconds=10)
+        assert len(dns.values(TXT)) == 3
+        assert (world.network.issued, sources(world)) == ([], {Source.LOCAL})
+        await asyncio.sleep(30)
+        assert sorted(ordered(world)) == [(WILD, "dns-01"), (ZONE, "dns-01")]
+        assert (sources(world), world.network.checks) == ({Source.ACME}, 0)
+        assert is_clean(world, dns)
+
+
+@pytest.mark.parametrize(
+    ("host", "cname", "is_stored", "expected"),
+    [
+        ("a.other.org", None, False, ("http-01", [])),
+        ("a.nowhere.org", None, False, ("http-01", [])),
+        ("a.other.org", "a.acme.shop.org", False, ("dns-01", ["a.acme.shop.org"])),
+        ("*.other.org", "acme.shop.org", False, ("dns-01", ["acme.shop.org"])),
+        (ZONE, "acme.other.org", True, ("http-01", [])),
+        (WILD, "from-a-wildcard-record.other.org", False, ("dns-01", [TXT])),
+    ],
+)
+def test_the_zone_at_the_end_of_a_cname_decides(host, cname, is_stored, expected):
+    async def work():
+        async with world_with_provider() as (world, dns):
+            if cname:
+                dns.cnames[f"_acme-challenge.{host.removeprefix('*.')}"] = cname
+            if is_stored:
+                dns.records[ZONE].add(Record("CNAME", TXT, cname))
+            await route(world, host)
+            assert sources(world) == {Source.ACME}
+            return *world.network.types, [one.name for _, _, add, _ in dns.writes for one in add]
+
+    assert run_virtually(work) == expected
+
+
+@pytest.mark.parametrize(
+    ("host", "fault", "expected"),
+    [
+        (WILD, {"error": DOWN}, "cannot use DNS-01: no response"),
+        (WILD, {"error": REFUSED}, "the DNS provider has no zone shop.org, or refuses the credentials"),
+        (WILD, {"lookup_error": DOWN}, "cannot use DNS-01: no response"),
+        ("*.other.org", {}, "the DNS provider has no zone other.org, or refuses the credentials"),
+        ("*.nowhere.org", {}, "no DNS zone contains _acme-challenge.nowhere.org"),
+        (ZONE, {"error": DOWN}, "cannot use DNS-01: no response; it leads elsewhere"),
+    ],
+)  # fmt: skip
+def test_what_is_known_to_fail_costs_no_order(host, fault, expected):
+    async def work():
+        async with world_with_provider() as (world, dns):
+            vars(dns).update(fault)
+            world.network.reach = Reach.NO_RESPONSE
+            await route(world, host, seconds=3 * HOUR)
+            assert (world.network.orders, len(dns.requests) < 50) == ([], True)
+            return world.host(host).backoff.error
+
+    assert run_virtually(work) == expected
+
+
+@virtually
+async def test_new_settings_end_the_backoff():
+    async with world_with_provider() as (world, dns):
+        dns.write_error = REFUSED
+        await route(world, WILD, seconds=2 * DAY)
+        assert world.host(WILD).backoff.error == f"cannot write the TXT record {TXT}: invalid token"
+        assert world.host(WILD).backoff.retry_at > world.clock.now() + HOUR
+        dns.write_error = None
+        await set_provider(world.store)
+        await asyncio.sleep(10)
+        assert sources(world) == {Source.ACME}
+
+
+@pytest.mark.parametrize("reach", [Reach.SWARM, Reach.PARTLY, Reach.NO_RESPONSE, Reach.ELSEWHERE])
+@pytest.mark.parametrize(
+    "fault",
+    [
+        {"error": DOWN},
+        {"error": REFUSED},
+        {"lookup_error": DOWN},
+        {"write_error": REFUSED},
+        {"propagation_seconds": DAY},
+    ],
+)
+def test_a_provider_never_stops_the_renewal_of_a_name_that_http_has_served(fault, reach):
+    async def work():
+        async with acme_world(PRIVATE, ZONE) as world:
+            await asyncio.sleep(60)
+            dns = world.network.provider = FakeDns(world.clock, ZONE)
+            await set_provider(world.store)
+            await asyncio.sleep(61 * DAY)
+            assert world.network.types == ["http-01", "dns-01"]
+            vars(dns).update(fault)
+            world.network.reach = reach
+            await asyncio.sleep(59 * DAY + HOUR)
+            assert (len(world.network.issued), world.network.types[-1]) == (3, "http-01")
+
+    run_virtually(work)
+
+
+@virtually
+async def test_a_name_that_the_ca_cannot_reach_waits_for_the_provider():
+    async with world_with_provider() as (world, dns):
+        world.network.reach, world.network.is_http_open = Reach.NO_RESPONSE, False
+        await route(world, ZONE)
+        dns.write_error = REFUSED
+        await asyncio.sleep(61 * DAY)
+        await world.change(
+            acme_steps.retried(
+                world.host(ZONE), acme_steps.settings_of(world.state.routings[ROUTING_ID])
+            )
+        )
+        await asyncio.sleep(HOUR)
+        dns.write_error = None
+        await asyncio.sleep(2 * DAY)
+        assert (len(world.network.issued), set(world.network.types)) == (2, {"dns-01"})
+
+
+@virtually
+async def test_slow_name_servers_are_named_and_delay_no_other_zone():
+    async with world_with_provider() as (world, dns):
+        dns.propagation_seconds = DAY
+        await route(world, *(f"*.{n}.shop.org" for n in range(12)), seconds=1)
+        await route(world, "a.other.org", seconds=5)
+        assert world.host("a.other.org").certificate.source is Source.ACME
+        assert len(world.state.dns_challenges) == 4
+        await asyncio.sleep(challenges.PROPAGATION_SECONDS_MAX)
+        assert world.host("*.0.shop.org").backoff.error.startswith(
+            "after 10 minutes, the TXT record _acme-challenge.0.shop.org is missing on ns1.shop.org"
+        )
+        assert not dns.values("_acme-challenge.0.shop.org")
+
+
+@virtually
+async def test_an_order_that_has_waited_checks_the_provider_again():
+    async with world_with_provider() as (world, dns):
+        dns.propagation_seconds = 30
+        await route(world, *(f"*.{n}.shop.org" for n in range(12)), seconds=20)
+        dns.lookup_error = DOWN
+        await asyncio.sleep(HOUR)
+        assert len(world.network.orders) == 4
+
+
+@virtually
+async def test_the_next_leader_removes_the_record_also_if_its_write_lands_late():
+    async with world_with_provider() as (world, dns):
+        dns.propagation_seconds = 30
+        await route(world, WILD, seconds=5)
+        (late,) = dns.records[ZONE] - OTHERS
+        await world.change(world.host(WILD), released_at=1.0)
+        await world.elect()
+        await asyncio.sleep(1)
+        assert dns.records[ZONE] == OTHERS
+        dns.records[ZONE].add(late)
+        await asyncio.sleep(600)
+        assert is_clean(world, dns)
+
+
+@virtually
+async def test_the_removal_for_an_interrupted_order_spares_the_same_record_of_the_next():
+    async with world_with_provider() as (world, dns):
+        dns.propagation_seconds = 400
+        await route(world, WILD, seconds=5)
+        await world.elect()
+        await asyncio.sleep(750)
+        assert (len(world.network.orders), sources(world)) == (2, {Source.ACME})
+        assert is_clean(world, dns)
+
+
+@virtually
+async def test_a_failed_removal_is_stored_and_repeated_with_a_backoff():
+    async with world_with_provider() as (world, dns):
+        await route(world, WILD, seconds=1)
+        dns.error, before = DOWN, len(dns.requests)
+        await asyncio.sleep(3 * HOUR)
+        assert [one.error for one in world.state.dns_challenges.values()] == ["no response"]
+        assert (sources(world), len(dns.requests) - before < 15) == ({Source.ACME}, True)
+        dns.error = None
+        await asyncio.sleep(HOUR)
+        assert is_clean(world, dns)
+
+
+@pytest.mark.parametrize("provider", ["", "hetzner"])
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_record_of_an_earlier_provider_is_reported_for_a_day(provider, returns, caplog):
+    async def work():
+        async with world_with_provider() as (world, dns):
+            await set_provider(world.store, provider=provider)
+            dns.records[ZONE].add(Record("TXT", TXT, "old"))
+            await world.add(LEFT)
+            await asyncio.sleep(23 * HOUR)
+            error = world.state.dns_challenges["left"].error
+            assert (error, dns.requests) == ("cloudflare is no longer the DNS provider", [])
+            if returns:
+                await set_provider(world.store)
+            await asyncio.sleep(1 if returns else 3 * HOUR)
+            assert (dns.records[ZONE] == OTHERS, len(world.state.dns_challenges)) == (returns, 0)
+
+    run_virtually(work)
+    assert (f"{TXT} with the value old, remove it by hand" in caplog.text) is not returns
+
+
+@virtually
+async def test_too_many_records_that_cannot_be_removed_stop_new_ones():
+    async with world_with_provider() as (world, _):
+        stuck = replace(LEFT, provider="hetzner")
+        await world.add(*(replace(stuck, id=str(n)) for n in range(challenges.CHALLENGES_MAX)))
+        await route(world, WILD, seconds=1)
+        assert "1000 TXT records are waiting" in world.host(WILD).backoff.error
+
+
+def test_a_restored_swarm_without_routes_removes_the_records(monkeypatch):
+    async def work():
+        world = AcmeWorld()
+        dns = world.network.provider = FakeDns(world.clock, ZONE)
+        monkeypatch.setattr(Network, "dns", world.network.dns)
+        dns.records[ZONE] = {*OTHERS, Record("TXT", TXT, "old")}
+        await world.add(CLUSTER)
+        await set_provider(world.store)
+        await world.add(LEFT)
+        task = asyncio.create_task(drive_certificates(world.store, world.clock, str, world.nodes))
+        await asyncio.sleep(1)
+        task.cancel()
+        return is_clean(world, dns)
+
+    assert run_virtually(work)
+
+
+@virtually
+async def test_names_below_a_wildcard_share_its_certificate_and_its_renewals():
+    async with world_with_provider() as (world, dns):
+        dns.propagation_seconds = 30
+        await route(world, PREVIEW, WILD)
+        await route(world, "pr-2.shop.org", seconds=0.001)
+        first = world.host(WILD).acme_certificate
+        assert {one.certificate for one in world.state.route_hosts.values()} == {first}
+        await asyncio.sleep(61 * DAY)
+        assert world.host(PREVIEW).certificate == world.host(WILD).acme_certificate != first
+        assert ordered(world) == [(WILD, "dns-01")] * 2
+        assert claims.kept_until(replace(world.host(PREVIEW), released_at=5.0)) == 5.0
+
+
+@virtually
+async def test_a_wildcard_without_a_provider_stays_local_until_there_is_one():
+    async with acme_world(PRIVATE, WILD) as world:
+        await asyncio.sleep(1)
+        index = world.state.index
+        await asyncio.sleep(30 * DAY)
+        assert (sources(world), world.state.index, world.network.checks) == (
+            {Source.LOCAL},
+            index,
+            0,
+        )
+        leaf = x509.load_pem_x509_certificate(world.host(WILD).certificate.chain)
+        names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        assert names.get_values_for_type(x509.DNSName) == [WILD]
+        world.network.provider = FakeDns(world.clock, ZONE)
+        await set_provider(world.store)
+        await asyncio.sleep(10)
+        assert sources(world) == {Source.ACME}
+
+
+@virtually
+async def test_one_order_takes_over_from_a_users_wildcard():
+    async with world_with_provider() as (world, _):
+        await world.add(own("wild", WILD, days=30))
+        await route(world, WILD, PREVIEW, seconds=26 * DAY)
+        assert (sources(world), ordered(world)) == ({Source.USER}, [])
+        await asyncio.sleep(5 * DAY)
+        assert (sources(world), ordered(world)) == ({Source.ACME}, [(WILD, "dns-01")])
+
+
+@pytest.mark.parametrize("fault", [{"error": REFUSED}, {"error": DOWN}, {"write_error": REFUSED}])
+def test_a_name_gets_its_own_certificate_if_its_wildcard_gets_none(fault):
+    async def work():
+        async with world_with_provider() as (world, dns):
+            vars(dns).update(fault)
+            await route(world, WILD, PREVIEW, seconds=400)
+            assert all(host == WILD for host, _ in ordered(world))
+            await asyncio.sleep(900)
+            assert world.host(PREVIEW).certificate.source is Source.ACME
+
+    run_virtually(work)
+
+
+@pytest.mark.parametrize("event", ["released", "deleted", "provider off", "provider down"])
+def test_a_name_keeps_the_certificate_of_its_wildcard_until_it_has_its_own(event):
+    async def work():
+        async with world_with_provider() as (world, dns):
+            await route(world, WILD, PREVIEW)
+            shared = world.host(PREVIEW).certificate
+            match event:
+                case "released":
+                    await world.change(world.host(WILD), released_at=1.0)
+                case "deleted":
+                    await world.store.propose([Delete(table="route_host", id=WILD)])
+                case "provider off":
+                    await set_provider(world.store, provider="")
+                case _:
+                    dns.error = DOWN
+            await asyncio.sleep(74 * DAY)
+            assert (world.host(PREVIEW).certificate, len(world.network.issued)) == (shared, 1)
+            await asyncio.sleep(2 * DAY)
+            host = world.host(PREVIEW)
+            assert (host.certificate, host.shares_certificate) == (host.acme_certificate, False)
+
+    run_virtually(work)
+
+
+def test_without_a_provider_no_dns_module_is_loaded():
+    script = """
+import asyncio, sys
+import manager.api.routes_certificates, manager.api.routes_list, manager.routes.tls.acme_client
+import manager.status.problems.routes, manager.status.progress.routes
+from tests.support.acme_world import PRIVATE, acme_world
+from tests.support.virtual_time import run_virtually
+
+async def work():
+    async with acme_world(PRIVATE, "a.shop.test", "*.shop.test") as world:
+        await asyncio.sleep(60)
+        print(len(world.network.issued))
+
+run_virtually(work)
+print([name for name in sys.modules if f"{name}.".startswith(("manager.routes.dns.", "dns.", "lexicon."))])
+"""
+    root = Path(__file__).parents[4]
+    done = subprocess.run(
+        [sys.executable, "-c", script], cwd=root, capture_output=True, text=True, check=False
+    )
+    assert (done.stdout, done.stderr) == ("1\n[]\n", "")
+
+
+class FlakyDns(FakeDns):
+    """Fails at random, before or after a write has taken effect, or applies it minutes later."""
+
+    failure_rate = 0.3
+
+    def __init__(self, world):
+        super().__init__(world.clock, ZONE, foreign=["other.org"])
+        self.rng, self.records[ZONE] = world.rng, set(OTHERS)
+
+    async def write(self, account, zone, add, remove):
+        if self.rng.random() < self.failure_rate:
+            delay = self.rng.choice([0, 1, 200]) if add else 0
+            asyncio.get_running_loop().call_later(delay, self._apply, zone, add, remove)
+            await asyncio.sleep(2)
+            raise DOWN
+        await super().write(account, zone, add, remove)
+
+    async def _request(self, method, zone):
+        await super()._request(method, zone)
+        if self.rng.random() < self.failure_rate:
+            raise DnsError("it fails", self.rng.choice(list(Cause)))
+
+
+async def _disturb(world, dns, name):
+    rng, host = world.rng, world.state.route_hosts.get(name)
+    match rng.randrange(7):
+        case _ if host is None:
+            await world.add(RouteHost(id=name))
+        case 0 | 1:
+            for _ in range(rng.randrange(40)):  # between any two steps, not only during a wait
+                await asyncio.sleep(0)
+            await world.elect()
+        case 2:
+            await world.store.propose([Delete(table="route_host", id=name)])
+        case 3:
+            await set_provider(world.store, provider=rng.choice(["cloudflare"] * 4 + [""]))
+        case 4:
+            dns.request_seconds, dns.propagation_seconds = (
+                rng.choice([0, 2]),
+                rng.choice([0, 20, 700]),
+            )
+        case 5:
+            dns.lookup_error = rng.choice([None, None, DOWN])
+        case _:
+            world.network.reach = rng.choice([Reach.SWARM, *Reach])
+
+
+def most_within(moments, seconds):
+    return max((sum(at <= one < at + seconds for one in moments) for at in moments), default=0)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_every_history_ends_with_certificates_and_without_records(seed):
+    names = [ZONE, WILD, PREVIEW, "*.a.shop.org", "b.a.shop.org", "www.other.org"]
+
+    async def work():
+        async with world_with_provider(PUBLIC, seed) as (world, _):
+            dns = world.network.provider = FlakyDns(world)
+            await world.elect()
+            for _ in range(200):
+                await _disturb(world, dns, world.rng.choice(names))
+                await asyncio.sleep(world.rng.choice([0, 0, 0.01, 1, 5, 60, 400]))
+            dns.failure_rate, dns.lookup_error, dns.propagation_seconds = 0, None, 5
+            world.network.reach = Reach.SWARM
+            await set_provider(world.store)
+            await route(world, *(set(names) - world.state.route_hosts.keys()), seconds=8 * DAY)
+            assert (sources(world), is_clean(world, dns)) == ({Source.ACME}, True)
+            assert all(OTHERS.isdisjoint(add + remove) for _, _, add, remove in dns.writes)
+            return world.network
+
+    network = run_virtually(work)
+    assert "dns-01" in network.types
+    for name in names:
+        assert most_within([at for at, host in network.issued if host == name], 7 * DAY) < 5
+        assert most_within(_failures(network, name.removeprefix("*.")), HOUR) < 5
+
+
+def _failures(network, name):
+    """The starts of the orders for a name or its wildcard that no certificate has followed."""
+    failed = []
+    for host in (name, f"*.{name}"):
+        starts = [at for at, one, _ in network.orders if one == host]
+        issued = [at for at, one in network.issued if one == host]
+        spans = zip(starts, [*starts[1:], float("inf")], strict=False)
+        failed += (start for start, end in spans if not any(start <= at < end for at in issued))
+    return failed
