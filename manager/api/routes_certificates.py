@@ -14,6 +14,7 @@ from common.features import ROUTES
 from common.model.engine_json import parse, rfc3339_seconds
 from common.model.fields import Bytes
 from common.model.routes import Source, UserCertificate
+from common.routes.hosts import wildcard_of
 from common.specs.raw import body_object
 from common.system.clock import Clock
 from common.text.wording import and_more
@@ -23,6 +24,7 @@ from manager.api.rollouts import require_feature
 from manager.api.routes_list import render_certificate
 from manager.api.version_check import update_in_sequence
 from manager.routes import acme_steps
+from manager.routes.certificates import NEEDS_PROVIDER, lacks_provider, ordering_host, serves_user
 from manager.routes.routers import routing_of
 from manager.routes.tls.pem_files import lacks_issuer, read_certificate
 from manager.store.changes import Change, Create, Delete, Update
@@ -130,10 +132,19 @@ def _stored(state: State, new: UserCertificate) -> list[Change]:
 
 
 def _retried(state: State, name: str, now: float) -> list[Change]:
-    host, settings = state.route_hosts.get(name), routing_of(state).acme
+    host, settings = state.route_hosts.get(name), acme_steps.settings_of(routing_of(state))
     if host is None or host.released_at:
         raise NotFoundError(f"no route has the host name {name[:100]}")
-    if not host.acme_thumbprint:
+    if lacks_provider(state, name) and not serves_user(host):
+        raise ConflictError(f"cannot order a certificate for {name}", hint=NEEDS_PROVIDER)
+    ordering = ordering_host(state, host)
+    if not host.acme_thumbprint and (ordering or host.shares_certificate):
+        wildcard = wildcard_of(name)
+        raise ConflictError(
+            f"{name} needs no order while it can use the certificate of {wildcard}",
+            hint=f"run `swarmctl route retry '{wildcard}'`" if ordering else "",
+        )
+    if ordering is None:
         raise ConflictError(
             f"the certificate of {name} does not come from ACME",
             hint="ACME is off, its CA cannot issue for this name, or a certificate was added for it",

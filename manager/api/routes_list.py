@@ -13,13 +13,15 @@ from common.model.engine_json import rfc3339
 from common.model.routes import Certificate, RouteHost, Source
 from common.model.service import Service
 from common.model.task import is_serving
+from common.routes.hosts import is_wildcard, wildcard_of
 from common.routes.labels import Route, known_routes, plain_routes
 from common.services.scaling import is_asleep
 from common.text.wording import and_more
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
-from manager.routes.acme_steps import backoff_of, order_at
+from manager.routes.acme_steps import backoff_of, order_at, settings_of
 from manager.routes.basic_auth import users_of
+from manager.routes.certificates import NEEDS_PROVIDER, lacks_provider, ordering_host, serves_user
 from manager.routes.claims import stack_of
 from manager.routes.forward_auth import auth_fault
 from manager.routes.routers import routing_of
@@ -83,7 +85,8 @@ def _routes_of(view: RouteView, service: Service) -> Iterator[dict[str, Any]]:
             "Options": {} if route in closed else _options(route),
             "Refusal": "" if route in closed else _refusal(state, service, route),
             "Certificate": host and host.certificate and render_certificate(host.certificate),
-            "ACME": _acme_of(state, host) if host and host.acme_thumbprint else None,
+            "ACME": host and _acme_of(state, host),
+            "Wildcard": wildcard_of(host.id) if host and host.shares_certificate else "",
         }
 
 
@@ -112,7 +115,16 @@ def _refusal(state: State, service: Service, route: Route) -> str:
     return auth_fault(state, service.spec, route.auth) if route.auth else ""
 
 
-def _acme_of(state: State, host: RouteHost) -> dict[str, Any]:
-    settings = routing_of(state).acme
-    at = order_at(host, settings)
-    return {"NextOrderAt": rfc3339(at) if at else "", "Error": backoff_of(host, settings).error}
+def _acme_of(state: State, host: RouteHost) -> dict[str, Any] | None:
+    """The orders for the name, which may be those of its wildcard. Without a challenge, none is possible."""
+    if lacks_provider(state, host.id) and not serves_user(host):
+        return {"NextOrderAt": "", "Error": NEEDS_PROVIDER, "Challenge": ""}
+    if (ordering := ordering_host(state, host)) is None:
+        return None
+    settings = settings_of(routing_of(state))
+    at, error = order_at(ordering, settings), backoff_of(ordering, settings).error
+    return {
+        "NextOrderAt": rfc3339(at) if at else "",
+        "Error": f"{ordering.id}: {error}" if error and ordering is not host else error,
+        "Challenge": "dns-01" if ordering.uses_dns or is_wildcard(ordering.id) else "http-01",
+    }

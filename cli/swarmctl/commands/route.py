@@ -57,18 +57,30 @@ def retry(hosts: tuple[str, ...]) -> None:
 
     def order(host: str) -> None:
         with supported():
-            current_client().post(f"{PATH}/hosts/{quote(host, safe='')}/retry")
+            current_client().post(f"{PATH}/hosts/{quote(host, safe='*')}/retry")
         echo(f"Retrying the order for {host}. See the result with `swarmctl route ls`.")
 
     exit_on_failure(each(hosts, order)[1])
 
 
+def _certificate_note(route: dict[str, Any]) -> str:
+    certificate, acme = route["Certificate"] or {}, route["ACME"] or {}
+    match certificate.get("Source"), acme.get("Challenge"):
+        case "user", _:
+            return str(certificate["Name"])
+        case "local", "":
+            return "no DNS provider"
+        case "local", _ if acme:
+            return "order failed" if acme["Error"] else "ordering"
+        case "acme", challenge:
+            return route.get("Wildcard") or ("dns-01" if challenge == "dns-01" else "")
+        case _:
+            return ""
+
+
 def _row(route: dict[str, Any]) -> Row:
     certificate, acme = route["Certificate"] or {}, route["ACME"]
-    source = certificate.get("Source", "")
-    shown = f"user ({certificate['Name']})" if source == "user" else source
-    if acme and source == "local":
-        shown += " (order failed)" if acme["Error"] else " (ordering)"
+    source, note = certificate.get("Source", ""), _certificate_note(route)
     target = f"{route['Service']}:{route['Port']}"
     if route.get("Closed"):
         target = "(closed)"
@@ -87,8 +99,9 @@ def _row(route: dict[str, Any]) -> Row:
         "Target": target,
         "Stack": route["Stack"],
         "Healthy": str(route["HealthyTasks"]),
-        "Certificate": shown,
+        "Certificate": f"{source} ({note})" if note else source,
         "Source": source,
+        "Challenge": (acme or {}).get("Challenge", ""),
         "Issuer": certificate.get("Issuer", ""),
         "Expires": certificate.get("NotAfter", "")[:10],
         "NotAfter": certificate.get("NotAfter", ""),

@@ -11,7 +11,13 @@ from common.model.service import Outcome, Service
 from common.routes.labels import known_routes, plain_routes
 from manager.routes import acme_steps
 from manager.routes.basic_auth import users_of
-from manager.routes.certificates import covering
+from manager.routes.certificates import (
+    NEEDS_PROVIDER,
+    covering,
+    lacks_provider,
+    ordering_host,
+    wildcard_above,
+)
 from manager.routes.claims import stack_of
 from manager.routes.closed_paths import latest_release
 from manager.routes.forward_auth import auth_faults
@@ -108,12 +114,19 @@ class RouteCheck:
                 yield _HostProblem("route-closed", one.reason, swarmctl("route ls"))
 
     def _acme_problems(self, host: RouteHost) -> Iterator[_HostProblem]:
-        settings, last = routing_of(self._state).acme, host.acme_certificate
+        """A name that counts on its wildcard has none: that route has them, once for all its names."""
+        settings = acme_steps.settings_of(routing_of(self._state))
+        last = host.certificate if host.shares_certificate else host.acme_certificate
         served = host.certificate.source if host.certificate else None
         is_late = last is not None and self._now >= last.not_after - last.lifetime_seconds / 12
         backoff, command = acme_steps.backoff_of(host, settings), swarmctl("route ls")
-        if not host.acme_thumbprint:
-            if not is_late or served is not Source.ACME:
+        if lacks_provider(self._state, host.id) and served is not Source.USER:
+            cause = NEEDS_PROVIDER
+        elif not host.acme_thumbprint:
+            is_covered = ordering_host(self._state, host) or (
+                host.shares_certificate and wildcard_above(self._state, host)
+            )
+            if not is_late or served is not Source.ACME or is_covered:
                 return
             cause = "ACME is off" if not settings.email else "the CA cannot issue for this name"
         elif acme_steps.is_failing(backoff):
@@ -135,9 +148,10 @@ class RouteCheck:
         own = max(covering(self._state, host.id), key=_end_of, default=None)
         if own is None or own.id in self._reported:
             return
-        end, ordered = _end_of(own), host.acme_certificate
+        end, hosts = _end_of(own), filter(None, (host, wildcard_above(self._state, host)))
+        ordered = filter(None, (one.acme_certificate for one in hosts))
         warning = min(EXPIRY_WARNING_SECONDS, own.certificate.lifetime_seconds / 4)
-        if self._now < end - warning or (ordered is not None and ordered.not_after > end):
+        if self._now < end - warning or any(one.not_after > end for one in ordered):
             return
         self._reported.add(own.id)
         is_expired = self._now >= end

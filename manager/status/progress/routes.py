@@ -4,10 +4,11 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from common.model.node import node_name
-from common.model.routes import Source
+from common.model.routes import RouteHost, Source
 from common.model.service import Service
 from common.routes.labels import plain_routes
 from common.text.wording import and_more
+from manager.routes.certificates import NEEDS_PROVIDER, lacks_provider, ordering_host
 from manager.routes.claims import served_routes, stack_of
 from manager.routes.closed_paths import closed_paths, remembered
 from manager.routes.faults import spec_faults
@@ -56,13 +57,21 @@ def judge_routes(
             return RouteReadiness(waits_for=f"the protected paths of {host.id}")
         warnings += (one.reason for one in closed_paths(state, host, served))
     warnings += (f"routes on node {name}: {text}" for name, text in sorted(faults.items()))
-    warnings += (
-        f"{host.id} has a certificate of the local CA until its order completes; see `swarmctl route ls`"
-        for host in stored
-        if host.acme_thumbprint and host.certificate and host.certificate.source is Source.LOCAL
-    )
+    warnings += filter(None, (_local_warning(state, host) for host in stored))
     version = max(one.version for one in (*services, *stored))
     return RouteReadiness(warnings=tuple(warnings[:WARNINGS_MAX]), version=version)
+
+
+def _local_warning(state: State, host: RouteHost) -> str:
+    if host.certificate is None or host.certificate.source is not Source.LOCAL:
+        return ""
+    local = f"{host.id} has a certificate of the local CA"
+    if lacks_provider(state, host.id):
+        return f"{local}: {NEEDS_PROVIDER}"
+    if (ordering := ordering_host(state, host)) is None:
+        return ""
+    order = "its order" if ordering is host else f"the order for {ordering.id}"
+    return f"{local} until {order} completes; see `swarmctl route ls`"
 
 
 def _without_certificate(state: State, services: Sequence[Service]) -> str:

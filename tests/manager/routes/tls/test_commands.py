@@ -6,7 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from common.model.dns import DnsSettings
 from common.model.routes import LETS_ENCRYPT, ROUTING_ID, AcmeSettings, Backoff, Routing, Source
+from manager.routes.certificates import NEEDS_PROVIDER
 from manager.routes.tls.local_ca import new_ca
 from manager.store.changes import Update
 from tests.support.acme_world import PRIVATE, certificate
@@ -221,6 +223,40 @@ async def test_retry_ends_the_backoff_but_not_a_retry_after(swarm, swarmctl):
         assert cause in err
     backoff = swarm.store.state.route_hosts["shop.test"].backoff
     assert (backoff.retry_at, backoff.skips_check, backoff.orders) == (0, True, 1)
+
+
+async def test_ls_and_retry_lead_from_a_name_to_its_wildcard(swarm, swarmctl):
+    issued, local = certificate(start=NOW), certificate(Source.LOCAL, NOW)
+    names = ["*.new.test", "a.new.test", "*.shop.test", "a.shop.test"]
+    await swarm.add(
+        Routing(id=ROUTING_ID, acme=PRIVATE, dns=DnsSettings(provider="ddns")),
+        routed("web", " ".join(f"{name}:80" for name in names)),
+        host("*.new.test", certificate=local, acme_thumbprint="print", backoff=FAILED),
+        host("a.new.test", certificate=local),
+        host("*.shop.test", certificate=issued, acme_thumbprint="print"),
+        host("a.shop.test", certificate=issued, shares_certificate=True, backoff=FAILED),
+    )
+    _, out, _ = await swarmctl("route", "ls", "--format", "{{.Host}} {{.Certificate}} {{.Error}}")
+    assert [line.strip() for line in out.splitlines()] == [
+        "*.new.test local (order failed) it is down",
+        "*.shop.test acme (dns-01)",
+        "a.new.test local (order failed) *.new.test: it is down",
+        "a.shop.test acme (*.shop.test)",
+    ]
+    code, out, err = await swarmctl("route", "retry", "a.new.test", "*.new.test")
+    assert (code, out.count("Retrying the order for *.new.test")) == (1, 1)
+    assert "run `swarmctl route retry '*.new.test'`" in err
+
+
+async def test_ls_and_retry_say_that_a_wildcard_needs_a_provider(swarm, swarmctl):
+    await swarm.add(
+        Routing(id=ROUTING_ID, acme=PRIVATE),
+        routed("web", "*.shop.test:80"),
+        host("*.shop.test", certificate=certificate(Source.LOCAL, NOW)),
+    )
+    _, out, _ = await swarmctl("route", "ls", "--format", "{{.Certificate}}: {{.Error}}")
+    assert out == f"local (no DNS provider): {NEEDS_PROVIDER}\n"
+    assert NEEDS_PROVIDER in (await swarmctl("route", "retry", "*.shop.test"))[2]
 
 
 async def test_ca_prints_only_the_certificate(swarm, swarmctl):

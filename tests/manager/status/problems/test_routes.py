@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from common.model.dns import DnsSettings
 from common.model.endpoint import PortConfig
 from common.model.node import RouterReport
 from common.model.routes import ROUTING_ID, Backoff, Routing
@@ -67,6 +68,36 @@ def problems(state, day=1):
 def test_each_problem_is_reported_once(objects, day, expected):
     found = problems(swarm_of(WEB, router(), *objects), day)
     assert [one[: len(expected)] for one in found] == ([expected] if expected else [])
+
+
+WITH_DNS = replace(ON, dns=DnsSettings(provider="ddns"))
+WILD = replace(ISSUED, id="*.shop.test")
+SHARING = host("a.shop.test", certificate=certificate(), shares_certificate=True)
+OWN_WILD = own("own", "*.shop.test")
+SERVES_OWN = host("*.shop.test", certificate=OWN_WILD.certificate)
+
+
+@pytest.mark.parametrize(
+    ("objects", "day", "expected"),
+    [
+        ([host("*.shop.test")], 1, ""),
+        ([ON, host("*.shop.test")], 1, "web certificate-order warning: *.shop.test: a wildcard needs `swarmctl swarm"),
+        ([ON, replace(WILD, acme_thumbprint=""), SHARING], 1, "web certificate-renewal warning: *.shop.test: a wild"),
+        ([ON, OWN_WILD, SERVES_OWN], 1, ""),
+        ([WITH_DNS, WILD, failing(SHARING, orders=3)], 61, ""),
+        ([WITH_DNS, failing(WILD, orders=1), SHARING], 83, "web certificate-renewal warning: *.shop.test: no DNS"),
+        ([SHARING], 83, "web certificate-renewal warning: a.shop.test: ACME is off"),
+        ([WITH_DNS, failing(replace(SHARING, acme_thumbprint="print"), orders=1)], 76,
+         "web certificate-renewal warning: a.shop.test: no DNS"),
+        ([WITH_DNS, OWN_WILD, replace(SERVES_OWN, acme_certificate=certificate(start=87 * DAY)),
+          replace(SERVES_OWN, id="a.shop.test")], 89, ""),
+    ],
+)  # fmt: skip
+def test_the_problem_of_a_wildcard_is_not_repeated_for_its_names(objects, day, expected):
+    web = routed("web", "*.shop.test:80 a.shop.test:80")
+    found = problems(swarm_of(web, router(), *objects), day)
+    assert [one[: len(expected)] for one in found] == ([expected] if expected else [])
+    assert "|" not in "".join(found)
 
 
 @pytest.mark.parametrize(

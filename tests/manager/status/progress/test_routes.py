@@ -4,11 +4,14 @@ from dataclasses import replace
 
 import pytest
 
+from common.model.dns import DnsSettings
 from common.model.endpoint import PortConfig
 from common.model.node import NodeState, RouterReport
+from common.model.routes import ROUTING_ID, Routing, Source
 from manager.status.progress import rollouts
 from manager.status.progress.kind import Query
 from manager.status.progress.routes import WAIT_SECONDS, RouteReadiness, judge_routes
+from tests.support.acme_world import PRIVATE, certificate
 from tests.support.builders import NOW, service
 from tests.support.routes import host, routed, router, swarm_of
 
@@ -51,6 +54,25 @@ def test_result(case):
     confined = judge_routes(state, [SHOP], lambda one: one is SHOP, NOW, NOW)
     assert bool(confined.failure) == bool(expected.failure)
     assert not {"traefik", "blog"} & set(confined.failure.replace(")", " ").split())
+
+
+@pytest.mark.parametrize(
+    ("provider", "warning"),
+    [
+        ("", "*.shop.test has a certificate of the local CA: a wildcard needs"),
+        ("ddns", "a.shop.test has a certificate of the local CA until the order for *.shop.test completes"),
+    ],
+)  # fmt: skip
+def test_a_deploy_says_what_a_wildcard_waits_for(provider, warning):
+    web, local = routed("web", "*.shop.test:80 a.shop.test:80"), certificate(Source.LOCAL)
+    state = swarm_of(
+        web,
+        router(),
+        Routing(id=ROUTING_ID, acme=PRIVATE, dns=DnsSettings(provider=provider)),
+        host("*.shop.test", certificate=local, acme_thumbprint=provider and "print"),
+        host("a.shop.test", certificate=local),
+    )
+    assert judge_routes(state, [web], lambda _: True, NOW, NOW).warnings[-1].startswith(warning)
 
 
 def test_the_wait_is_bounded():
