@@ -271,6 +271,15 @@ ROUTE_RATE_LIMIT: Final = _route_option(
     Rollback.SETTING,
     needs.ROUTE_PROTECTION,
 )
+PUBLIC_ADDRESS: Final = Label(
+    "swarmd.public-address",
+    (Target.NODE,),
+    or_off(values.HOST_ADDRESSES),
+    Allowed.NO_VALUE,
+    "where clients reach this router; `--dns-records` points the names of routes there",
+    default="a manager's address, if it is public",
+    manual="reference/dns.md#the-addresses-of-routers",
+)
 
 # ------------------------------------------------------------------------------------------ rollouts
 

@@ -8,6 +8,7 @@ from common.text.numbers import digits, seconds
 
 REPLICAS_MAX: Final = 100_000
 """The most replicas of one service: the size for which the whole cluster is designed."""
+HOST_ADDRESSES_MAX: Final = 4
 OFF: Final = "off"
 _WHOLE_PERCENT: Final = 100
 _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
@@ -165,6 +166,25 @@ def _bounds(text: str) -> tuple[int, int]:
     return least, most
 
 
+def _host_addresses(text: str) -> tuple[str, ...]:
+    from ipaddress import ip_address  # noqa: PLC0415 - slow to load
+
+    items = _list(text)
+    hint = f"use 1 to {HOST_ADDRESSES_MAX} addresses of this host, separated by commas"
+    try:
+        found = [ip_address(one) for one in items[: HOST_ADDRESSES_MAX + 1]]
+    except ValueError:
+        found = []
+    is_unusable = "%" in text or any(
+        (one.is_unspecified or one.is_loopback or one.is_link_local)
+        or (one.is_multicast or one.is_reserved or getattr(one, "ipv4_mapped", None))
+        for one in found
+    )
+    if is_unusable or not 0 < len(found) <= HOST_ADDRESSES_MAX:
+        raise ValueError(f'invalid value "{text[:100]}": {hint}')
+    return tuple(dict.fromkeys(map(str, found)))
+
+
 def _url_path(text: str) -> str:
     if not re.fullmatch(r"/[A-Za-z0-9/._~-]{1,199}", text):
         raise ValueError(f'invalid value "{text[:100]}": use a path such as /uptime')
@@ -194,6 +214,7 @@ ON_OR_OFF: Final = ValueType("`on` or `off`", _on_or_off, ("on", "off"))
 INTEGER: Final = ValueType("integer", _integer)
 DURATION: Final = ValueType("duration", seconds)
 BOUNDS: Final = ValueType("`MIN:MAX`", _bounds)
+HOST_ADDRESSES: Final = ValueType("list of IPv4 and IPv6 addresses", _host_addresses)
 URL_PATH: Final = ValueType("path", _url_path)
 CPU_SET: Final = ValueType("CPU set, such as `0-2,4`", _cpu_set)
 CGROUP_PATH: Final = ValueType("cgroup path", _cgroup_path)
