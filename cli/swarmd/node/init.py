@@ -141,6 +141,10 @@ def only_manager_changes(state: State, own: Node) -> Sequence[Sequence[Change]]:
 def _continued_alone(state: State, own: Node, now: float) -> Sequence[Sequence[Change]]:
     """The first entries after a restore or a forced new cluster, whose state may lack changes."""
     marks = [Update(object=rolled_back(cluster, now)) for cluster in state.clusters.values()]
+    if routings := [one for one in state.routings.values() if one.dns.manages_records]:
+        from manager.data.restores.dns_pause import paused  # noqa: PLC0415 - only with records
+
+        marks += [Update(object=paused(one)) for one in routings]
     first, *rest = only_manager_changes(state, own)
     return [[*marks, *first], *rest]
 

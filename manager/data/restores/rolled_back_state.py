@@ -8,6 +8,7 @@ from common.model.backup import Backup, BackupPhase
 from common.model.restore import Restore
 from common.model.secret import Secret
 from common.model.volume import VolumeCopy, VolumeFacts
+from manager.data.restores.dns_pause import paused
 from manager.data.restores.swarm_state import rescheduled
 from manager.store.kinds import KINDS, StoredObject, check_computed
 from manager.store.state import State
@@ -21,6 +22,8 @@ def rolled_back_objects(
     """The objects by table. ``present`` is the state that is replaced; None if the Raft log cannot be read."""
     objects = saved.objects()
     objects["service"] = [rescheduled(one, now) for one in saved.services.values()]
+    if saved.routings:
+        objects["routing"] = [*map(paused, saved.routings.values())]
     if present is None or present.cluster() is None:
         if saved.restores:
             objects["restore"] = [_without_recovery(one, now) for one in saved.restores.values()]

@@ -18,6 +18,7 @@ from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, is_one_off, is_per_node, kind_of
 from common.services.schedule import next_instant
 from manager.data.restores.awaited_volumes import awaited_volumes
+from manager.data.restores.dns_pause import PAUSED, RESUME, paused
 from manager.data.restores.requests import Decisions, decided
 from manager.orchestrator.slots import (
     by_number,
@@ -76,6 +77,8 @@ def restored_objects(
         "volume_restore": [_stamped(volume, state, now) for volume in volumes],
     }
     check_computed(InRestore.REBUILD, rebuilt)
+    if state.routings:
+        rebuilt["routing"] = [*map(paused, state.routings.values())]
     return {
         table: rows
         for table, rows in (state.objects() | rebuilt).items()
@@ -85,6 +88,8 @@ def restored_objects(
 
 def swarm_warnings(state: State) -> Iterator[str]:
     """What will not be as it was; ``state`` is that of the backup."""
+    if any(one.dns.manages_records for one in state.routings.values()):
+        yield f"{PAUSED}: once the original swarm is gone, resume them with `swarmctl {RESUME}`"
     for service in sorted(state.services.values(), key=lambda one: one.spec.name):
         name, placement = service.spec.name, service.spec.task_template.placement
         for constraint in parse_constraints(placement.constraints if placement else ()):
