@@ -1,14 +1,18 @@
 """The DNS work of one leader. Loaded once a provider is set, or has left something behind."""
 
 import asyncio
+from contextlib import suppress
 from typing import Never
 
+from common.model.routes import Routing
 from common.system.clock import Clock
 from manager.routes.dns.challenges import Challenges
 from manager.routes.dns.interfaces import NameServers, Provider
 from manager.routes.dns.zones import Zones
+from manager.routes.routers import routing_of
 from manager.store.decision import NewId
 from manager.store.store import Store
+from manager.store.watch import WatchLaggedError
 
 
 class Dns:
@@ -31,4 +35,15 @@ class Dns:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.zones.run())
             group.create_task(self.challenges.cleanup.run())
+            group.create_task(self._keep_records())
         raise AssertionError("they run until they are cancelled")
+
+    async def _keep_records(self) -> Never:
+        state = self._store.state
+        async with self._store.watch(Routing) as watch:
+            while not (routing_of(state).dns.manages_records or state.dns_names):
+                with suppress(WatchLaggedError):
+                    await watch.take()
+        from manager.routes.dns.record_loop import run_records  # noqa: PLC0415 - only with records
+
+        await run_records(self._store, self._clock, self.zones, self.name_servers)
