@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     import manager.api.restores
     import manager.api.rollouts
     import manager.api.routes_certificates
+    import manager.api.routes_dns
     import manager.api.routes_list
     import manager.api.routes_settings
     import manager.api.secret_reveal
@@ -137,6 +138,7 @@ def endpoint_table(
     drills = lazily(lambda: manager.api.drills.Drills(node, clock))
     histories = lazily(lambda: manager.api.histories.Histories(node, clock))
     route_list = lazily(lambda: manager.api.routes_list.RouteList(node))
+    route_dns = lazily(lambda: manager.api.routes_dns.RouteDns(node, clock))
     route_settings = lazily(lambda: manager.api.routes_settings.RouteSettings(node))
     certificates = lazily(lambda: manager.api.routes_certificates.RouteCertificates(node, clock))
     reveal = lazily(lambda: manager.api.secret_reveal.SecretReveal(node))
@@ -234,6 +236,9 @@ def endpoint_table(
         Endpoint("GET /swarmd/routes/settings", route_settings.inspect, VIEW, quiet("route-settings inspect"), CURRENT),
         Endpoint("POST /swarmd/routes/settings", route_settings.update,
                  ADMIN_ONLY, change("route-settings update"), CURRENT),
+        Endpoint("GET /swarmd/routes/dns", route_dns.list, ANY_ROLE, quiet("dns-record list"), CURRENT),
+        Endpoint("POST /swarmd/routes/dns/plan", route_dns.plan, ADMIN_ONLY, change("dns-record plan"), CURRENT),
+        Endpoint("POST /swarmd/routes/dns/adopt", route_dns.adopt, ADMIN_ONLY, change("dns-record adopt"), CURRENT),
         Endpoint("GET /swarmd/routes/ca", certificates.local_ca, ANY_ROLE, quiet("route ca"), CURRENT),
         Endpoint("POST /swarmd/routes/hosts/{name}/retry", certificates.retry,
                  ADMIN_ONLY, change("route retry"), CURRENT),

@@ -9,6 +9,7 @@ from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.services.scaling import is_asleep
 from common.services.standby_labels import interval_of
+from manager.routes.routers import routing_of
 from manager.status.problems.access import api_port_problems, credential_problems
 from manager.status.problems.addresses import AddressCheck
 from manager.status.problems.damage import damage_problems
@@ -31,6 +32,7 @@ from manager.status.problems.services import ServiceCheck
 from manager.status.problems.stacks import stack_problems
 from manager.status.problems.volumes import copy_problems, failover_problems, last_copy_problems
 from manager.status.problems.webhook import webhook_problems
+from manager.store.filtered import unfiltered
 from manager.store.indexes import hosts_of
 from manager.store.state import State
 
@@ -91,6 +93,8 @@ class Survey:
                 yield from self._check_service(service)
         yield from self._check_sleeping(only)
         yield from self._check_routes(only)
+        if only is None:
+            self._check_records()
         yield from self._check_standbys(only)
         stacks = {one.spec.labels.get(STACK_LABEL) for one in only or ()}
         for name in [one for one in state.stacks if only is None or one in stacks]:
@@ -182,6 +186,13 @@ class Survey:
         for service in routed:
             self._add(check.service_problems(service))
             yield
+
+    def _check_records(self) -> None:
+        dns = routing_of(unfiltered(self._state)).dns
+        if dns.manages_records or dns.is_paused:
+            from manager.status.problems.dns_records import record_problems  # noqa: PLC0415 - only with records
+
+            self._add(record_problems(self._state, self._now))
 
     def _check_standbys(self, only: Sequence[Service] | None) -> Iterator[None]:
         services = self._state.services.values() if only is None else only
