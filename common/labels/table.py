@@ -277,7 +277,7 @@ PUBLIC_ADDRESS: Final = Label(
     or_off(values.HOST_ADDRESSES),
     Allowed.NO_VALUE,
     "where clients reach this router; `--dns-records` points the names of routes there",
-    default="a manager's address, if it is public",
+    default="the node's address, if it is public",
     manual="reference/dns.md#the-addresses-of-routers",
 )
 

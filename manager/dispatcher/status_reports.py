@@ -7,7 +7,7 @@ from common.encoding.codec import encode
 from common.features import PROTECTION, is_enabled
 from common.model import task_errors
 from common.model.copy import changed
-from common.model.node import EVENTS_KEPT, Node, NodeDescription, NodeState, NodeStatus
+from common.model.node import EVENTS_KEPT, Node, NodeDescription, NodeState, NodeStatus, Role
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, may_run
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
@@ -101,9 +101,12 @@ def registration(node_id: str, description: NodeDescription, address: str) -> St
 
 
 def _address(node: Node, description: NodeDescription) -> str:
-    """The address of a node whose connection has none, as the leader's own: it changes with the advertised one."""
+    """The address of a node whose connection has none, as the leader's own: it changes with the advertised one.
+
+    A worker keeps the address that it has connected from, because DNS records point there.
+    """
     before, now = node.description.addresses.advertised, description.addresses.advertised
-    if before in {"", now}:
+    if before in {"", now} or node.spec.role is not Role.MANAGER:
         return node.status.addr
     try:
         return str(ip_address(now))

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from common.aio.backoff import backoff_seconds
 from common.features import PROTECTION, supports
 from common.labels.table import PUBLIC_ADDRESS
-from common.model.node import Availability, Node, NodeState, Role, is_down, is_shutting_down
+from common.model.node import Availability, Node, NodeState, is_down, is_shutting_down
 from manager.routes.routers import is_serving, may_get_requests, selected_nodes
 from manager.store.state import State
 
@@ -28,11 +28,9 @@ class Targets(NamedTuple):
 
 
 def public_addresses(node: Node) -> tuple[str, ...]:
-    """Its label, or else a manager's global address. A worker can change its ``status.addr`` by a report."""
+    """Its label, or else the address that it has connected from, if that is global."""
     if PUBLIC_ADDRESS.name in node.spec.labels:
         return PUBLIC_ADDRESS.value_in(node.spec.labels) or ()
-    if node.spec.role is not Role.MANAGER:
-        return ()
     try:
         addresses: tuple[str, ...] = PUBLIC_ADDRESS.type.parse(node.status.addr) or ()
     except ValueError:

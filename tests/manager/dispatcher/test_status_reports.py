@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from common.model.engine_json import render
-from common.model.node import Node, NodeDescription
+from common.model.node import Node, NodeDescription, NodeSpec, NodeStatus, Role
 from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.protocol.messages import TaskReport
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
@@ -101,3 +101,22 @@ def test_a_start_period_is_bounded(reported: float, stored: float) -> None:
 
 def test_an_agent_cannot_have_a_predecessor_stopped() -> None:
     assert not _kept(TaskStatus(needs_predecessor_stopped=True)).needs_predecessor_stopped
+
+
+@pytest.mark.parametrize(
+    ("role", "expected"), [(Role.MANAGER, "192.0.2.9"), (Role.WORKER, "192.0.2.1")]
+)
+def test_only_a_manager_changes_its_address_by_a_report(role: Role, expected: str) -> None:
+    def advertising(address: str) -> NodeDescription:
+        plain = node("n1").description
+        return replace(plain, addresses=replace(plain.addresses, advertised=address))
+
+    known = replace(
+        node("n1"),
+        spec=NodeSpec(role=role),
+        description=advertising("192.0.2.1"),
+        status=NodeStatus(addr="192.0.2.1"),
+    )
+    change = registration("n1", advertising("192.0.2.9"), "").change(state_of([known]))
+    assert isinstance(change, Update)
+    assert change.object.status.addr == expected

@@ -163,7 +163,7 @@ def test_the_damping_doubles_is_forgotten_and_survives_a_leader():
         (Role.MANAGER, "", None, ()),
         (Role.MANAGER, "192.88.98.1", "off", ()),
         (Role.MANAGER, "192.88.98.1", "stored unchecked", ()),
-        (Role.WORKER, "192.88.98.1", None, ()),
+        (Role.WORKER, "192.88.98.1", None, ("192.88.98.1",)),
         (Role.WORKER, "192.88.98.1", "10.0.0.1, 2001:DB8:0::1", ("10.0.0.1", V6)),
     ],
 )
