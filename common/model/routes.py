@@ -95,7 +95,7 @@ class Routing(Stored):
     proxy_protocol_peers: tuple[str, ...] = ()
     """Subnets of the load balancers whose connections start with a header of the PROXY protocol."""
     compresses: bool = False
-    dns: DnsSettings = DnsSettings()
+    dns: DnsSettings = field(default=DnsSettings())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
