@@ -40,6 +40,16 @@ class DnsZone(Stored):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class WildcardCopy:
+    """A temporary A, AAAA or CNAME record, with a value of the wildcard record that a TXT record hides."""
+
+    type: str
+    name: str
+    value: str
+    is_proxied: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DnsChallenge(Stored):
     """A TXT record. It is stored before it is written, and deleted once it is removed."""
 
@@ -53,6 +63,14 @@ class DnsChallenge(Stored):
     failures: int = 0
     error: str = ""
     """Why its last removal has failed."""
+    copies: tuple[WildcardCopy, ...] = ()
+    """Written before the TXT record, and removed after it."""
+
+    @property
+    def copies_note(self) -> str:
+        """For a message that names the TXT record."""
+        names = ", ".join(dict.fromkeys(one.name for one in self.copies))
+        return f" (with the temporary records of {names})" if names else ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

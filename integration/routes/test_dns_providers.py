@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import random
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -9,6 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from common.aio.gather import run_alongside
+from common.model.dns import DnsChallenge
+from common.system.clock import SystemClock
 from integration.support.cluster import lab
 from integration.support.host import wait_for
 from integration.support.name_servers import (
@@ -19,10 +23,16 @@ from integration.support.name_servers import (
     Entry,
     name_servers,
 )
+from manager.routes.dns.challenges import Challenges
 from manager.routes.dns.interfaces import Account, Cause, DnsError, Record
 from manager.routes.dns.name_servers import SystemNameServers
 from manager.routes.dns.options import parse_options
 from manager.routes.dns.provider import LexiconProvider
+from manager.routes.dns.zones import Zones
+from manager.store.changes import Create
+from manager.store.store import memory_store
+from tests.support.acme_world import CLUSTER
+from tests.support.dns_world import SECRET, set_provider
 from worker.kernel.syscalls import CLONE_NEWNET, setns
 
 ZONES = {"ddns": KNOT_ZONE, "powerdns": POWERDNS_ZONE}
@@ -111,6 +121,38 @@ def test_a_wildcards_cname_is_not_followed(world):
     servers.add(f"*.cdn.{POWERDNS_ZONE}", "CNAME", f"edge.{FOREIGN_ZONE}.")
     name = f"_acme-challenge.app.cdn.{POWERDNS_ZONE}"
     assert run(SystemNameServers().locate(name, follows_cname=True)) == (name, POWERDNS_ZONE)
+
+
+@pytest.mark.parametrize(("provider", "zone"), ZONES.items())
+@pytest.mark.parametrize(("kind", "value"), [("A", "192.0.2.1"), ("CNAME", f"{FOREIGN_ZONE}.")])
+def test_a_challenge_hides_no_wildcard_record(world, provider, zone, kind, value):
+    (servers, run), parent = world, f"{kind.lower()}.{zone}"
+    app, clock = f"app.{parent}", SystemClock()
+    servers.add(f"*.{parent}", kind, value)
+    before = servers.dump(zone)
+
+    def answers():
+        return [servers.values(name, kind) for name in (app, f"below.{app}")]
+
+    async def work():
+        store = memory_store(clock, random.Random(0))
+        secret = replace(SECRET, spec=replace(SECRET.spec, data=servers.secret(provider).encode()))
+        await store.propose([Create(object=CLUSTER), Create(object=secret)])
+        await set_provider(store, provider=provider)
+        zones = Zones(await store.begin_epoch(), clock, LexiconProvider())
+        challenges = Challenges(store, clock, lambda: "id", zones, SystemNameServers())
+        target, _ = await challenges.locate(app)
+        async with run_alongside(challenges.cleanup.run()), asyncio.timeout(60):
+            async with challenges.published(app, target, "token"):
+                assert answers() == [{value}, {value}]
+            async with store.watch(DnsChallenge) as watch:
+                while store.state.dns_challenges:
+                    await watch.take()
+
+    run(work())
+    assert servers.dump(zone) == before
+    servers.add(f"_acme-challenge.{app}", "TXT", '"alone"')
+    assert answers() == [set(), set()]
 
 
 def test_many_names_are_read_by_a_transfer_if_the_key_allows_it(world):

@@ -49,6 +49,14 @@ class FakeDns:
         found = (one for records in self.records.values() for one in records if one.name == name)
         return sorted(one.value for one in found if not types or one.type in types)
 
+    def answer(self, zone, name):
+        """The records that its name servers answer with, by RFC 4592."""
+        records = self.records.get(zone, ())
+        existing = {zone, *(domain for one in records for domain in domains_of(one.name))}
+        encloser = next(one for one in domains_of(name) if one in existing)
+        source = name if encloser == name else f"*.{encloser}"
+        return {one._replace(name=name) for one in records if one.name == source}
+
     async def read(self, account, zone, names):
         await self._request("read", zone)
         return sorted(one for one in self.records[zone] if one.name in names)
@@ -72,9 +80,8 @@ class FakeDns:
         if self.lookup_error is not None:
             raise self.lookup_error
         added_at = self._added_at.get(record[:3], -self.propagation_seconds)
-        is_served = (
-            self._find(zone, record) and self.clock.now() >= added_at + self.propagation_seconds
-        )
+        is_answer = any(one[:3] == record[:3] for one in self.answer(zone, record.name))
+        is_served = is_answer and self.clock.now() >= added_at + self.propagation_seconds
         return [] if is_served else [f"ns1.{zone}"]
 
     async def _request(self, method, zone):

@@ -14,6 +14,7 @@ from common.model.dns import DnsChallenge
 from common.model.routes import Routing
 from common.system.clock import Clock
 from manager.routes.dns.interfaces import DnsError, Record
+from manager.routes.dns.wildcard_copies import unneeded_copies
 from manager.routes.dns.zones import Zones
 from manager.routes.routers import routing_of
 from manager.store.changes import Delete, Update
@@ -96,16 +97,19 @@ class Cleanup:
 
     async def _remove(self, challenge: DnsChallenge) -> None:
         late_seconds = challenge.written_at + LATE_WRITE_SECONDS - self._clock.now()
+        is_last = challenge.id in self._written or late_seconds <= 0
         try:
             if routing_of(self._store.state).dns.provider != challenge.provider:
                 reason = f"{challenge.provider} is no longer the DNS provider"
                 await self._failed(challenge, reason, 0.0)
                 return
             await self._zones.write(challenge.zone, [], [record_of(challenge)])
+            if is_last and (copies := unneeded_copies(self._store.state, challenge)):
+                await self._zones.write(challenge.zone, [], copies)
         except DnsError as error:
             await self._failed(challenge, str(error), error.retry_seconds)
             return
-        if challenge.id in self._written or late_seconds <= 0:
+        if is_last:
             await self._forget(challenge)
             return
         self._due_at[challenge.id] = self._clock.monotonic() + min(late_seconds, LATE_WRITE_SECONDS)
@@ -114,8 +118,8 @@ class Cleanup:
 
     async def _failed(self, challenge: DnsChallenge, reason: str, retry_seconds: float) -> None:
         if challenge.failures >= FAILURES_MAX:
-            text = "giving up on the TXT record %s with the value %s, remove it by hand: %r"
-            log.warning(text, challenge.name, challenge.value, reason)
+            text = "giving up on the TXT record %s with the value %s%s, remove it by hand: %r"
+            log.warning(text, challenge.name, challenge.value, challenge.copies_note, reason)
             await self._forget(challenge)
             return
         seconds = max(backoff_seconds(*RETRY_SECONDS, challenge.failures), retry_seconds)

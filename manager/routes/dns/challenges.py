@@ -2,16 +2,18 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 from common.aio.backoff import doubling
-from common.model.dns import DnsChallenge
+from common.model.dns import DnsChallenge, WildcardCopy
 from common.routes.hosts import WILDCARD
 from common.system.clock import Clock
 from common.text.wording import and_more
 from manager.routes.acme_choice import DnsCheck, Zone
 from manager.routes.dns.challenge_cleanup import Cleanup, record_of
 from manager.routes.dns.interfaces import DnsError, Location, NameServers
+from manager.routes.dns.provider_list import traits_of
+from manager.routes.dns.wildcard_copies import needed_copies, records_of
 from manager.routes.dns.zones import Zones
 from manager.routes.routers import routing_of
 from manager.store.changes import Create
@@ -24,6 +26,13 @@ POLL_SECONDS: Final = (0.5, 10.0)
 CHALLENGES_MAX: Final = 1000
 
 
+class Target(NamedTuple):
+    """Where a TXT record belongs, and the records that must come with it."""
+
+    at: Location
+    copies: tuple[WildcardCopy, ...]
+
+
 class Challenges:
     """One for each leader."""
 
@@ -34,7 +43,7 @@ class Challenges:
         self._zones, self._name_servers = zones, name_servers
         self.cleanup = Cleanup(store, clock, zones)
 
-    async def locate(self, host: str) -> tuple[Location | None, DnsCheck]:
+    async def locate(self, host: str) -> tuple[Target | None, DnsCheck]:
         """Where the record of a name can be written, or why it cannot. That costs nothing at the CA."""
         name = f"_acme-challenge.{host.removeprefix(WILDCARD)}"
         if len(self._store.state.dns_challenges) >= CHALLENGES_MAX:
@@ -46,14 +55,25 @@ class Challenges:
             at = found = await self._name_servers.locate(name, follows_cname=True)
             if found is None or not await self._zones.has(found.zone):
                 at = None if found and found.name == name else await self._unaliased(name)
+            if at is not None:
+                return await self._target(host, at)
         except DnsError as error:
             return None, DnsCheck(Zone.FAILING, f"cannot use DNS-01: {error}")
-        if at is not None:
-            return at, DnsCheck(Zone.USABLE)
         if found is None:
             return None, DnsCheck(Zone.FOREIGN, f"no DNS zone contains {name}")
         reason = f"the DNS provider has no zone {found.zone}, or refuses the credentials"
         return None, DnsCheck(Zone.FOREIGN, reason)
+
+    async def _target(self, host: str, at: Location) -> tuple[Target, DnsCheck]:
+        state = self._store.state
+        copies = await needed_copies(state, self._zones, self._name_servers, host, at)
+        alias = next((one for one in copies if one.type == "CNAME"), None)
+        if alias and not traits_of(routing_of(state).dns.provider).writes_cnames:
+            raise DnsError(
+                f"a TXT record would hide the wildcard CNAME record that answers for {alias.name}: "
+                f"give {alias.name} a record of its own"
+            )
+        return Target(at, copies), DnsCheck(Zone.BELOW_WILDCARD if copies else Zone.USABLE)
 
     async def _unaliased(self, name: str) -> Location | None:
         """The name itself, if its CNAME comes from a wildcard record: a record of its own overrides that."""
@@ -64,8 +84,9 @@ class Challenges:
         return None if any(one.type == "CNAME" for one in records) else own
 
     @asynccontextmanager
-    async def published(self, host: str, at: Location, value: str) -> AsyncIterator[None]:
+    async def published(self, host: str, target: Target, value: str) -> AsyncIterator[None]:
         """Enters once all authoritative servers have the record, or raises ``DnsError``. ``Cleanup`` removes it."""
+        at, copies = target
         challenge = DnsChallenge(
             id=self._new_id(),
             host=host,
@@ -74,10 +95,13 @@ class Challenges:
             value=value,
             written_at=self._clock.now(),
             provider=routing_of(self._store.state).dns.provider,
+            copies=copies,
         )
         with self.cleanup.held(challenge):
             await self._store.propose([Create(object=challenge)])
             try:
+                if copies:  # a write of its own, so that they are read back first
+                    await self._zones.write(at.zone, records_of(copies), [])
                 await self._zones.write(at.zone, [record_of(challenge)], [])
             except DnsError as error:
                 raise DnsError(f"cannot write the TXT record {at.name}: {error}") from error

@@ -27,6 +27,8 @@ class Traits:
     """Its identifiers name whole record sets, or are short hashes."""
     lists_by_name: bool = False
     """Its list of the whole zone is incomplete, or takes a request for each record."""
+    writes_cnames: bool = False
+    """Only where it is tested: others may append the zone to a target, and the wrong record would stay."""
     forms: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     """Required options, each with a pattern and its description. Some other values would name a local file."""
     fixed: Mapping[str, str | None] = field(default_factory=dict)
@@ -41,10 +43,14 @@ OFFERED: Final[Mapping[str, Traits]] = {
     "aliyun": Traits(ttl_seconds=600, apex="@.", lists_by_name=True),
     "aurora": Traits(ttl_seconds=300),
     "azure": Traits(apex="@.", removes_by_value=True),
-    "cloudflare": Traits(forms={"auth_token": _ANY}),
+    "cloudflare": Traits(writes_cnames=True, forms={"auth_token": _ANY}),
     "cloudns": Traits(fixed={"weight": None, "port": None}),
     "conoha": Traits(),
-    "ddns": Traits(removes_by_value=True, forms={"auth_token": _TSIG_KEY, "ddns_server": _SERVER}),
+    "ddns": Traits(
+        writes_cnames=True,
+        removes_by_value=True,
+        forms={"auth_token": _TSIG_KEY, "ddns_server": _SERVER},
+    ),
     "desec": Traits(ttl_seconds=3600, removes_by_value=True),
     "devnomads": Traits(),
     "digitalocean": Traits(apex="@."),
@@ -87,6 +93,7 @@ OFFERED: Final[Mapping[str, Traits]] = {
     "pointhq": Traits(),
     "porkbun": Traits(ttl_seconds=600),
     "powerdns": Traits(
+        writes_cnames=True,
         forms={"auth_token": _ANY, "pdns_server": _URL},
         fixed={"pdns_disable_notify": None},  # lexicon never reads it
     ),

@@ -29,7 +29,6 @@ TYPES: Final = ("A", "AAAA", "CNAME", "TXT")
 FEW_NAMES: Final = 4
 """Up to this number, asking for each name is cheaper than listing the zone."""
 READ_BACK_PAUSES_SECONDS: Final = (0.0, 0.5, 1.5)
-_ADDRESS_TYPES: Final = ("A", "AAAA")
 _STRING: Final = r'"((?:[^"\\]|\\.)*)"'
 Entry = dict[str, Any]
 """A record as lexicon lists it."""
@@ -64,7 +63,7 @@ class Zone:
         for kind, name, value in missing:
             if name in aliases:
                 raise DnsError(f"cannot add a record to {name}: it has a CNAME record")
-            self._add(Record(kind, name, value, kind in _ADDRESS_TYPES and name in proxied))
+            self._add(Record(kind, name, value, kind != "TXT" and name in proxied))
         if missing:
             listing = self._read_back(names, missing, "added")
         present = [key for key in dict.fromkeys(map(_key, remove)) if key in listing]
@@ -161,6 +160,14 @@ class _PowerDns(Zone):
     """lexicon lists disabled records, and appends the zone to the target of a CNAME."""
 
     @override
+    def open(self) -> None:
+        clean = self._client._clean_content  # noqa: SLF001
+        self._client._clean_content = lambda kind, value: (  # noqa: SLF001
+            _absolute(value) if kind == "CNAME" else clean(kind, value)
+        )
+        super().open()
+
+    @override
     def _entries(self, names: Sequence[str]) -> Iterable[Entry]:
         return (
             {"type": rrset["type"], "name": rrset["name"], "content": record["content"]}
@@ -192,6 +199,8 @@ class _DynamicUpdates(Zone):
 
     @override
     def _add(self, record: Record) -> None:
+        if record.type == "CNAME":
+            record = record._replace(value=_absolute(record.value))
         super()._add(_quoted(record))
 
     def _transfer(self) -> list[dns.rrset.RRset]:
@@ -283,6 +292,10 @@ def _key(record: Record) -> tuple[str, str, str]:
 
 def _quoted(record: Record) -> Record:
     return record._replace(value=f'"{record.value}"') if record.type == "TXT" else record
+
+
+def _absolute(name: str) -> str:
+    return name.removesuffix(".") + "."
 
 
 def _is_proxied(entries: Iterable[Entry]) -> bool:

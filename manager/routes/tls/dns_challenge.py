@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from manager.routes.dns.challenges import Challenges
-from manager.routes.dns.interfaces import DnsError, Location
+from manager.routes.dns.challenges import Challenges, Target
+from manager.routes.dns.interfaces import DnsError
 from manager.routes.tls.challenges import Challenge
 from manager.routes.tls.errors import AcmeError
 
@@ -16,14 +16,14 @@ class DnsSolver:
 
     challenges: Challenges
     host: str
-    at: Location
+    target: Target
     type: str = "dns-01"
 
     @asynccontextmanager
     async def published(self, challenge: Challenge) -> AsyncIterator[None]:
         """A failure of the provider or of the name servers is one of the order."""
         try:
-            async with self.challenges.published(self.host, self.at, challenge.validation):
+            async with self.challenges.published(self.host, self.target, challenge.validation):
                 yield
         except DnsError as error:
             raise AcmeError(str(error)) from error

@@ -67,8 +67,9 @@ class LazyDns:
     async def solver_for(self, host: str) -> tuple[Solver | None, DnsCheck]:
         """The DNS-01 solver of a name, or why it has none."""
         challenges = (await self._get()).challenges
-        at, check = await challenges.locate(host)
-        return at and manager.routes.tls.dns_challenge.DnsSolver(challenges, host, at), check
+        target, check = await challenges.locate(host)
+        solver = target and manager.routes.tls.dns_challenge.DnsSolver(challenges, host, target)
+        return solver, check
 
     async def run(self) -> Never:
         """Runs its loops once they have work."""

@@ -92,6 +92,14 @@ async def test_a_proxied_name_never_has_a_record_that_is_not(api):
     assert OLD.value not in api.contents()
 
 
+async def test_a_cname_is_added_with_its_proxy_flag_and_removed(api):
+    alias, client = Record("CNAME", WWW, "elsewhere.test", is_proxied=True), offline(api.port)
+    await client.write(ACCOUNT, ZONE, [alias], [])
+    assert await client.read(ACCOUNT, ZONE, [WWW]) == [alias]
+    await client.write(ACCOUNT, ZONE, [], [alias])
+    assert api.contents() == []
+
+
 async def test_nothing_is_removed_unless_the_addition_has_happened(api):
     async def pretend(request):
         return web.json_response({"success": True}) if request.method == "POST" else None

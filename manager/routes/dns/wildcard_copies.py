@@ -1,0 +1,79 @@
+"""Keeps names in DNS that only a wildcard record answers for, while a TXT record exists below them.
+
+A wildcard does not answer for a name that has a name below it, nor for anything below that name (RFC 4592). So
+``_acme-challenge.app.X`` would hide ``*.X`` from ``app.X`` and ``*.app.X``. Both get copies of its records meanwhile.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from itertools import takewhile
+
+from common.model.dns import DnsChallenge, WildcardCopy
+from common.routes.hosts import WILDCARD
+from manager.routes.dns.interfaces import Location, NameServers, Record
+from manager.routes.dns.zone_backoff import domains_of
+from manager.routes.dns.zones import Zones
+from manager.store.state import State
+
+
+def records_of(copies: Iterable[WildcardCopy]) -> list[Record]:
+    """As the provider takes them."""
+    return [Record(one.type, one.name, one.value, one.is_proxied) for one in copies]
+
+
+async def needed_copies(
+    state: State, zones: Zones, name_servers: NameServers, host: str, at: Location
+) -> tuple[WildcardCopy, ...]:
+    """The copies for a TXT record, in the order in which they are written; raises ``DnsError``."""
+    parents = list(takewhile(lambda one: one != at.zone, domains_of(at.name)))[1:]
+    if not parents:
+        return ()
+    # Only the provider can tell a name's own records from the wildcard's.
+    found = await zones.read(at.zone, [*_with_wildcards(parents), WILDCARD + at.zone])
+    temporary = _copied(state.dns_challenges.values())
+    lasting = [one for one in found if one[:3] not in temporary]
+    missing, sources = _missing_parents(parents, lasting)
+    if not sources:
+        return ()
+    # Only DNS knows of other types and deeper names. It does not show the values of a proxied wildcard.
+    source, top = sources[0], missing[-1]
+    lacking = await name_servers.lacking(at.zone, source._replace(name=top))
+    if lacking and not await name_servers.lacking(at.zone, source):
+        temporary |= _copied(state.dns_challenges.values())
+        if all(name != top for _, name, _ in temporary):
+            return ()
+    # The first record hides the wildcard from all other names, so each gets one before any gets its second.
+    names = sorted(_with_wildcards(missing), key=lambda name: name != host)
+    return tuple(
+        WildcardCopy(type=one.type, name=name, value=one.value, is_proxied=one.is_proxied)
+        for one in sources
+        for name in names
+    )
+
+
+def unneeded_copies(state: State, challenge: DnsChallenge) -> list[Record]:
+    """Those to remove with it, in reverse order. Another challenge, or the loop of address records, may keep some."""
+    kept = _copied(one for one in state.dns_challenges.values() if one.id != challenge.id)
+    return [
+        one
+        for one in reversed(records_of(challenge.copies))
+        if one[:3] not in kept
+        if (name := state.dns_names.get(one.name)) is None or one.value not in name.owned
+    ]
+
+
+def _missing_parents(
+    parents: Sequence[str], records: Collection[Record]
+) -> tuple[Sequence[str], list[Record]]:
+    """The parents that do not exist, and the records of the wildcard that answers for them. Pure."""
+    names = {one.name for one in records}
+    missing = list(takewhile(lambda one: names.isdisjoint(_with_wildcards([one])), parents))
+    wildcard = WILDCARD + missing[-1].partition(".")[2] if missing else None
+    return missing, sorted(one for one in records if one.name == wildcard and one.type != "TXT")
+
+
+def _with_wildcards(names: Iterable[str]) -> list[str]:
+    return [one for name in names for one in (name, WILDCARD + name)]
+
+
+def _copied(challenges: Iterable[DnsChallenge]) -> set[tuple[str, str, str]]:
+    return {(copy.type, copy.name, copy.value) for one in challenges for copy in one.copies}
