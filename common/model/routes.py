@@ -132,11 +132,13 @@ class RouteHost(Stored):
     acme_token: str = ""
     """Of the HTTP-01 challenge of a running order. Written by ``routes.tls.http_challenge``; needs ``protection``."""
     uses_dns: bool = False
-    """Its last order has used DNS-01. Only a DNS provider leads to this field and the next two."""
+    """Its last order has used DNS-01. Only a DNS provider leads to this field and the next three."""
     is_dns_only: bool = False
     """All its certificates have come by DNS-01, so the CA may be unable to reach it."""
     shares_certificate: bool = False
     """``certificate`` was ordered for the wildcard that covers this name."""
+    needs_dns_probe: bool = False
+    """The TXT record of its last attempt by DNS-01 was not written, or did not reach the name servers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -133,7 +133,8 @@ def started(
         delay = min(delay, last.lifetime_seconds / 30)
     error = old.error if old.orders else ""
     new = replace(old, orders=old.orders + 1, error=error, retry_at=now + delay, skips_check=False)
-    return replace(host, backoff=new, uses_dns=uses_dns)
+    needs_probe = host.needs_dns_probe and not uses_dns
+    return replace(host, backoff=new, uses_dns=uses_dns, needs_dns_probe=needs_probe)
 
 
 def failed(
@@ -143,6 +144,12 @@ def failed(
     until = now + min(retry_seconds, RETRY_AFTER_SECONDS_MAX) if retry_seconds else 0.0
     new = replace(backoff_of(host, settings), error=_line(reason), refused_until=until)
     return replace(host, backoff=new)
+
+
+def probe_failed(host: RouteHost, settings: AcmeSettings, reason: str, now: float) -> RouteHost:
+    """Backs off like a failed order: each probe leaves a record to remove, and HTTP-01 gets its turns."""
+    host = failed(started(host, settings, now, uses_dns=True), settings, reason, 0.0, now)
+    return replace(host, needs_dns_probe=True)
 
 
 def issued(host: RouteHost, settings: AcmeSettings, new: Certificate, now: float) -> RouteHost:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from manager.routes.dns.challenges import Challenges, Target
 from manager.routes.dns.interfaces import DnsError
 from manager.routes.tls.challenges import Challenge
-from manager.routes.tls.errors import AcmeError
+from manager.routes.tls.errors import TxtRecordError
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,4 +26,4 @@ class DnsSolver:
             async with self.challenges.published(self.host, self.target, challenge.validation):
                 yield
         except DnsError as error:
-            raise AcmeError(str(error)) from error
+            raise TxtRecordError(str(error)) from error

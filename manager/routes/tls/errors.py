@@ -10,3 +10,7 @@ class AcmeError(Exception):
         """``retry_seconds`` is the CA's ``Retry-After``; ``may_be_issued`` says that the CA got the signing request."""
         super().__init__(reason)
         self.retry_seconds, self.may_be_issued = retry_seconds, may_be_issued
+
+
+class TxtRecordError(AcmeError):
+    """The record of a DNS-01 challenge was not written, or did not reach the name servers."""

@@ -18,8 +18,8 @@ from manager.routes.acme_names import registered_domain
 from manager.routes.acme_steps import Check, Reach, RenewalInfo
 from manager.routes.certificates import Job, plan
 from manager.routes.routers import is_selected, is_serving, routing_of
-from manager.routes.tls.challenges import Solver
-from manager.routes.tls.errors import AcmeError
+from manager.routes.tls.challenges import Challenge, Solver
+from manager.routes.tls.errors import AcmeError, TxtRecordError
 from manager.routes.tls.http_challenge import HttpChallenges
 from manager.routes.tls.network import LazyDns, Network
 from manager.store.changes import Change, Create, Update
@@ -172,6 +172,22 @@ class Jobs:
         return await self._network.check(host.id, settings.thumbprint)
 
     async def _order(self, name: str, choice: _Choice) -> None:
+        """After a fault of DNS, a probe record must arrive first. It stays, so wildcard copies are written once."""
+        host = self._store.state.route_hosts.get(name)
+        if not (choice.solver and choice.uses_dns and host and host.needs_dns_probe):
+            await self._spend_order(name, choice)
+            return
+        try:
+            async with choice.solver.published(Challenge("", f"swarmd-check-{self._new_id()}")):
+                await self._spend_order(name, choice)
+        except TxtRecordError as error:
+            reason, now = str(error), self._clock.now()
+            log.warning("cannot order a certificate for %s: %r", name, reason)
+            await self._save(
+                name, lambda host: steps.probe_failed(host, choice.settings, reason, now)
+            )
+
+    async def _spend_order(self, name: str, choice: _Choice) -> None:
         if (order := await self._begin(name, choice)) and choice.solver:
             await self._place(order, choice, choice.solver)
 
@@ -211,11 +227,13 @@ class Jobs:
             reason, seconds = _joined(str(error), choice.reason), error.retry_seconds
             log.warning("cannot get a certificate for %s: %r", name, reason)
             outcome = OrderOutcome.UNKNOWN if error.may_be_issued else OrderOutcome.FAILED
-            await self._save(
-                name,
-                lambda host: steps.failed(host, settings, reason, seconds, clock.now()),
-                replace(order, outcome=outcome),
-            )
+            is_dns_fault = isinstance(error, TxtRecordError)
+
+            def failed(host: RouteHost) -> RouteHost:
+                host = replace(host, needs_dns_probe=host.needs_dns_probe or is_dns_fault)
+                return steps.failed(host, settings, reason, seconds, clock.now())
+
+            await self._save(name, failed, replace(order, outcome=outcome))
             return
         log.info("got a certificate for %s from %s", name, new.issuer)
         await self._save(

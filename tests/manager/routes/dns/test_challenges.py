@@ -140,6 +140,40 @@ def test_what_is_known_to_fail_costs_no_order(host, fault, expected):
     assert run_virtually(work) == expected
 
 
+@pytest.mark.parametrize("host", [WILD, ZONE])
+@pytest.mark.parametrize(
+    ("fault", "expected"),
+    [({"write_error": REFUSED}, "cannot write"), ({"propagation_seconds": DAY}, "is missing on")],
+)
+def test_after_a_fault_of_dns_a_probe_must_pass_before_the_next_order(host, fault, expected):
+    async def work():
+        async with world_with_provider() as (world, dns):
+            vars(dns).update(fault)
+            world.network.reach = Reach.NO_RESPONSE
+            await route(world, host, seconds=HOUR)
+            await world.elect()
+            await set_provider(world.store)
+            await asyncio.sleep(3 * DAY)
+            assert len(world.network.orders) == 1
+            assert expected in world.host(host).backoff.error
+            assert len(world.state.dns_challenges) <= 2
+            dns.write_error, dns.propagation_seconds = None, 0
+            await asyncio.sleep(DAY + HOUR)
+            assert (len(world.network.orders), sources(world)) == (2, {Source.ACME})
+            assert is_clean(world, dns)
+            assert not world.host(host).needs_dns_probe
+
+    run_virtually(work)
+
+
+@virtually
+async def test_a_refusal_of_the_ca_needs_no_probe():
+    async with world_with_provider() as (world, dns):
+        world.network.error = ("CAA forbids it",)
+        await route(world, WILD, seconds=HOUR)
+        assert sum(len(add) for _, _, add, _ in dns.writes) == len(world.network.orders) == 4
+
+
 @virtually
 async def test_new_settings_end_the_backoff():
     async with world_with_provider() as (world, dns):
