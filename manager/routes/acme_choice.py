@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from common.model.routes import AcmeSettings, RouteHost
 from common.routes.hosts import is_wildcard
-from manager.routes.acme_steps import Reach, backoff_of, has_passed_http, may_order
+from manager.routes.acme_steps import Reach, backoff_of, has_passed_http, is_unanswered, may_order
 
 DNS_ORDERS_BEFORE_GUESS: Final = 2
 """After so many failures HTTP-01 has a turn although its check proves nothing, as behind NAT."""
@@ -41,7 +41,7 @@ def considers_http(host: RouteHost, settings: AcmeSettings, zone: Zone) -> bool:
     if zone in (Zone.FAILING, Zone.FOREIGN):
         return True
     backoff = backoff_of(host, settings)
-    if backoff.orders:
+    if backoff.orders and not is_unanswered(backoff):
         return host.uses_dns
     return zone is Zone.BELOW_WILDCARD and not host.is_dns_only
 

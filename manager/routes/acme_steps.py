@@ -12,6 +12,8 @@ _HOUR: Final = 3600.0
 CHECK_SECONDS: Final = (2.0, 300.0)
 ORDER_SECONDS: Final = (300.0, 24 * _HOUR)
 """The first and the longest delay after a failed check of the name, and after a failed order."""
+INTERRUPTED_SECONDS: Final = 30.0
+"""Until a new leader repeats an interrupted order."""
 CHECKS_BEFORE_ORDER: Final = 5
 """They take a minute. Then a check that proves nothing no longer holds an order back."""
 CHECKS_FOR_ALL_ADDRESSES: Final = 2
@@ -144,6 +146,19 @@ def failed(
     until = now + min(retry_seconds, RETRY_AFTER_SECONDS_MAX) if retry_seconds else 0.0
     new = replace(backoff_of(host, settings), error=_line(reason), refused_until=until)
     return replace(host, backoff=new)
+
+
+def is_unanswered(backoff: Backoff) -> bool:
+    """Whether its only order is under way or was interrupted."""
+    return backoff.orders == 1 and not backoff.error
+
+
+def resumed(host: RouteHost, now: float) -> RouteHost:
+    """A new leader repeats an interrupted order soon. Only the first: each may have used up a week's certificate."""
+    if not is_unanswered(host.backoff):
+        return host
+    retry_at = min(host.backoff.retry_at, now + INTERRUPTED_SECONDS)
+    return replace(host, backoff=replace(host.backoff, retry_at=retry_at))
 
 
 def probe_failed(host: RouteHost, settings: AcmeSettings, reason: str, now: float) -> RouteHost:

@@ -81,7 +81,11 @@ class Jobs:
             self._waiting.put_nowait(name)
 
     async def run(self) -> Never:
-        """Runs until cancelled."""
+        """Runs until cancelled. Orders without an outcome at its start are those of an earlier leader."""
+        hosts = self._store.state.route_hosts.values()
+        for name in [one.id for one in hosts if steps.is_unanswered(one.backoff)]:
+            async with self._guarded(name):
+                await self._save(name, lambda host: steps.resumed(host, self._clock.now()))
         async with asyncio.TaskGroup() as group:
             for _ in range(JOBS_MAX):
                 group.create_task(self._work())

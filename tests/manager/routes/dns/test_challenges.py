@@ -284,6 +284,16 @@ async def test_the_removal_for_an_interrupted_order_spares_the_same_record_of_th
 
 
 @virtually
+async def test_an_interrupted_order_is_no_reason_to_try_http():
+    async with world_with_provider() as (world, dns):
+        dns.propagation_seconds = 10
+        await route(world, ZONE, seconds=5)
+        await world.elect()
+        await asyncio.sleep(60)
+        assert (world.network.types, sources(world)) == (["dns-01"] * 2, {Source.ACME})
+
+
+@virtually
 async def test_a_failed_removal_is_stored_and_repeated_with_a_backoff():
     async with world_with_provider() as (world, dns):
         await route(world, WILD, seconds=1)

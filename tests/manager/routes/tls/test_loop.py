@@ -164,12 +164,37 @@ async def test_retry_after_outlasts_the_leader():
 
 
 @virtually
-async def test_leaders_that_die_during_the_order_do_not_repeat_it():
+async def test_a_new_leader_repeats_an_interrupted_order_after_30_seconds():
+    async with acme_world(PRIVATE, "shop.test") as world:
+        await asyncio.sleep(2)
+        await world.elect()
+        await asyncio.sleep(29)
+        assert len(world.network.orders) == 1
+        await asyncio.sleep(5)
+        assert world.host().certificate.source is Source.ACME
+        assert sorted(one.outcome for one in world.state.acme_orders.values()) == [
+            "issued",
+            "unknown",
+        ]
+
+
+@virtually
+async def test_a_new_leader_does_not_hurry_after_a_failed_order():
+    async with acme_world(PRIVATE, "shop.test") as world:
+        world.network.error = ("refused",)
+        await asyncio.sleep(10)
+        await world.elect()
+        await asyncio.sleep(280)
+        assert len(world.network.orders) == 1
+
+
+@virtually
+async def test_leaders_that_die_during_the_order_repeat_it_only_once():
     async with acme_world(PRIVATE, "shop.test") as world:
         for _ in range(100):
             await asyncio.sleep(2)
             await world.elect()
-        assert len(world.network.orders) == 1
+        assert len(world.network.orders) == 2
 
 
 @pytest.mark.parametrize(("name", "first"), [("h{}.shop.org", 40), ("shop{}.org", 250)])
