@@ -16,7 +16,7 @@ from common.network.http_proxy import proxy_for
 from common.pki.web_tls import client_context
 from common.system.clock import SystemClock
 from manager.routes.dns.interfaces import Cause, DnsError
-from manager.routes.tls.requests_adapter import ContextAdapter, retry_seconds
+from manager.routes.requests_adapter import ContextAdapter, retry_seconds
 
 REQUEST_SECONDS_MAX: Final = 20
 RETRY_SECONDS_MAX: Final = 3600.0

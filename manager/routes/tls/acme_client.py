@@ -35,11 +35,11 @@ from common.routes.challenges import TOKEN_PATTERN
 from common.system.clock import SystemClock
 from common.version import VERSION
 from manager.routes.acme_steps import RENEWAL_INFO_SECONDS, RenewalInfo
+from manager.routes.requests_adapter import ContextAdapter, retry_seconds
 from manager.routes.tls.challenges import Challenge, Solver
 from manager.routes.tls.errors import AcmeError
 from manager.routes.tls.keys import base64url, new_key, pem_of
 from manager.routes.tls.pem_files import read_certificate
-from manager.routes.tls.requests_adapter import ContextAdapter, retry_seconds
 
 REQUEST_SECONDS_MAX: Final = 20
 STEP_SECONDS_MAX: Final = 180.0

@@ -17,11 +17,11 @@ from cryptography import x509
 
 from common.model.routes import AcmeSettings, Source
 from manager.routes.acme_steps import RenewalInfo
+from manager.routes.requests_adapter import retry_seconds
 from manager.routes.tls import acme_client
 from manager.routes.tls.challenges import Challenge
 from manager.routes.tls.errors import AcmeError
 from manager.routes.tls.keys import base64url, new_key, pem_of, thumbprint_of
-from manager.routes.tls.requests_adapter import retry_seconds
 from tests.support.pem_certificates import made
 from tests.support.web_certificates import WebAuthority
 
