@@ -207,9 +207,9 @@ def _pretty(stored: dict[str, Any]) -> str:
             "PROXY protocol": ", ".join(stored["ProxyProtocolPeers"]) or "none",
             "Router subnet": stored["RouterSubnet"],
         }
-    if dns := stored.get("DNS"):  # since 0.4.0
+    if (dns := stored.get("DNS")) and dns["Provider"]:  # since 0.4.0
         lines |= {
-            "DNS provider": dns["Provider"] or "none",
+            "DNS provider": dns["Provider"],
             "DNS secret": dns["Secret"] or "none",
             "DNS records": "on" if dns["Records"] else "off",
         }
