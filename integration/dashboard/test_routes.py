@@ -13,6 +13,7 @@ from common.model.engine_json import rfc3339
 from integration.dashboard.pages import HOSTILE, PHONE, WAIT_MS, check_command, follow, opened
 from integration.support.browser import SHELL_FIRST, chromium, dashboard
 from manager.api.overview.records import service_record
+from manager.routes.certificates import NEEDS_PROVIDER
 from tests.support.routes import routed, swarm_of
 from tests.support.unix_api import Answer, unix_api
 
@@ -101,6 +102,23 @@ def check_text_stays_text(page):
     expect(page.get_by_role("main")).to_contain_text(HOSTILE)
     assert page.locator("main img, main script, .requests a:not([href^='#/'])").count() == 0
     assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
+
+
+def test_a_wildcard_is_no_link_and_names_its_missing_provider(api, visit):
+    unordered = {"NextOrderAt": "", "Error": NEEDS_PROVIDER, "Challenge": ""}
+    failed = {"NextOrderAt": "", "Error": "refused", "Challenge": "dns-01"}
+    routes = [route("*.a.test", ACME=unordered), route("b.test", ACME=failed)]
+    api.answer("GET /swarmd/routes", routes)
+    api.answer("GET /swarmd/routes/certificates", [])
+    page = visit("admin")
+
+    follow(page, "Routes")
+    expect(page.get_by_role("main")).to_contain_text("*.a.test")
+    expect(page.locator("main a[href^='https:']")).to_have_text(["b.test"])
+    follow(page, "Certificates")
+    states = page.locator("td[data-label=State]")
+    expect(states).to_have_text(["Needs a DNS provider", "Order failed"])
+    expect(page.get_by_role("main")).to_contain_text("swarmctl swarm update --dns-provider")
 
 
 def test_routes_certificates_and_the_requests_of_a_failing_route(api, visit):

@@ -199,7 +199,8 @@ interface Route {
   Maintenance: boolean;
   Conflict: string;
   Certificate: Certificate | null;
-  ACME: { NextOrderAt: string; Error: string } | null;
+  /** `Challenge` is "" for a wildcard without a DNS provider. An older manager does not send it. */
+  ACME: { NextOrderAt: string; Error: string; Challenge?: string } | null;
   /** An older manager sends none of these. */
   Sleeping?: boolean;
   Failing?: boolean;

@@ -23,6 +23,7 @@ function condition({ Certificate, ACME }) {
   if (!Certificate) return ["pending", "Not issued yet"];
   const [start, end] = [secondsOf(Certificate.NotBefore), secondsOf(Certificate.NotAfter)];
   if (now() >= end) return ["failed", "Expired"];
+  if (ACME?.Challenge === "") return ["blocked", "Needs a DNS provider"];
   if (ACME?.Error) return ["blocked", Certificate.Source === "acme" ? "Not renewed" : "Order failed"];
   if (ACME && Certificate.Source === "local") return ["pending", "Ordering"];
   // The others are renewed well before this.
