@@ -65,6 +65,8 @@ class FakeNetwork:
         """A ``FakeDns``; the challenge type of each order."""
         self.is_http_open = True
         """Whether the CA reaches the routers."""
+        self.order_seconds = 0.0
+        """How long the CA takes to offer a challenge."""
 
     async def dns(self, store, clock, new_id):
         from manager.routes.dns.run import Dns  # noqa: PLC0415 - a test checks what is loaded
@@ -79,6 +81,8 @@ class FakeNetwork:
     async def order(self, settings, host, replaces, solver):
         self.orders.append((self.clock.now(), host, replaces))
         self.types.append(solver.type)
+        if self.order_seconds:
+            await self.clock.sleep(self.order_seconds)
         # Like a CA, it repeats a challenge until that has been validated.
         token = f"token-{host}-{sum(name == host for _, name in self.issued)}"
         async with solver.published(Challenge(token, token)):

@@ -14,7 +14,7 @@ from common.model.dns import DnsChallenge
 from common.model.routes import Routing
 from common.system.clock import Clock
 from manager.routes.dns.interfaces import DnsError, Record
-from manager.routes.dns.wildcard_copies import unneeded_copies
+from manager.routes.dns.wildcard_copies import awaited_copies, unneeded_copies
 from manager.routes.dns.zones import Zones
 from manager.routes.routers import routing_of
 from manager.store.changes import Delete, Update
@@ -106,6 +106,8 @@ class Cleanup:
             await self._zones.write(challenge.zone, [], [record_of(challenge)])
             if is_last and (copies := unneeded_copies(self._store.state, challenge)):
                 await self._zones.write(challenge.zone, [], copies)
+            elif not is_last and (copies := awaited_copies(self._store.state, challenge)):
+                await self._zones.write(challenge.zone, copies, [])
         except DnsError as error:
             await self._failed(challenge, str(error), error.retry_seconds)
             return

@@ -13,7 +13,7 @@ from manager.routes.acme_choice import DnsCheck, Zone
 from manager.routes.dns.challenge_cleanup import Cleanup, record_of
 from manager.routes.dns.interfaces import DnsError, Location, NameServers
 from manager.routes.dns.provider_list import traits_of
-from manager.routes.dns.wildcard_copies import needed_copies, records_of
+from manager.routes.dns.wildcard_copies import needed_copies, records_of, without_conflicts
 from manager.routes.dns.zones import Zones
 from manager.routes.routers import routing_of
 from manager.store.changes import Create
@@ -86,7 +86,7 @@ class Challenges:
     @asynccontextmanager
     async def published(self, host: str, target: Target, value: str) -> AsyncIterator[None]:
         """Enters once all authoritative servers have the record, or raises ``DnsError``. ``Cleanup`` removes it."""
-        at, copies = target
+        at, copies = target.at, without_conflicts(self._store.state, target.copies)
         challenge = DnsChallenge(
             id=self._new_id(),
             host=host,

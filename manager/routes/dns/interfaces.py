@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from ipaddress import ip_address
 from typing import NamedTuple, Protocol
 
 
@@ -21,6 +22,14 @@ class Record(NamedTuple):
     name: str
     value: str
     is_proxied: bool = False
+
+
+def address_of(record: Record) -> str:
+    """The canonical form of an A or AAAA record's value; "" for other records."""
+    try:
+        return str(ip_address(record.value)) if record.type in ("A", "AAAA") else ""
+    except ValueError:
+        return ""
 
 
 class Cause(StrEnum):

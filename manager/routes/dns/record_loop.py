@@ -16,7 +16,7 @@ from common.model.node import Node
 from common.model.routes import RouteHost, Routing
 from common.system.clock import Clock
 from manager.routes.dns import record_names
-from manager.routes.dns.interfaces import Cause, DnsError, NameServers, Record
+from manager.routes.dns.interfaces import Cause, DnsError, NameServers, Record, address_of
 from manager.routes.dns.record_plan import Plan, Planner, first_step, record_type
 from manager.routes.dns.record_reads import Found, Reader, failed
 from manager.routes.dns.record_routers import Damping, damping_of
@@ -173,7 +173,7 @@ class RecordLoop:
             record
             for found, step in steps
             for record in found.records or ()
-            if record_names.address_of(record) in step.remove
+            if address_of(record) in step.remove
         ]
         stored = self._store.state.dns_names
         try:

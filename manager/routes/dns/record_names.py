@@ -2,11 +2,10 @@
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
-from ipaddress import ip_address
 from typing import Final
 
 from common.model.dns import DnsName
-from manager.routes.dns.interfaces import Record
+from manager.routes.dns.interfaces import Record, address_of
 from manager.routes.dns.record_plan import Plan, Planner
 from manager.routes.dns.zone_backoff import is_failing
 from manager.routes.routers import routing_of
@@ -17,14 +16,6 @@ UNSETTLED_SECONDS: Final = 600.0
 """How long a write without an answer may still take effect."""
 ABANDON_SECONDS: Final = 7 * 24 * 3600.0
 """How long after the end of a route the removal of its records is tried."""
-
-
-def address_of(record: Record) -> str:
-    """The canonical form of an A or AAAA record's value; "" for other records."""
-    try:
-        return str(ip_address(record.value)) if record.type in ("A", "AAAA") else ""
-    except ValueError:
-        return ""
 
 
 def observed(name: DnsName, records: Sequence[Record], read_at: float) -> DnsName:

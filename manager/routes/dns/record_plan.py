@@ -25,7 +25,7 @@ class NameState(StrEnum):
     CURRENT = "current"
     PENDING = "pending"
     WAITING = "waiting"
-    """No router is healthy, so everything stays."""
+    """No router is healthy, or a temporary CNAME is in the way. Everything stays."""
     WILDCARD = "wildcard"
     ALIAS = "alias"
     """A CNAME to the name of another route."""
@@ -151,6 +151,11 @@ class Planner:
         names = (*(one.id for one in self.names()), *challenges)
         return {domain for one in names for domain in domains_of(one.partition(".")[2])}
 
+    @cached_property
+    def _temporary_aliases(self) -> set[str]:
+        challenges = self._state.dns_challenges.values()
+        return {copy.name for one in challenges for copy in one.copies if copy.type == "CNAME"}
+
     def _managed(self, name: DnsName, own: Collection[str]) -> Plan:
         targets = self.targets(name)
         add, remove = _changes(name.addresses, own, targets) if targets.healthy else ((), ())
@@ -161,6 +166,8 @@ class Planner:
             fate = "stay, and are updated" if name.is_adopted else "are kept"
             reason = f"its route is gone; its records {fate} until {until}"
             return Plan(NameState.UNROUTED, reason, add if own else (), remove)
+        if not name.addresses and name.id in self._temporary_aliases:
+            return Plan(NameState.WAITING, "it has a temporary CNAME for a certificate's order")
         if not targets.healthy:
             return Plan(NameState.WAITING, "no router with a public address is ready for it")
         return Plan(NameState.PENDING if add or remove else NameState.CURRENT, reason, add, remove)

@@ -1,7 +1,7 @@
 """Finds the zones and the records of names, for the leader's loop and for the plan that a user sees."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 from itertools import groupby
@@ -14,6 +14,7 @@ from common.system.clock import Clock
 from manager.routes.dns.interfaces import Account, Cause, DnsError, NameServers, Provider, Record
 from manager.routes.dns.record_names import observed
 from manager.routes.dns.record_plan import NameState, Planner, record_type
+from manager.routes.dns.wildcard_copies import copied, is_owned
 from manager.routes.dns.zone_backoff import ERROR_CHARACTERS_MAX, blocker, is_known
 from manager.routes.routers import routing_of
 from manager.store.state import State
@@ -71,11 +72,10 @@ class Reader:
         read_at = self._clock.now()
         probes = await gather_all(self._probe(one, planner) for one in names)
         probed = list(zip(names, probes, strict=True))
-        records: dict[str, list[Record]] = {
-            name.id: [] for name, probe in probed if self._needs_read(name, probe, planner)
+        unknown = {
+            name.id: name for name, probe in probed if self._needs_read(name, probe, planner)
         }
-        for record in await self._read(zone, list(records)) if records else ():
-            records.get(record.name, []).append(record)
+        records = await self._lasting_records(zone, unknown) if unknown else {}
         found = []
         for name, probe in probed:
             hides = probe is _Probe.HIDDEN or (probe is not _Probe.ANSWERED and name.hides_wildcard)
@@ -86,6 +86,19 @@ class Reader:
             new = observed(new, records.get(name.id, ()), read_at)
             found.append(Found(new, records.get(name.id), is_unsure=probe is _Probe.UNSURE))
         return found
+
+    async def _lasting_records(
+        self, zone: str, names: Mapping[str, DnsName]
+    ) -> dict[str, list[Record]]:
+        """Without the wildcard copies of challenges, which may begin or end during the request."""
+        temporary = copied(self._state.dns_challenges.values())
+        found = await self._read(zone, list(names))
+        temporary |= copied(self._state.dns_challenges.values())
+        records: dict[str, list[Record]] = {one: [] for one in names}
+        for record in found:
+            if record[:3] not in temporary or is_owned(record, names.get(record.name)):
+                records.get(record.name, []).append(record)
+        return records
 
     def _needs_read(self, name: DnsName, probe: _Probe, planner: Planner) -> bool:
         """A name that is older than the wildcard may have a user's records with the same addresses."""

@@ -2,16 +2,19 @@
 
 A wildcard does not answer for a name that has a name below it, nor for anything below that name (RFC 4592). So
 ``_acme-challenge.app.X`` would hide ``*.X`` from ``app.X`` and ``*.app.X``. Both get copies of its records meanwhile.
+
+The loop of address records plans as if there were no copies. One with an address that it adds becomes its own.
 """
 
 from collections.abc import Collection, Iterable, Sequence
 from itertools import takewhile
 
-from common.model.dns import DnsChallenge, WildcardCopy
+from common.model.dns import DnsChallenge, DnsName, WildcardCopy
 from common.routes.hosts import WILDCARD
-from manager.routes.dns.interfaces import Location, NameServers, Record
+from manager.routes.dns.interfaces import Location, NameServers, Record, address_of
 from manager.routes.dns.zone_backoff import domains_of
 from manager.routes.dns.zones import Zones
+from manager.routes.routers import routing_of
 from manager.store.state import State
 
 
@@ -29,7 +32,7 @@ async def needed_copies(
         return ()
     # Only the provider can tell a name's own records from the wildcard's.
     found = await zones.read(at.zone, [*_with_wildcards(parents), WILDCARD + at.zone])
-    temporary = _copied(state.dns_challenges.values())
+    temporary = copied(state.dns_challenges.values())
     lasting = [one for one in found if one[:3] not in temporary]
     missing, sources = _missing_parents(parents, lasting)
     if not sources:
@@ -38,7 +41,7 @@ async def needed_copies(
     source, top = sources[0], missing[-1]
     lacking = await name_servers.lacking(at.zone, source._replace(name=top))
     if lacking and not await name_servers.lacking(at.zone, source):
-        temporary |= _copied(state.dns_challenges.values())
+        temporary |= copied(state.dns_challenges.values())
         if all(name != top for _, name, _ in temporary):
             return ()
     # The first record hides the wildcard from all other names, so each gets one before any gets its second.
@@ -50,15 +53,40 @@ async def needed_copies(
     )
 
 
+def without_conflicts(state: State, copies: Iterable[WildcardCopy]) -> tuple[WildcardCopy, ...]:
+    """No CNAME can stand beside the addresses that a name has got since its copies were chosen."""
+    return tuple(
+        one
+        for one in copies
+        if one.type != "CNAME" or (name := state.dns_names.get(one.name)) is None or not name.owned
+    )
+
+
+def awaited_copies(state: State, challenge: DnsChallenge) -> list[Record]:
+    """The loop of address records waits while a CNAME copy is stored, so it must exist even if its order has ended."""
+    copies = without_conflicts(state, challenge.copies)
+    aliases = records_of(one for one in copies if one.type == "CNAME")
+    return aliases if routing_of(state).dns.manages_records else []
+
+
 def unneeded_copies(state: State, challenge: DnsChallenge) -> list[Record]:
     """Those to remove with it, in reverse order. Another challenge, or the loop of address records, may keep some."""
-    kept = _copied(one for one in state.dns_challenges.values() if one.id != challenge.id)
+    kept = copied(one for one in state.dns_challenges.values() if one.id != challenge.id)
     return [
         one
         for one in reversed(records_of(challenge.copies))
-        if one[:3] not in kept
-        if (name := state.dns_names.get(one.name)) is None or one.value not in name.owned
+        if one[:3] not in kept and not is_owned(one, state.dns_names.get(one.name))
     ]
+
+
+def copied(challenges: Iterable[DnsChallenge]) -> set[tuple[str, str, str]]:
+    """The type, name and value of their copies."""
+    return {(copy.type, copy.name, copy.value) for one in challenges for copy in one.copies}
+
+
+def is_owned(record: Record, name: DnsName | None) -> bool:
+    """Whether the loop of address records keeps it."""
+    return name is not None and address_of(record) in name.owned
 
 
 def _missing_parents(
@@ -73,7 +101,3 @@ def _missing_parents(
 
 def _with_wildcards(names: Iterable[str]) -> list[str]:
     return [one for name in names for one in (name, WILDCARD + name)]
-
-
-def _copied(challenges: Iterable[DnsChallenge]) -> set[tuple[str, str, str]]:
-    return {(copy.type, copy.name, copy.value) for one in challenges for copy in one.copies}
