@@ -7,7 +7,7 @@ from common.labels.table import PUBLIC_ADDRESS
 from common.model.dns import DnsName
 from common.model.routes import ROUTING_ID
 from common.text.wording import and_more
-from manager.data.restores.dns_pause import PAUSED, RESUME
+from manager.data.restores.dns_pause import PAUSED
 from manager.routes.dns.record_plan import NameState, Plan, foreign_addresses
 from manager.routes.dns.record_routers import public_addresses, routers_of
 from manager.routes.dns.record_view import RecordView
@@ -25,8 +25,9 @@ def record_problems(visible: State, now: float) -> Iterator[Problem]:
     view = RecordView(visible, now)
     plans = [(one, view.planner.plan(one)) for one in view.names()]
     if view.is_paused:
-        advice = f"`{swarmctl(RESUME)}` shows the plan and resumes; do not run it on a copy"
-        yield _problem("dns-records-paused", "paused", [PAUSED, advice], _command(view, RESUME))
+        resume = swarmctl("swarm update --dns-records")
+        advice = f"`{resume}` shows the plan and resumes; do not run it on a copy"
+        yield _problem("dns-records-paused", "paused", [PAUSED, advice], _command(view, resume))
     elif inside := [one for one in plans if one[1].state is not NameState.OUTSIDE]:
         yield from _without_address(view)
         yield from _failing(view, inside)
@@ -68,15 +69,15 @@ def _foreign(view: RecordView, plans: Plans) -> Iterator[Problem]:
     if (more := len(reasons) - NAMES_MAX) > 0:
         reasons[NAMES_MAX:] = [f"and {more} more"]
     if adoptable:
-        command = _command(view, "route dns adopt", adoptable[0])
+        command = _command(view, swarmctl("route dns adopt", adoptable[0]))
         advice = "`swarmctl route dns adopt` shows what it would replace, and asks"
         yield _problem("dns-records-foreign", "left alone", [*reasons, advice], command)
     elif reasons:
         yield _problem("dns-records-foreign", "left alone", reasons)
 
 
-def _command(view: RecordView, words: str, *names: str) -> str:
-    return _LIST if view.is_confined else swarmctl(words, *names)
+def _command(view: RecordView, for_admins: str) -> str:
+    return _LIST if view.is_confined else for_admins
 
 
 def _problem(
