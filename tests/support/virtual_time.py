@@ -47,3 +47,8 @@ def run_virtually(work: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Runs a coroutine function to its end in such a loop."""
     with asyncio.Runner(loop_factory=_Loop) as runner:
         return runner.run(work())
+
+
+def virtually(test: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], None]:
+    """Decorates a test without arguments, to run it in such a loop."""
+    return lambda: run_virtually(test)

@@ -251,6 +251,23 @@ async def test_a_deploy_opens_a_path_only_by_its_success():
         assert shop.world.state.route_hosts[NAME].protected_paths == ()
 
 
+async def deploy_randomly(shop, rng, files):
+    """In any order, and sometimes only in part."""
+    release = await start(shop, files, is_atomic=rng.random() < 0.4)
+    gone = {one.spec.name for one in shop.world.state.services.values()} - {
+        one.name for one in files
+    }
+    steps = [*sorted(gone), *files]
+    rng.shuffle(steps)
+    count = len(steps) if rng.random() < 0.7 else rng.randrange(len(steps))
+    for step in steps[:count]:
+        await (shop.prune if isinstance(step, str) else shop.write)(release, step)
+        await shop.advance(rng.choice((0, 0.01)))
+    if count == len(steps):
+        await shop.submit(release)
+    await shop.advance(rng.choice((0, 15, 40)))
+
+
 def random_files(rng, guarded):
     """``guarded`` is protected by its own route or a shorter one."""
     paths = {one: rng.random() < 0.4 for one in PATHS if not one or rng.random() < 0.7}
@@ -279,18 +296,7 @@ async def test_a_path_that_every_release_protects_is_never_open(seed):
 
         state.put = put_and_check
         for _ in range(6):
-            files = random_files(rng, guarded)
-            release = await start(shop, files, is_atomic=rng.random() < 0.4)
-            gone = {one.spec.name for one in state.services.values()} - {one.name for one in files}
-            steps = [*sorted(gone), *files]
-            rng.shuffle(steps)
-            count = len(steps) if rng.random() < 0.7 else rng.randrange(len(steps))
-            for step in steps[:count]:
-                await (shop.prune if isinstance(step, str) else shop.write)(release, step)
-                await shop.advance(rng.choice((0, 0.01)))
-            if count == len(steps):
-                await shop.submit(release)
-            await shop.advance(rng.choice((0, 15, 40)))
+            await deploy_randomly(shop, rng, random_files(rng, guarded))
         for one in rng.sample(sorted(state.services), len(state.services)):
             await shop.commit(
                 lambda state, _, one=one: (

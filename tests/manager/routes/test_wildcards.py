@@ -20,7 +20,7 @@ from manager.routes.old_routers import old_router_warnings
 from manager.status.problems.routes import RouteCheck
 from manager.store.changes import Update
 from manager.store.watch import Changed
-from tests.manager.routes.test_closed_paths import removed, start
+from tests.manager.routes.test_closed_paths import deploy_randomly, removed, start
 from tests.manager.services.stacks.test_releases import new_shop, spec
 from tests.support import two_stacks
 from tests.support.api_swarm import api_swarm, service_body
@@ -377,18 +377,6 @@ async def test_a_name_that_every_release_protects_is_never_open(seed):
                 spec(name, rng.choice(images), 1, labels=labels(*own))
                 for name, own in owners.items()
             ]
-            release = await start(shop, files, is_atomic=rng.random() < 0.4)
-            steps = [
-                *sorted({one.spec.name for one in state.services.values()} - {*owners}),
-                *files,
-            ]
-            rng.shuffle(steps)
-            count = len(steps) if rng.random() < 0.7 else rng.randrange(len(steps))
-            for step in steps[:count]:
-                await (shop.prune if isinstance(step, str) else shop.write)(release, step)
-                await shop.advance(rng.choice((0, 0.01)))
-            if count == len(steps):
-                await shop.submit(release)
-            await shop.advance(rng.choice((0, 15, 40)))
+            await deploy_randomly(shop, rng, files)
     assert 403 in seen
     assert set(seen) <= {403, 404, 503}

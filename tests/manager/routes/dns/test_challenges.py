@@ -23,7 +23,7 @@ from manager.routes.tls.network import Network
 from manager.store.changes import Delete
 from tests.support.acme_world import CLUSTER, DAY, HOUR, PRIVATE, PUBLIC, AcmeWorld, acme_world, own
 from tests.support.dns_world import FakeDns, set_provider
-from tests.support.virtual_time import run_virtually
+from tests.support.virtual_time import run_virtually, virtually
 
 ZONE, WILD, PREVIEW = "shop.org", "*.shop.org", "pr-1.shop.org"
 TXT = "_acme-challenge.shop.org"
@@ -40,13 +40,6 @@ def long_sleeps(monkeypatch, caplog):
     monkeypatch.setattr(zones, "ROUND_SECONDS", 6 * HOUR)
     yield
     assert [one for one in caplog.get_records("call") if one.levelno >= logging.ERROR] == []
-
-
-def virtually(test):
-    def run():
-        run_virtually(test)
-
-    return run
 
 
 @asynccontextmanager

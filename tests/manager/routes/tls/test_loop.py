@@ -18,7 +18,7 @@ from manager.routes.tls.driver import drive_certificates
 from manager.store.changes import Delete
 from tests.support.acme_world import CLUSTER, DAY, HOUR, PRIVATE, PUBLIC, AcmeWorld, acme_world, own
 from tests.support.every_kind import restored_from
-from tests.support.virtual_time import run_virtually
+from tests.support.virtual_time import run_virtually, virtually
 from worker.router.certificates import is_sound
 
 
@@ -27,13 +27,6 @@ def long_sleeps(monkeypatch, caplog):
     monkeypatch.setattr(control, "SLEEP_SECONDS_MAX", 365 * DAY)
     yield
     assert [one for one in caplog.get_records("call") if one.levelno >= logging.ERROR] == []
-
-
-def virtually(test):
-    def run():
-        run_virtually(test)
-
-    return run
 
 
 def most_within(moments, seconds):
