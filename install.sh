@@ -151,6 +151,7 @@ warn_of_lost_features() {
             outcomes) lost="failures on this node are recorded without their last log lines and healthcheck output" ;;
             routes) lost="this node serves no routes, and gets no tasks of services that have one" ;;
             standby) lost="this node keeps no standbys, and those of its own volumes are no longer updated" ;;
+            protection) lost="this node serves no wildcard routes, refuses routes with forward auth, and gets no tasks that need the feature" ;;
             *) lost="tasks that need it no longer run on this node" ;;
         esac
         say "warning: $1 lacks the feature $feature: $lost"
