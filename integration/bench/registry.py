@@ -20,6 +20,7 @@ MODULES: Mapping[str, str] = {
     "dispatcher": "integration.bench.dispatcher",
     "network": "integration.bench.network",
     "routes": "integration.bench.routes",
+    "dns": "integration.bench.dns_records",
     "images": "integration.bench.images",
     "stacks": "integration.bench.stacks",
     "dashboard": "integration.bench.dashboard",

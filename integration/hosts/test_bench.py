@@ -5,6 +5,7 @@ import pytest
 from integration.bench import (
     api,
     build,
+    dns_records,
     fleet,
     floors,
     growth_manager,
@@ -189,3 +190,10 @@ def test_routes_are_measured_and_cost_nothing_until_one_exists() -> None:
         "dockerd, from 0 to 1 replica",
     ]
     assert min(row.value for row in rows if row.unit in ("requests/s", "MiB", "ms")) > 0
+
+
+@pytest.mark.exhaustive
+def test_the_removal_of_a_dead_host_from_dns_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(QUICK_VARIABLE, "1")
+    rows = {row.name: row.value for row in dns_records.measure()}
+    assert 0 < rows["dead worker to removal"] < rows["dead leader to removal"]
