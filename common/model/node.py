@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import Final
 
 from common.model.fields import NOT_IN_JSON, NOT_ZERO, Bytes, Timestamp, called
 from common.model.meta import Stored
@@ -10,6 +11,12 @@ from common.model.network import OVERLAY
 from common.model.placement import Platform
 from common.model.resources import Resources
 from common.model.restic import ResticFacts
+
+MESSAGE_PACED: Final = (
+    "heartbeat failure on many nodes at once: the replacement of their tasks is paced; "
+    "check the network and the load of the managers"
+)
+"""Of a disconnected node that would be down if it were the only silent one."""
 
 
 class Role(StrEnum):
@@ -227,6 +234,11 @@ def is_down(node: Node | None) -> bool:
     A missing node is not down: a task may have none yet, and removing a node must not start a failover.
     """
     return node is not None and node.status.state is NodeState.DOWN
+
+
+def is_overdue(node: Node) -> bool:
+    """Whether the node has missed its heartbeats, also if pacing keeps it from being down."""
+    return is_down(node) or node.status.message == MESSAGE_PACED
 
 
 def is_down_or_removed(node: Node | None) -> bool:

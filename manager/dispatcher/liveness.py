@@ -13,7 +13,7 @@ from typing import Final, Never
 
 from common.errors import NotLeaderError, SwarmdError
 from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS, Cluster
-from common.model.node import Availability, NodeState, is_down
+from common.model.node import MESSAGE_PACED, Availability, NodeState, is_down
 from common.system.clock import Clock
 from manager.dispatcher.heartbeat import Heartbeats
 from manager.dispatcher.pacing import Silence, are_many, is_paced, nodes_to_mark_down
@@ -50,10 +50,6 @@ WRITE_AGAIN_SECONDS: Final = 1.0
 MESSAGE_UNKNOWN: Final = 'Node moved to "unknown" state due to leadership change in cluster'
 MESSAGE_DOWN: Final = "heartbeat failure"
 MESSAGE_DISCONNECTED: Final = "the node's agent is not connected"
-MESSAGE_PACED: Final = (
-    "heartbeat failure on many nodes at once: the replacement of their tasks is paced; "
-    "check the network and the load of the managers"
-)
 _log = logging.getLogger(__name__)
 
 

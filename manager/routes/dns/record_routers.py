@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from common.aio.backoff import backoff_seconds
 from common.features import PROTECTION, supports
 from common.labels.table import PUBLIC_ADDRESS
-from common.model.node import Availability, Node, NodeState, is_down, is_shutting_down
+from common.model.node import Availability, Node, NodeState, is_overdue, is_shutting_down
 from manager.routes.routers import is_serving, may_get_requests, selected_nodes
 from manager.store.state import State
 
@@ -39,8 +39,9 @@ def public_addresses(node: Node) -> tuple[str, ...]:
 
 
 def routers_of(state: State) -> list[Node]:
-    """The routers that belong in DNS, the oldest first."""
-    nodes = (one for one in selected_nodes(state) if may_get_requests(state, one))
+    """The routers that belong in DNS, the oldest first. Pacing protects tasks; clients must not wait for it."""
+    heard = (one for one in selected_nodes(state) if not is_overdue(one))
+    nodes = (one for one in heard if may_get_requests(state, one))
     staying = (
         node
         for node in nodes
@@ -80,7 +81,7 @@ class Damping:
 
 def damping_of(before: Damping | None, node: Node, now: float) -> Damping:
     """The flap damping after a look at the node. A new leader starts from the stored losses."""
-    is_failed = is_down(node) or node.description.router.is_stopped
+    is_failed = is_overdue(node) or node.description.router.is_stopped
     if before is None:
         losses = [one for one in node.losses if 0 <= now - one < FAILURE_SECONDS]
         failures = max(len(losses), is_failed)

@@ -7,9 +7,12 @@ from functools import wraps
 
 import pytest
 
-from common.model.node import NodeState
+from common.aio.gather import run_alongside
+from common.model.node import MESSAGE_PACED, NodeState
 from common.model.routes import ROUTING_ID
 from manager.data.restores.dns_pause import paused
+from manager.dispatcher.liveness import Liveness
+from manager.dispatcher.status_writer import StatusWriter
 from manager.routes.dns.interfaces import Cause, DnsError, Record
 from manager.routes.dns.record_names import ABANDON_SECONDS, adopted
 from manager.routes.dns.record_plan import GRACE_SECONDS
@@ -24,6 +27,7 @@ from tests.support.dns_records import (
     STRANGER,
     ZONE,
     address_record,
+    public,
     site,
 )
 from tests.support.dns_world import set_provider
@@ -101,6 +105,22 @@ async def test_an_election_removes_nothing_and_the_new_leader_removes_the_old(ma
     assert len(made.dns.writes) == 1
     await made.set_state("n1", DOWN, 1)
     assert made.addresses(WWW) == (A2, A3)
+
+
+@story
+async def test_routers_that_are_silent_together_leave_without_waiting_for_their_pacing(made):
+    await made.route(WWW)
+    await made.add(public("new", "192.0.2.4"))
+    writer = StatusWriter(made.store)
+    liveness = Liveness(made.store, writer, made.clock, {"new"}, lambda _: None)
+    async with run_alongside(writer.run()), run_alongside(liveness.run()):
+        await asyncio.sleep(1)
+        await liveness.take_over()
+        await asyncio.sleep(29)
+        assert made.addresses(WWW) == (*ALL, "192.0.2.4")
+        await asyncio.sleep(3)
+    assert {made.state.nodes[one].status.message for one in ("n1", "n2", "n3")} == {MESSAGE_PACED}
+    assert made.addresses(WWW) == ("192.0.2.4",)
 
 
 @story
