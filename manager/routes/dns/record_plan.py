@@ -67,7 +67,7 @@ def first_step(name: DnsName, plan: Plan, healthy: Collection[str]) -> Plan:
     """Leaves for later the additions that an urgent removal need not wait for."""
     if not plan.is_urgent:
         return plan
-    served = {record_type(one) for one in name.addresses if one in healthy}
+    served = {record_type(one) for one in name.addresses if one in healthy and one in name.owned}
     return plan._replace(add=tuple(one for one in plan.add if record_type(one) not in served))
 
 

@@ -124,6 +124,19 @@ async def test_routers_that_are_silent_together_leave_without_waiting_for_their_
 
 
 @story
+async def test_a_foreign_record_of_a_live_router_holds_back_no_removal_and_no_addition(made):
+    await made.route(WWW, ZONE)
+    await made.stop()
+    made.dns.records[ZONE].add(address_record(WWW, "192.0.2.4"))
+    await made.add(public("n4", "192.0.2.4"), public("n5", "192.0.2.5"))
+    for node in ("n1", "n2", "n3"):
+        await made.set_state(node, DOWN)
+    await made.elect()
+    await asyncio.sleep(5)
+    assert made.addresses(WWW) == made.addresses(ZONE) == ("192.0.2.4", "192.0.2.5")
+
+
+@story
 async def test_a_leader_that_was_replaced_writes_nothing(made):
     await made.route(WWW)
     await made.store.begin_epoch()
