@@ -119,6 +119,25 @@ def check_failed(host: RouteHost, settings: AcmeSettings, reason: str, now: floa
     return replace(host, backoff=new)
 
 
+def dns_check_at(host: RouteHost, settings: AcmeSettings) -> float | None:
+    """When to check that DNS-01 is still possible: after new settings, and then until it is."""
+    backoff = backoff_of(host, settings)
+    if host.backoff.revision != settings.revision:
+        return 0.0
+    return backoff.retry_at if backoff.error and not backoff.orders else None
+
+
+def dns_checked(
+    host: RouteHost, settings: AcmeSettings, fault: str, now: float, *, is_refused: bool
+) -> RouteHost:
+    """After that check. A refusal needs attention at once, and an outage only if it lasts."""
+    old = backoff_of(host, settings)
+    if not fault:
+        return replace(host, backoff=replace(old, checks=0, error="", skips_check=False))
+    checks = max(old.checks, CHECKS_BEFORE_ORDER) if is_refused else old.checks
+    return check_failed(replace(host, backoff=replace(old, checks=checks)), settings, fault, now)
+
+
 def limited(host: RouteHost, settings: AcmeSettings, reason: str, until: float) -> RouteHost:
     """The order waits for a rate limit."""
     new = replace(backoff_of(host, settings), checks=0, error=reason, retry_at=until)

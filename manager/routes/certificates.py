@@ -7,7 +7,7 @@ from typing import Final
 from common.model.routes import AcmeSettings, Certificate, RouteHost, Source, UserCertificate
 from common.routes.hosts import is_wildcard, patterns_of, wildcard_of
 from manager.routes.acme_names import is_orderable
-from manager.routes.acme_steps import backoff_of, order_at, settings_of, two_thirds_of
+from manager.routes.acme_steps import backoff_of, dns_check_at, order_at, settings_of, two_thirds_of
 from manager.routes.routers import routing_of
 from manager.store.decision import NEVER, soonest
 from manager.store.state import State
@@ -30,6 +30,8 @@ class Job(Enum):
 
     ORDER = auto()
     RENEWAL_INFO = auto()
+    DNS_CHECK = auto()
+    """Finds a provider that lacks the zone now, instead of at the renewal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,6 +122,9 @@ def plan(state: State, host: RouteHost, now: float) -> Plan:
     last = host.acme_certificate
     if last is not None and last.origin == settings.directory and now < last.not_after:
         times[Job.RENEWAL_INFO] = host.renewal_info_at
+        needs_dns = routing_of(state).dns.provider and (is_wildcard(host.id) or host.is_dns_only)
+        if needs_dns and now < host.renew_at and (at := dns_check_at(host, settings)) is not None:
+            times[Job.DNS_CHECK] = at
     due = next((job for job, at in times.items() if at <= now), None)
     return replace(
         serving,

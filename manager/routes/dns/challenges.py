@@ -45,20 +45,28 @@ class Challenges:
 
     async def locate(self, host: str) -> tuple[Target | None, DnsCheck]:
         """Where the record of a name can be written, or why it cannot. That costs nothing at the CA."""
-        name = f"_acme-challenge.{host.removeprefix(WILDCARD)}"
         if len(self._store.state.dns_challenges) >= CHALLENGES_MAX:
             reason = (
                 f"cannot use DNS-01: {CHALLENGES_MAX} TXT records are waiting for their removal"
             )
             return None, DnsCheck(Zone.FAILING, reason)
+        at, check = await self.find_zone(host)
+        try:
+            return (None, check) if at is None else await self._target(host, at)
+        except DnsError as error:
+            return None, _failure(error)
+
+    async def find_zone(self, host: str) -> tuple[Location | None, DnsCheck]:
+        """The part of ``locate`` that usually costs no request to the provider."""
+        name = f"_acme-challenge.{host.removeprefix(WILDCARD)}"
         try:
             at = found = await self._name_servers.locate(name, follows_cname=True)
             if found is None or not await self._zones.has(found.zone):
                 at = None if found and found.name == name else await self._unaliased(name)
-            if at is not None:
-                return await self._target(host, at)
         except DnsError as error:
-            return None, DnsCheck(Zone.FAILING, f"cannot use DNS-01: {error}")
+            return None, _failure(error)
+        if at is not None:
+            return at, DnsCheck(Zone.USABLE)
         if found is None:
             return None, DnsCheck(Zone.FOREIGN, f"no DNS zone contains {name}")
         reason = f"the DNS provider has no zone {found.zone}, or refuses the credentials"
@@ -126,3 +134,7 @@ class Challenges:
             return f"cannot be looked up: {error}"
         advice = f"are these the provider's name servers for {challenge.zone}?"
         return f"is missing on {and_more(servers)}: {advice}" if servers else ""
+
+
+def _failure(error: DnsError) -> DnsCheck:
+    return DnsCheck(Zone.FAILING, f"cannot use DNS-01: {error}")

@@ -146,6 +146,8 @@ class Jobs:
                 await self._order(name, choice)
             case Job.RENEWAL_INFO:
                 await self._ask_for_window(name, self._settings)
+            case Job.DNS_CHECK:
+                await self._check_dns(name, self._settings)
             case None:
                 pass
         return None
@@ -244,6 +246,13 @@ class Jobs:
             name,
             lambda host: steps.issued(host, settings, new, clock.now()),
             replace(order, outcome=OrderOutcome.ISSUED),
+        )
+
+    async def _check_dns(self, name: str, settings: AcmeSettings) -> None:
+        zone, fault = await self._dns.check(name)
+        now, is_refused = self._clock.now(), zone is Zone.FOREIGN
+        await self._save(
+            name, lambda host: steps.dns_checked(host, settings, fault, now, is_refused=is_refused)
         )
 
     async def _ask_for_window(self, name: str, settings: AcmeSettings) -> None:

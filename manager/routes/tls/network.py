@@ -71,6 +71,10 @@ class LazyDns:
         solver = target and manager.routes.tls.dns_challenge.DnsSolver(challenges, host, target)
         return solver, check
 
+    async def check(self, host: str) -> DnsCheck:
+        """Whether the provider has the zone for the name's challenges."""
+        return (await (await self._get()).challenges.find_zone(host))[1]
+
     async def run(self) -> Never:
         """Runs its loops once they have work."""
         async with self._store.watch(Routing, DnsChallenge) as watch:

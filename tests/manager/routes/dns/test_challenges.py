@@ -20,9 +20,11 @@ from manager.routes.dns import challenges, zones
 from manager.routes.dns.interfaces import Cause, DnsError, Record
 from manager.routes.tls.driver import drive_certificates
 from manager.routes.tls.network import Network
+from manager.status.problems.routes import RouteCheck
 from manager.store.changes import Delete
 from tests.support.acme_world import CLUSTER, DAY, HOUR, PRIVATE, PUBLIC, AcmeWorld, acme_world, own
 from tests.support.dns_world import FakeDns, set_provider
+from tests.support.routes import routed
 from tests.support.virtual_time import run_virtually, virtually
 
 ZONE, WILD, PREVIEW = "shop.org", "*.shop.org", "pr-1.shop.org"
@@ -165,6 +167,37 @@ async def test_a_refusal_of_the_ca_needs_no_probe():
         world.network.error = ("CAA forbids it",)
         await route(world, WILD, seconds=HOUR)
         assert sum(len(add) for _, _, add, _ in dns.writes) == len(world.network.orders) == 4
+
+
+@pytest.mark.parametrize(
+    ("host", "is_delegated", "is_reported"),
+    [(WILD, False, True), (ZONE, False, True), (WILD, True, False), ("a.other.org", False, False)],
+)
+def test_a_new_provider_without_the_zone_is_a_problem_long_before_the_renewal(
+    host, is_delegated, is_reported
+):
+    async def work():
+        async with world_with_provider() as (world, dns):
+
+            def reasons():
+                problems = RouteCheck(world.state, world.clock.now()).service_problems(web)
+                return "".join(reason for one in problems for reason in one.reasons)
+
+            await world.add(web := routed("web", f"{host}:80"))
+            await route(world, host)
+            dns.records["acme.org"], kept = set(), dns.records.pop(ZONE)
+            dns.foreign = {*dns.foreign, ZONE}
+            if is_delegated:
+                dns.cnames[TXT] = "shop.acme.org"
+            await set_provider(world.store, provider="hetzner")
+            for seconds in (1, HOUR):
+                await asyncio.sleep(seconds)
+                assert ("has no zone shop.org" in reasons()) is is_reported
+            dns.records[ZONE] = kept
+            await asyncio.sleep(6 * HOUR)
+            assert (reasons(), len(world.network.orders)) == ("", 1)
+
+    run_virtually(work)
 
 
 @virtually
