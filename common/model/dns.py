@@ -65,12 +65,17 @@ class DnsChallenge(Stored):
     """Why its last removal has failed."""
     copies: tuple[WildcardCopy, ...] = ()
     """Written before the TXT record, and removed after it."""
+    is_removed: bool = False
+    """The TXT record was removed once. It is removed again, in case its write arrives late."""
 
     @property
-    def copies_note(self) -> str:
-        """For a message that names the TXT record."""
+    def remains(self) -> str:
+        """The records that are still at the provider; "" if there are none."""
         names = ", ".join(dict.fromkeys(one.name for one in self.copies))
-        return f" (with the temporary records of {names})" if names else ""
+        copies = f"the temporary records of {names}" if names else ""
+        if self.is_removed:
+            return copies
+        return f'{self.name} TXT "{self.value}"' + (f" (with {copies})" if copies else "")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -182,5 +182,8 @@ def _remains(state: State, old: DnsSettings, new: DnsSettings) -> Iterator[str]:
         yield f"the address records at {old.provider} remain, and no longer follow the routers"
         if new.provider:
             yield f"DNS records are off at {new.provider} until you set --dns-records"
-    if names := sorted({one.name for one in state.dns_challenges.values()}):
+    challenges = state.dns_challenges.values()
+    if names := sorted({copy.name for one in challenges for copy in one.copies}):
+        yield f"the temporary records of {and_more(names)} remain at {old.provider}: remove them there"
+    if names := sorted({one.name for one in challenges if not one.is_removed}):
         yield f"the TXT records of {and_more(names)} remain at {old.provider}: remove them there"

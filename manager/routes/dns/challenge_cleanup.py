@@ -115,13 +115,13 @@ class Cleanup:
             await self._forget(challenge)
             return
         self._due_at[challenge.id] = self._clock.monotonic() + min(late_seconds, LATE_WRITE_SECONDS)
-        if challenge.error:
-            await self._store.propose([Update(object=replace(challenge, error=""))])
+        if (removed := replace(challenge, error="", is_removed=True)) != challenge:
+            await self._store.propose([Update(object=removed)])
 
     async def _failed(self, challenge: DnsChallenge, reason: str, retry_seconds: float) -> None:
         if challenge.failures >= FAILURES_MAX:
-            text = "giving up on the TXT record %s with the value %s%s, remove it by hand: %r"
-            log.warning(text, challenge.name, challenge.value, challenge.copies_note, reason)
+            if challenge.remains:
+                log.warning("giving up on %s, remove it by hand: %r", challenge.remains, reason)
             await self._forget(challenge)
             return
         seconds = max(backoff_seconds(*RETRY_SECONDS, challenge.failures), retry_seconds)

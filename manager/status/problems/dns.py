@@ -33,9 +33,9 @@ def dns_problems(state: State, now: float) -> Iterator[Problem]:
             text for cause, text in _ADVICE.items() if any(one.cause == cause for one in zones)
         ]
         yield _problem("dns-provider", "failing", [*_listed(reasons, len(zones)), *advice])
-    if left := [one for one in state.dns_challenges.values() if one.error]:
+    if left := [one for one in state.dns_challenges.values() if one.error and one.remains]:
         left.sort(key=lambda one: (one.name, one.value))
-        reasons = [f'{one.name} TXT "{one.value}"{one.copies_note}: {one.error}' for one in left]
+        reasons = [f"{one.remains}: {one.error}" for one in left]
         advice = ["the removal is retried for about a day; after that, remove it at the provider"]
         yield _problem("dns-challenge", "record not removed", _listed(reasons, len(left)) + advice)
 

@@ -20,6 +20,7 @@ from manager.routes.dns import challenges, zones
 from manager.routes.dns.interfaces import Cause, DnsError, Record
 from manager.routes.tls.driver import drive_certificates
 from manager.routes.tls.network import Network
+from manager.status.problems.dns import dns_problems
 from manager.status.problems.routes import RouteCheck
 from manager.store.changes import Delete
 from tests.support.acme_world import CLUSTER, DAY, HOUR, PRIVATE, PUBLIC, AcmeWorld, acme_world, own
@@ -299,6 +300,17 @@ async def test_the_next_leader_removes_the_record_also_if_its_write_lands_late()
 
 
 @virtually
+async def test_a_record_that_only_awaits_its_second_removal_is_no_leftover():
+    async with world_with_provider() as (world, dns):
+        await world.add(replace(LEFT, written_at=world.clock.now()))
+        await asyncio.sleep(1)
+        await set_provider(world.store, provider="")
+        await asyncio.sleep(60)
+        assert (len(dns.writes), world.state.dns_challenges["left"].is_removed) == (1, True)
+        assert [*dns_problems(world.state, world.clock.now())] == []
+
+
+@virtually
 async def test_the_removal_for_an_interrupted_order_spares_the_same_record_of_the_next():
     async with world_with_provider() as (world, dns):
         dns.propagation_seconds = 400
@@ -349,7 +361,7 @@ def test_a_record_of_an_earlier_provider_is_reported_for_a_day(provider, returns
             assert (dns.records[ZONE] == OTHERS, len(world.state.dns_challenges)) == (returns, 0)
 
     run_virtually(work)
-    assert (f"{TXT} with the value old, remove it by hand" in caplog.text) is not returns
+    assert (f'{TXT} TXT "old", remove it by hand' in caplog.text) is not returns
 
 
 @virtually

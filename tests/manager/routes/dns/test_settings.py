@@ -151,16 +151,17 @@ async def test_a_new_token_must_not_lose_a_zone(
 
 async def test_turning_it_off_says_what_remains_and_forgets_the_zones(swarm, swarmctl, update):
     await set_provider(swarm.store, manages_records=True)
-    await swarm.add(
-        DnsChallenge(id="c", host="h", zone="z", name="_acme.shop.test", value="v", written_at=1.0)
+    left = DnsChallenge(
+        id="c", host="h", zone="z", name="_acme.shop.test", value="v", written_at=1.0
     )
+    await swarm.add(left, replace(left, id="d", name="_acme.blog.test", is_removed=True))
     for part in "ab":
         await swarm.add(*(DnsZone(id=f"{part}{n}.test", revision=1) for n in range(150)))
     assert "in use by the DNS provider" in (await swarmctl("secret", "rm", "dns-token"))[2]
     _, out, err = await update("--dns-provider", "none")
     assert "The DNS provider is off" in out
     assert "address records at cloudflare remain" in err
-    assert "_acme.shop.test remain at cloudflare" in err
+    assert "TXT records of _acme.shop.test remain at cloudflare" in err
     assert (stored(swarm), swarm.store.state.dns_zones) == (DnsSettings(revision=2), {})
     assert (await swarmctl("secret", "rm", "dns-token"))[0] == 0
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from common.model.dns import DnsChallenge, DnsSettings, DnsZone
+from common.model.dns import DnsChallenge, DnsSettings, DnsZone, WildcardCopy
 from common.model.routes import ROUTING_ID, Backoff, Routing
 from manager.status.problems.dns import dns_problems
 from manager.status.problems.problem import Severity
@@ -20,6 +20,7 @@ REVOKED = DnsZone(
 FOREIGN, DOWN = replace(REVOKED, provider=""), replace(REVOKED, cause="unavailable")
 WILDCARD = host("*.a.shop.test", backoff=Backoff(error="it has failed"))
 LEFT = DnsChallenge(id="c", host="h", zone="z", name="_acme.shop.test", value="v", written_at=1.0)
+COPIES = (WildcardCopy(type="A", name="a.shop.test", value="192.0.2.1"),)
 
 
 @pytest.mark.parametrize(
@@ -30,6 +31,7 @@ LEFT = DnsChallenge(id="c", host="h", zone="z", name="_acme.shop.test", value="v
         ([ON, host(), replace(DOWN, failing_since=500.0)], "check the provider's status"),
         ([ON, WILDCARD, FOREIGN], "zone shop.test"),
         ([ON, replace(LEFT, error="HTTP 502")], '_acme.shop.test TXT "v": HTTP 502'),
+        ([ON, replace(LEFT, error="no", is_removed=True, copies=COPIES)], "records of a.shop.test: no"),
     ],
 )  # fmt: skip
 def test_a_problem_says_what_fails_and_what_to_do(objects, expected):
