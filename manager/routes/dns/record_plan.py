@@ -117,8 +117,8 @@ class Planner:
     def plan(self, name: DnsName) -> Plan:
         """What to do with a name, given the records that it is known to have."""
         if name.is_outside:
-            where = f"zone {name.zone} is not the provider's" if name.zone else "it is in no zone"
-            return Plan(NameState.OUTSIDE, where)
+            refusal = f"the provider has no zone {name.zone}, or refuses the credentials"
+            return Plan(NameState.OUTSIDE, refusal if name.zone else "it is in no zone")
         if not name.zone:
             return Plan(NameState.PENDING, "its zone is not known yet")
         own = tuple(one for one in name.addresses if one in name.owned)

@@ -148,6 +148,8 @@ class Preview:
         self._reader = Reader(state, clock, self._read, name_servers)
         self.names = dict(state.dns_names)
         """The stored names, and those that it has read."""
+        self.refusals: dict[str, str] = {}
+        """The provider's error for each zone that it has refused."""
 
     async def read(self, names: Sequence[DnsName]) -> None:
         """Raises ``DnsError`` if the provider fails: a plan with gaps would hide changes."""
@@ -170,6 +172,7 @@ class Preview:
             was_accepted = stored is not None and is_known(stored, routing_of(self._state).dns)
             if error.cause is not Cause.REFUSED or was_accepted:
                 raise DnsError(f"cannot read zone {zone}: {error}", error.cause) from error
+            self.refusals[zone] = str(error)[:ERROR_CHARACTERS_MAX]
             found = [Found(replace(one, is_outside=True)) for one in names]
         self.names |= {one.name.id: one.name for one in found}
 
