@@ -1,7 +1,7 @@
 """``/swarmd/routes/dns``: the address records of routes, their plan, and adoption. Loaded on first use."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Any, Final
@@ -25,6 +25,7 @@ from manager.routes.dns.record_names import STORED_ADDRESSES_MAX, adopted
 from manager.routes.dns.record_plan import Planner, foreign_addresses
 from manager.routes.dns.record_reads import Preview
 from manager.routes.dns.record_view import RecordView
+from manager.routes.dns.zone_backoff import is_foreign
 from manager.routes.routers import routing_of
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
@@ -68,7 +69,9 @@ class RouteDns:
     async def list(self, request: web.Request) -> web.Response:
         """``GET /swarmd/routes/dns``: as the leader has last read them. A ``deploy`` credential gets its own."""
         view = RecordView(state_of(self._node, request), self._clock.now())
-        return json_response(_render(view, view.names()))
+        zones = () if view.is_confined else view.state.dns_zones.values()
+        refusals = {one.id: one.error for one in zones if is_foreign(one, view.settings)}
+        return json_response(_render(view, view.names(), refusals))
 
     async def plan(self, request: web.Request) -> web.Response:
         """``POST /swarmd/routes/dns/plan``: reads the provider, and changes nothing."""
@@ -92,7 +95,7 @@ class RouteDns:
             if _is_adoptable(name):
                 found[name.id] = adopted(name, name.addresses)
         view = RecordView(state, self._clock.now(), found)
-        return json_response(_render(view, [found[one.id] for one in names]))
+        return json_response(_render(view, [found[one.id] for one in names], preview.refusals))
 
     async def adopt(self, request: web.Request) -> web.Response:
         """``POST /swarmd/routes/dns/adopt``: hands over exactly the addresses that the request names."""
@@ -142,24 +145,27 @@ def _is_adoptable(name: DnsName) -> bool:
     return bool(name.zone) and not (name.alias or name.is_outside)
 
 
-def _render(view: RecordView, names: Iterable[DnsName]) -> dict[str, Any]:
+def _render(
+    view: RecordView, names: Iterable[DnsName], refusals: Mapping[str, str]
+) -> dict[str, Any]:
     return {
         "Provider": view.settings.provider,
         "Enabled": view.settings.manages_records,
         "Paused": view.is_paused,
-        "Names": [_render_name(view, one) for one in names],
+        "Names": [_render_name(view, one, refusals.get(one.zone, "")) for one in names],
         "Warnings": view.warnings(),
     }
 
 
-def _render_name(view: RecordView, name: DnsName) -> dict[str, Any]:
+def _render_name(view: RecordView, name: DnsName, refusal: str) -> dict[str, Any]:
     plan = view.planner.plan(name)
     error = view.error_of(name, plan)
+    reason = f"{plan.reason}: {refusal}" if name.is_outside and refusal else plan.reason
     return {
         "Host": name.id,
         "Zone": name.zone,
         "State": "failed" if error else plan.state.value,
-        "Reason": error or plan.reason,
+        "Reason": error or reason,
         "Addresses": list(name.addresses),
         "Foreign": list(foreign_addresses(name)),
         "Add": list(plan.add),

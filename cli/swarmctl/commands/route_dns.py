@@ -58,6 +58,12 @@ def dns(
         state, verb = ("paused", "resume") if records["Paused"] else ("off", "start")
         advice = f"To {verb}, run `swarmctl swarm update {flags}--dns-records`."
         echo(f"DNS records are {state}. {advice}", err=True)
+    elif any(one["State"] == "outside" and one["Zone"] for one in records["Names"]):
+        again = f"`swarmctl swarm update --dns-provider {records['Provider']}`"
+        echo(
+            f"To try refused zones again now, run {again}; --dns-secret sets other credentials.",
+            err=True,
+        )
 
 
 def confirm_records(*, yes: bool) -> None:

@@ -7,12 +7,13 @@ import pytest
 
 from cli.swarmd.node.init import _continued_alone
 from common.features import SUPPORTED
+from common.model.dns import DnsZone
 from common.model.node import Role
 from common.model.routes import ROUTING_ID, Routing
 from manager.api import routes_dns
 from manager.data.restores.rolled_back_state import rolled_back_objects
 from manager.data.restores.swarm_state import swarm_warnings
-from manager.routes.dns.interfaces import DnsError, Record
+from manager.routes.dns.interfaces import Cause, DnsError, Record
 from manager.routes.routers import routing_of
 from manager.store.changes import Update
 from tests.support import restoring
@@ -66,6 +67,19 @@ async def test_while_records_are_off_the_list_is_the_plan(swarm, swarmctl, dns):
     assert (code, dns.writes, swarm.store.state.index) == (0, [], index)
     assert "no public address is known for routers" in err
     assert "To start, run `swarmctl swarm update --dns-records`" in err
+
+
+async def test_a_refused_zone_shows_the_error_and_how_to_try_again(swarm, swarmctl, dns):
+    dns.error = DnsError("bad key", Cause.REFUSED)
+    reason = f"the provider has no zone {ZONE}, or refuses the credentials: bad key"
+    assert reason in (await swarmctl("route", "dns"))[1]
+    await set_provider(swarm.store, manages_records=True)
+    revision = routing_of(swarm.store.state).dns.revision
+    zone = DnsZone(id=ZONE, revision=revision, failures=1, cause="refused", error="bad key")
+    await swarm.add(zone, kept(ZONE, is_outside=True))
+    _, out, err = await swarmctl("route", "dns")
+    assert reason in out
+    assert "run `swarmctl swarm update --dns-provider cloudflare`" in err
 
 
 async def test_records_are_turned_on_only_after_the_plan_was_confirmed(swarm, swarmctl, dns):

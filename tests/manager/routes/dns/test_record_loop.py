@@ -137,6 +137,18 @@ async def test_a_foreign_record_of_a_live_router_holds_back_no_removal_and_no_ad
 
 
 @story
+async def test_a_new_revision_of_the_settings_tries_a_refused_zone_at_once(made):
+    made.dns.error = DnsError("bad key", Cause.REFUSED)
+    await made.route(WWW)
+    made.dns.error = None
+    await asyncio.sleep(HOUR / 2)
+    assert made.state.dns_names[WWW].is_outside
+    await set_provider(made.store, manages_records=True)
+    await asyncio.sleep(5)
+    assert made.addresses(WWW) == ALL
+
+
+@story
 async def test_a_leader_that_was_replaced_writes_nothing(made):
     await made.route(WWW)
     await made.store.begin_epoch()

@@ -108,6 +108,12 @@ async def test_a_first_provider_that_fails_is_set_with_a_warning(
     assert (code, warning in err, stored(swarm)) == (0, True, SETTINGS)
 
 
+async def test_naming_the_provider_again_ends_the_backoff_of_all_zones(swarm, update):
+    await set_provider(swarm.store, manages_records=True)
+    assert (await update("--dns-provider", "cloudflare"))[0] == 0
+    assert stored(swarm) == replace(SETTINGS, manages_records=True, revision=2)
+
+
 async def test_a_provider_that_hangs_is_given_up(swarm, update, dns, monkeypatch):
     await swarm.add(routed("web", "shop.test:80"))
     monkeypatch.setattr(account_check, "REQUEST_SECONDS_MAX", 0.01)
