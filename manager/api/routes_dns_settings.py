@@ -26,6 +26,10 @@ from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY
 
 _PROVIDER: Final = r"[a-z0-9_]{1,40}"
+_FORGETS: Final = (
+    "swarmd forgets which address records are its own: "
+    "to manage them again, each name needs `swarmctl route dns adopt`"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,6 +40,8 @@ class DnsChange:
     new: DnsSettings
     check: AccountCheck | None = None
     """None if the request names no provider and no secret."""
+    forgets_records: bool = False
+    """Decided beforehand: the leader deletes the names as soon as the settings are stored."""
 
     def applied_to(self, present: DnsSettings) -> DnsSettings:
         """The new settings; raises ``ConflictError`` if they were checked against others."""
@@ -76,6 +82,8 @@ class DnsChange:
                 yield "ACME is off until you set --acme-email"
         if self.old.provider not in ("", self.new.provider):
             yield from _remains(state, self.old, self.new)
+        if self.forgets_records:
+            yield _FORGETS
         previous = state.secrets.get(self.old.secret_id)
         if previous is not None and previous.id != self.new.secret_id:
             name = previous.spec.name
@@ -100,7 +108,13 @@ async def checked_change(
     is_tried = bool(new.provider and (provider or secret))
     if is_tried or new != old:
         new = replace(new, revision=old.revision + 1)
-    return DnsChange(old=old, new=new, check=await _tried(state, new) if is_tried else None)
+    check = await _tried(state, new) if is_tried else None
+    forgets_records = not new.provider and _owns_records(state)
+    return DnsChange(old=old, new=new, check=check, forgets_records=forgets_records)
+
+
+def _owns_records(state: State) -> bool:
+    return any(one.owned for one in state.dns_names.values())
 
 
 def _requested(
@@ -155,9 +169,10 @@ async def _tried(state: State, new: DnsSettings) -> AccountCheck:
     found = await check_account(state, account, present, provider, SystemNameServers())
     if found.lost:
         first = found.errors[found.lost[0]]
+        cost = f" (then {_FORGETS})" if _owns_records(state) else ""
         raise InvalidInputError(
             f"the new DNS settings fail for {named('zone', found.lost)}, which the present ones serve: {first}",
-            hint="check the token's zones and permissions; to give a zone up, first set --dns-provider none"
+            hint=f"check the token's zones and permissions; to give a zone up, first set --dns-provider none{cost}"
             if first.cause is Cause.REFUSED
             else "check the options, or try again later",
         )

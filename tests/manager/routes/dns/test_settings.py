@@ -21,6 +21,7 @@ from manager.store.changes import Update
 from tests.support.acme_world import PRIVATE
 from tests.support.api_swarm import NOW
 from tests.support.builders import secret, service, template_with
+from tests.support.dns_records import A1, kept
 from tests.support.dns_world import SECRET, SETTINGS, TOKEN, FakeDns, set_provider
 from tests.support.fake_clock import HastyClock
 from tests.support.reporting_swarm import swarm, swarmctl, workers
@@ -170,6 +171,15 @@ async def test_turning_it_off_says_what_remains_and_forgets_the_zones(swarm, swa
     assert "TXT records of _acme.shop.test remain at cloudflare" in err
     assert (stored(swarm), swarm.store.state.dns_zones) == (DnsSettings(revision=2), {})
     assert (await swarmctl("secret", "rm", "dns-token"))[0] == 0
+
+
+@pytest.mark.parametrize("owned", [(), (A1,)])
+async def test_giving_up_the_provider_says_that_records_need_adoption(swarm, update, dns, owned):
+    await set_provider(swarm.store)
+    await swarm.add(routed("web", "shop.test:80"), kept("shop.test", *owned))
+    dns.errors = {"next": REFUSED}
+    for flags in (("--dns-secret", "next"), ("--dns-provider", "none")):
+        assert ("swarmctl route dns adopt" in (await update(*flags))[2]) is bool(owned)
 
 
 async def test_wildcards_that_get_no_certificate_are_named(swarm, update, monkeypatch):
