@@ -103,3 +103,7 @@ class DnsName(Stored):
     """When its last route was found to be gone."""
     unsettled_until: Timestamp = 0.0
     """Set before a write, and reset once it has succeeded. Until then the write may still take effect."""
+    wildcard: str = ""
+    """The wildcard record that answers for it, if swarmd has created none of its values."""
+    wildcard_values: tuple[str, ...] = ()
+    """The addresses of that record, or the target of its CNAME."""

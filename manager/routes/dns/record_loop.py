@@ -108,7 +108,7 @@ class RecordLoop:
     def _start_batches(self, group: asyncio.TaskGroup) -> float:
         """Returns the seconds until the next round."""
         planner, now = self._planner(), self._clock.monotonic()
-        plans = [(one, planner.plan(one)) for one in planner.names()]
+        plans = [(one, planner.due_plan(one)) for one in planner.names()]
         batches, next_at = self._schedule.due(plans, now)
         for batch in batches:
             if batch.zone not in self._busy and len(self._busy) < ZONES_AT_ONCE:
@@ -151,7 +151,8 @@ class RecordLoop:
         planner, now = self._planner(), self._clock.now()
         steps, names = [], []
         for one in found:
-            step = first_step(one.name, planner.plan(one.name), planner.targets(one.name).healthy)
+            plan = planner.due_plan(one.name)
+            step = first_step(one.name, plan, planner.targets(one.name).healthy)
             if step.has_changes and one.records is not None:
                 steps.append((one, step))
                 names.append(record_names.intended(one.name, step, now))

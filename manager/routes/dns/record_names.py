@@ -33,6 +33,12 @@ def observed(name: DnsName, records: Sequence[Record], read_at: float) -> DnsNam
     return _settled(name) if read_at >= name.unsettled_until else name
 
 
+def answered_by(name: DnsName, wildcard: Sequence[Record]) -> DnsName:
+    """The name with the records of the foreign wildcard that answers for it, if any."""
+    values = sorted({address_of(one) or _target(one) for one in wildcard})[:STORED_ADDRESSES_MAX]
+    return replace(name, wildcard=wildcard[0].name if values else "", wildcard_values=tuple(values))
+
+
 def _target(record: Record) -> str:
     return "".join(filter(str.isprintable, record.value[:253])).lower().removesuffix(".")
 
@@ -57,19 +63,23 @@ def written(name: DnsName, plan: Plan, unsettled_until: float) -> DnsName:
 
 
 def adopted(name: DnsName, addresses: Collection[str]) -> DnsName:
-    """The name after a user has seen that it has these addresses, and has handed them over."""
+    """The name after a user has seen that it has these addresses, and has handed them over.
+
+    A name without addresses is handed over from the wildcard record that may answer for it.
+    """
+    is_taken_over = not addresses or any(one not in name.owned for one in addresses)
     return replace(
         name,
         addresses=tuple(sorted(addresses)),
         owned=tuple(sorted({*name.owned, *addresses})),
-        is_adopted=name.is_adopted or any(one not in name.owned for one in addresses),
+        is_adopted=name.is_adopted or is_taken_over,
         alias="",
     )
 
 
 def after_route_change(state: State, planner: Planner, name: DnsName, now: float) -> DnsName | None:
     """Starts or ends the grace period of a stored name; None if the name is to be forgotten."""
-    if planner.is_routed(name.id):
+    if planner.is_needed(name.id):
         return replace(name, unrouted_at=0.0) if name.unrouted_at else name
     if not name.owned or (planner.has_expired(name) and (name.is_adopted or name.is_outside)):
         return None

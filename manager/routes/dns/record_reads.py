@@ -12,10 +12,17 @@ from common.model.dns import DnsName
 from common.routes.hosts import WILDCARD
 from common.system.clock import Clock
 from manager.routes.dns.interfaces import Account, Cause, DnsError, NameServers, Provider, Record
-from manager.routes.dns.record_names import observed
+from manager.routes.dns.record_names import answered_by, observed
 from manager.routes.dns.record_plan import NameState, Planner, record_type
-from manager.routes.dns.wildcard_copies import copied, is_owned
-from manager.routes.dns.zone_backoff import ERROR_CHARACTERS_MAX, blocker, is_known
+from manager.routes.dns.wildcard_copies import (
+    copied,
+    deciding_names,
+    domains_below,
+    is_hidden,
+    is_owned,
+    missing_parents,
+)
+from manager.routes.dns.zone_backoff import ERROR_CHARACTERS_MAX, blocker, domains_of, is_known
 from manager.routes.routers import routing_of
 from manager.store.state import State
 
@@ -76,27 +83,52 @@ class Reader:
             name.id: name for name, probe in probed if self._needs_read(name, probe, planner)
         }
         records = await self._lasting_records(zone, unknown) if unknown else {}
+        foreign = await gather_all(self._foreign_wildcard(one, records) for one in names)
         found = []
-        for name, probe in probed:
+        for (name, probe), sources in zip(probed, foreign, strict=True):
             hides = probe is _Probe.HIDDEN or (probe is not _Probe.ANSWERED and name.hides_wildcard)
-            new = replace(name, hides_wildcard=hides)
-            if not (name.owned or name.addresses) and (wildcard := planner.wildcard_above(name)):
-                # Without the flag, a record of its own would reveal the routers.
-                new = replace(new, is_proxied=wildcard.is_proxied)
-            new = observed(new, records.get(name.id, ()), read_at)
-            found.append(Found(new, records.get(name.id), is_unsure=probe is _Probe.UNSURE))
+            new = replace(answered_by(name, sources), hides_wildcard=hides)
+            if not name.owned:
+                new = replace(new, is_proxied=_inherits_proxy(name, records, planner))
+            own = records[name.id] if name.id in unknown else None
+            new = observed(new, own or (), read_at)
+            found.append(Found(new, own, is_unsure=probe is _Probe.UNSURE))
         return found
+
+    async def _foreign_wildcard(
+        self, name: DnsName, records: Mapping[str, Sequence[Record]]
+    ) -> Sequence[Record]:
+        """The records of a user's wildcard that answers for the name."""
+        around = _surroundings(name)
+        if not all(one in records for one in around):  # a wildcard of swarmd answers
+            return ()
+        found = [record for one in around for record in records[one]]
+        missing, sources = missing_parents(domains_below(name.zone, name.id), found)
+        stored = self._state.dns_names
+        if not sources or any(is_owned(one, stored.get(one.name)) for one in sources):
+            return ()
+        try:
+            async with self._queries:
+                hidden = await is_hidden(
+                    self._state, self._name_servers, name.zone, sources[0], missing[-1]
+                )
+        except DnsError:  # in doubt, the name is left alone until its next read
+            return sources
+        return () if hidden else sources
 
     async def _lasting_records(
         self, zone: str, names: Mapping[str, DnsName]
     ) -> dict[str, list[Record]]:
         """Without the wildcard copies of challenges, which may begin or end during the request."""
         temporary = copied(self._state.dns_challenges.values())
-        found = await self._read(zone, list(names))
+        records: dict[str, list[Record]] = {
+            one: [] for name in names.values() for one in (name.id, *_surroundings(name))
+        }
+        found = await self._read(zone, list(records))
         temporary |= copied(self._state.dns_challenges.values())
-        records: dict[str, list[Record]] = {one: [] for one in names}
+        stored = self._state.dns_names
         for record in found:
-            if record[:3] not in temporary or is_owned(record, names.get(record.name)):
+            if record[:3] not in temporary or is_owned(record, stored.get(record.name)):
                 records.get(record.name, []).append(record)
         return records
 
@@ -126,6 +158,23 @@ class Reader:
         if set(lacking).difference(behind):
             return _Probe.HIDDEN
         return _Probe.UNSURE if lacking else _Probe.ANSWERED
+
+
+def _surroundings(name: DnsName) -> list[str]:
+    """The names that tell which wildcard answers for a name that swarmd does not keep yet."""
+    return [] if name.owned else deciding_names(name.zone, domains_below(name.zone, name.id))
+
+
+def _inherits_proxy(
+    name: DnsName, records: Mapping[str, Sequence[Record]], planner: Planner
+) -> bool:
+    """Without the flag of the nearest wildcard above it, a new record would reveal the routers."""
+    if name.addresses and name.is_proxied:
+        return True
+    for domain in domains_of(name.id.partition(".")[2]):
+        if found := [one for one in records.get(WILDCARD + domain, ()) if one.type != "TXT"]:
+            return any(one.is_proxied for one in found)
+    return (planner.wildcard_above(name) or name).is_proxied
 
 
 def failed(name: DnsName, error: DnsError) -> DnsName:

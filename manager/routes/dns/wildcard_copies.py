@@ -27,23 +27,16 @@ async def needed_copies(
     state: State, zones: Zones, name_servers: NameServers, host: str, at: Location
 ) -> tuple[WildcardCopy, ...]:
     """The copies for a TXT record, in the order in which they are written; raises ``DnsError``."""
-    parents = list(takewhile(lambda one: one != at.zone, domains_of(at.name)))[1:]
+    parents = domains_below(at.zone, at.name)[1:]
     if not parents:
         return ()
     # Only the provider can tell a name's own records from the wildcard's.
-    found = await zones.read(at.zone, [*_with_wildcards(parents), WILDCARD + at.zone])
+    found = await zones.read(at.zone, deciding_names(at.zone, parents))
     temporary = copied(state.dns_challenges.values())
     lasting = [one for one in found if one[:3] not in temporary]
-    missing, sources = _missing_parents(parents, lasting)
-    if not sources:
+    missing, sources = missing_parents(parents, lasting)
+    if not sources or await is_hidden(state, name_servers, at.zone, sources[0], missing[-1]):
         return ()
-    # Only DNS knows of other types and deeper names. It does not show the values of a proxied wildcard.
-    source, top = sources[0], missing[-1]
-    lacking = await name_servers.lacking(at.zone, source._replace(name=top))
-    if lacking and not await name_servers.lacking(at.zone, source):
-        temporary |= copied(state.dns_challenges.values())
-        if all(name != top for _, name, _ in temporary):
-            return ()
     # The first record hides the wildcard from all other names, so each gets one before any gets its second.
     names = sorted(_with_wildcards(missing), key=lambda name: name != host)
     return tuple(
@@ -51,6 +44,21 @@ async def needed_copies(
         for one in sources
         for name in names
     )
+
+
+async def is_hidden(
+    state: State, name_servers: NameServers, zone: str, source: Record, name: str
+) -> bool:
+    """Whether the wildcard record does not answer for a name one label below it, challenges aside.
+
+    Only DNS knows of other types and deeper names. It does not show the values of a proxied wildcard.
+    """
+    temporary = copied(state.dns_challenges.values())
+    lacking = await name_servers.lacking(zone, source._replace(name=name))
+    if not lacking or await name_servers.lacking(zone, source):
+        return False
+    temporary |= copied(state.dns_challenges.values())
+    return all(one != name for _, one, _ in temporary)
 
 
 def without_conflicts(state: State, copies: Iterable[WildcardCopy]) -> tuple[WildcardCopy, ...]:
@@ -89,7 +97,17 @@ def is_owned(record: Record, name: DnsName | None) -> bool:
     return name is not None and address_of(record) in name.owned
 
 
-def _missing_parents(
+def domains_below(zone: str, name: str) -> list[str]:
+    """The name without a wildcard's label, and its parents below the zone's apex."""
+    return list(takewhile(lambda one: one != zone, domains_of(name.removeprefix(WILDCARD))))
+
+
+def deciding_names(zone: str, parents: Sequence[str]) -> list[str]:
+    """The names whose records ``missing_parents`` needs, the deepest first."""
+    return [*_with_wildcards(parents), WILDCARD + zone] if parents else []
+
+
+def missing_parents(
     parents: Sequence[str], records: Collection[Record]
 ) -> tuple[Sequence[str], list[Record]]:
     """The parents that do not exist, and the records of the wildcard that answers for them. Pure."""

@@ -66,6 +66,9 @@ def _foreign(view: RecordView, plans: Plans) -> Iterator[Problem]:
         elif foreign := foreign_addresses(name):
             reasons.append(f"{name.id}: swarmd has not created {and_more(foreign)}")
             adoptable.append(name.id)
+        elif plan.state is NameState.FOREIGN and not view.planner.wildcard_reaches_routers(name):
+            reasons.append(f"{name.id}: {plan.reason}")
+            adoptable.append(name.id)
     if (more := len(reasons) - NAMES_MAX) > 0:
         reasons[NAMES_MAX:] = [f"and {more} more"]
     if adoptable:

@@ -6,12 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from common.model.dns import DnsChallenge, WildcardCopy
+from common.model.dns import DnsChallenge, DnsName, WildcardCopy
 from common.model.node import NodeState
 from common.model.routes import RouteHost, Source
 from manager.cluster import control_loop as control
 from manager.routes.acme_steps import Reach
 from manager.routes.dns.interfaces import Cause, DnsError, Record
+from manager.routes.dns.record_names import adopted
 from manager.routes.dns.record_plan import NameState, Planner
 from manager.status.problems.dns_records import record_problems
 from manager.store.changes import Delete
@@ -74,6 +75,16 @@ async def zone_with(wildcard, seed=0):
         yield world, dns
 
 
+def adopted_route(host):
+    """Only an adopted name gets records below a user's wildcard."""
+    return RouteHost(id=host), adopted(DnsName(id=host), [])
+
+
+async def add_route(world, host):
+    is_known = host in world.state.dns_names  # as the parent of a deeper route
+    await world.add(*adopted_route(host)[: 1 if is_known else 2])
+
+
 async def set_state(world, node_id, state):
     node = world.state.nodes[node_id]
     await world.change(node, status=replace(node.status, state=state))
@@ -99,10 +110,10 @@ def test_names_that_are_read_during_an_order_get_their_records(wildcard):
     async def work():
         async with zone_with(wildcard) as (world, dns):
             dns.propagation_seconds = 20
-            await world.add(RouteHost(id=WILD))
+            await add_route(world, WILD)
             await asyncio.sleep(10)
             assert any(one.copies for one in world.state.dns_challenges.values())
-            await world.add(RouteHost(id=APP))
+            await add_route(world, APP)
             await asyncio.sleep(5)
             assert list(record_problems(world.state, world.clock.now())) == []
             await asyncio.sleep(60)
@@ -111,11 +122,28 @@ def test_names_that_are_read_during_an_order_get_their_records(wildcard):
     run_virtually(work)
 
 
+@pytest.mark.parametrize("propagation_seconds", [0, 20])
+@pytest.mark.parametrize("wildcard", ["the routers", "a load balancer", "a CNAME"])
+def test_an_order_does_not_hand_over_a_name_below_a_users_wildcard(wildcard, propagation_seconds):
+    async def work():
+        async with zone_with(wildcard) as (world, dns):
+            dns.propagation_seconds = propagation_seconds
+            await world.add(RouteHost(id=WILD))
+            await asyncio.sleep(10)
+            await world.add(RouteHost(id=APP))
+            await asyncio.sleep(HOUR)
+            assert (dns.records[ZONE], dns.gaps) == (USERS_RECORDS[wildcard], [])
+            assert states(world) == {NameState.FOREIGN}
+            assert len(world.network.issued) == 2
+
+    run_virtually(work)
+
+
 def test_a_cname_is_not_copied_to_a_name_that_got_addresses_while_the_ca_was_slow():
     async def work():
         async with zone_with("a CNAME") as (world, dns):
             world.network.order_seconds = 3
-            await world.add(RouteHost(id=WILD))
+            await add_route(world, WILD)
             await asyncio.sleep(60)
             assert_settled(world, dns, "a CNAME", ALL)
 
@@ -136,7 +164,7 @@ def test_a_name_does_not_wait_for_a_cname_that_a_dead_leader_has_not_written():
                 provider="cloudflare",
                 copies=(WildcardCopy(type="CNAME", name=APP, value="edge.other.org"),),
             )
-            await world.add(left, RouteHost(id=WILD), RouteHost(id=APP))
+            await world.add(left, *adopted_route(WILD), *adopted_route(APP))
             await world.elect()
             await asyncio.sleep(HOUR / 2)
             assert_settled(world, dns, "a CNAME", ALL)
@@ -161,7 +189,7 @@ def test_routes_keep_resolving_and_nothing_is_left_when_leaders_and_routers_die(
                     state = rng.choice([NodeState.DOWN, NodeState.READY])
                     await set_state(world, rng.choice(["r1", "r2"]), state)
                 else:
-                    await world.add(RouteHost(id=step))
+                    await add_route(world, step)
                 await asyncio.sleep(rng.choice([0, 0.3, 1, 3, 20]))
                 assert NameState.FOREIGN not in states(world)
             await set_state(world, "r1", NodeState.READY)

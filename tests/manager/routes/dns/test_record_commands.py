@@ -111,6 +111,23 @@ async def test_adopt_shows_what_it_replaces_and_takes_only_that(swarm, swarmctl,
     assert (name.owned, name.is_adopted, dns.writes) == ((STRANGER,), True, [])
 
 
+async def test_the_plan_lists_a_name_that_a_deeper_record_hides(swarm, swarmctl, dns):
+    await swarm.add(host("api.eu.pr.shop.test"))
+    lines = (await swarmctl("route", "dns", *BRIEF))[1].splitlines()
+    assert {f"{one}.pr.shop.test pending +{A1}" for one in ("eu", "api.eu")} <= set(lines)
+
+
+async def test_adopt_shows_the_foreign_wildcard_and_what_it_hides(swarm, swarmctl, dns):
+    name = "api.eu.qa.shop.test"
+    dns.records[ZONE].add(address_record("*.qa.shop.test", STRANGER))
+    await swarm.add(host(name))
+    out = (await swarmctl("swarm", "update", "--dns-records", "--yes"))[1]
+    assert f"the foreign record *.qa.shop.test answers for it with {STRANGER}" in out
+    code, out, _ = await swarmctl("route", "dns", "adopt", name, "-y")
+    assert (code, f"+{A1}" in out, "takes eu.qa.shop.test out of DNS" in out) == (0, True, True)
+    assert swarm.store.state.dns_names[name].is_adopted
+
+
 @pytest.mark.parametrize("addresses", [["x"], [A1] * 65])
 async def test_invalid_addresses_are_refused(swarm, addresses):
     body = {"Names": [{"Host": OLD, "Addresses": addresses}]}

@@ -15,7 +15,7 @@ from manager.dispatcher.liveness import Liveness
 from manager.dispatcher.status_writer import StatusWriter
 from manager.routes.dns.interfaces import Cause, DnsError, Record
 from manager.routes.dns.record_names import ABANDON_SECONDS, adopted
-from manager.routes.dns.record_plan import GRACE_SECONDS
+from manager.routes.dns.record_plan import GRACE_SECONDS, Planner
 from manager.routes.dns.zone_backoff import FOREIGN_SECONDS
 from manager.status.problems.dns_records import record_problems
 from tests.support.dns_records import (
@@ -92,7 +92,7 @@ async def test_periodic_reads_reach_every_name_of_a_large_zone(made):
     await made.route(*hosts, seconds=60)
     made.dns.read_names.clear()
     await asyncio.sleep(HOUR / 2)
-    assert set(made.dns.read_names) == set(hosts)
+    assert set(made.dns.read_names) == {*hosts, *(f"*.{one}" for one in (ZONE, *hosts))}
 
 
 @story
@@ -220,7 +220,106 @@ async def test_a_record_below_a_proxied_wildcard_is_proxied(made):
     await asyncio.sleep(HOUR + 10)
     await made.route("1.pr.shop.test", "2.pr.shop.test", "a.2.pr.shop.test")
     assert made.addresses("1.pr.shop.test") == ()
-    assert address_record("2.pr.shop.test", A1, is_proxied=True) in made.dns.records[ZONE]
+    assert made.addresses("2.pr.shop.test") == made.addresses("a.2.pr.shop.test") == ALL
+    assert all(one.is_proxied for one in made.dns.records[ZONE])
+
+
+def answers(made, name):
+    zone = OTHER_ZONE if name == OTHER_ZONE else ZONE
+    return tuple(sorted(one.value for one in made.dns.answer(zone, name)))
+
+
+@pytest.mark.parametrize("deeper", ["api.acme", "*.acme", "v1.api.acme"])
+@pytest.mark.parametrize("has_route", [False, True])
+def test_a_deeper_record_never_takes_a_name_of_a_wildcard_route_out_of_dns(deeper, has_route):
+    between, host = "acme.pr.shop.test", f"{deeper}.pr.shop.test"
+
+    @story
+    async def run(made):
+        await made.route(STAR, *[between] * has_route)
+        seen = []
+        made.dns.on_write = lambda *_: seen.append(answers(made, between))
+        made.dns.refused = {between}
+        await made.route(host, seconds=60)
+        assert (made.addresses(host), list(problems(made))) == ((), ["dns-records-failing"])
+        made.dns.refused = set()
+        await asyncio.sleep(HOUR)
+        if has_route:
+            await made.unroute(between)
+        await made.set_state("n2", DOWN, HOUR)
+        assert (made.addresses(between), made.addresses(host)) == ((A1, A3), (A1, A3))
+        await made.unroute(host)
+        made.dns.refused = {host}
+        await asyncio.sleep(HOUR)
+        assert made.addresses(between) == (A1, A3)
+        made.dns.refused = set()
+        await asyncio.sleep(2 * HOUR)
+        assert {one.name for one in made.dns.records[ZONE]} == set(made.state.dns_names) == {STAR}
+        assert all(seen)
+
+    run()
+
+
+@story
+async def test_a_parent_with_foreign_records_or_in_another_zone_is_not_touched(made):
+    made.dns.records[ZONE].add(address_record("a.pr.shop.test", STRANGER))
+    made.dns.records["b.pr.shop.test"] = set()
+    await made.route(STAR, "api.a.pr.shop.test", "api.b.pr.shop.test")
+    assert [made.addresses(f"api.{one}.pr.shop.test") for one in "ab"] == [ALL, ALL]
+    assert [made.addresses(f"{one}.pr.shop.test") for one in "ab"] == [(STRANGER,), ()]
+    assert problems(made) == {}
+
+
+@pytest.mark.parametrize("host", ["1.pr.shop.test", "api.eu.pr.shop.test", "*.eu.pr.shop.test"])
+@pytest.mark.parametrize(
+    "record", [Record("A", STAR, STRANGER, is_proxied=True), Record("CNAME", STAR, "cdn.test")]
+)
+def test_a_name_that_a_foreign_wildcard_answers_for_is_left_alone_until_adopted(record, host):
+    @story
+    async def run(made):
+        made.dns.records[ZONE].add(record)
+        await made.route(host, seconds=HOUR)
+        problem = problems(made)["dns-records-foreign"]
+        assert (made.dns.writes, "route dns adopt" in problem.command) == ([], True)
+        assert problem.reasons[0].endswith(f"{STAR} answers for it with {record.value}")
+        await made.update(adopted(made.state.dns_names[host], []))
+        await asyncio.sleep(5)
+        own = {address_record(host, one, is_proxied=record.is_proxied) for one in ALL}
+        assert (made.dns.records[ZONE], problems(made)) == ({record, *own}, {})
+
+    run()
+
+
+@story
+async def test_a_foreign_wildcard_that_reaches_the_swarm_is_no_problem(made):
+    made.dns.records[ZONE] |= {address_record(STAR, A1), Record("CNAME", "*.qa.shop.test", WWW)}
+    await made.route(WWW, "1.pr.shop.test", "1.qa.shop.test")
+    planner = Planner(made.state, made.clock.now())
+    direct, alias, _ = map(planner.plan, planner.names())
+    assert (direct.state, alias.state, problems(made)) == ("foreign", "alias", {})
+    assert direct.reason.endswith("it works, but will not follow the routers")
+
+
+@story
+async def test_a_name_that_a_foreign_wildcard_does_not_answer_for_gets_records(made):
+    made.dns.records[ZONE] |= {address_record(STAR, STRANGER), Record("MX", "a.1.pr.shop.test", "")}
+    await made.route("1.pr.shop.test", "2.pr.shop.test", "a.2.pr.shop.test")
+    assert [made.addresses(f"{n}.pr.shop.test") for n in "12"] == [ALL, ()]
+    await made.update(adopted(made.state.dns_names["a.2.pr.shop.test"], []))
+    await asyncio.sleep(5)
+    assert made.addresses("2.pr.shop.test") == ALL
+
+
+@story
+async def test_the_adoption_of_a_wildcard_hands_over_the_names_below_it(made):
+    made.dns.records[ZONE].add(address_record(STAR, STRANGER))
+    hosts = "1.pr.shop.test", "a.2.pr.shop.test"
+    await made.route(STAR, *hosts)
+    assert made.dns.writes == []
+    await made.update(adopted(made.state.dns_names[STAR], [STRANGER]))
+    await asyncio.sleep(10)
+    assert {answers(made, one) for one in (*hosts, "2.pr.shop.test")} == {ALL}
+    assert (made.addresses(hosts[0]), problems(made)) == ((), {})
 
 
 @story
@@ -302,6 +401,11 @@ HOSTS = (ZONE, WWW, STAR, "1.pr.shop.test", "a.1.pr.shop.test", OTHER_ZONE)
 TAKEN = address_record("taken.shop.test", A2)
 
 
+def hides_star(made):
+    is_kept = STAR in made.state.route_hosts and made.addresses(STAR) != (STRANGER,)
+    return is_kept and "a.1.pr.shop.test" in made.state.route_hosts
+
+
 class Chaos:
     """Disturbs a site, and checks each write."""
 
@@ -379,9 +483,11 @@ def test_records_converge_and_foreign_ones_survive_whatever_fails(seed):
             assert chaos.foreign <= made.dns.records[ZONE] | made.dns.records[OTHER_ZONE]
             for host in HOSTS:
                 own = tuple(one for one in made.addresses(host) if one != STRANGER)
-                is_left = made.addresses(host) == (STRANGER,)
-                is_covered = host == "1.pr.shop.test" and not own and made.addresses(STAR)
-                is_kept = host in made.state.route_hosts and not is_left and not is_covered
+                is_left = (made.addresses(host) or answers(made, host)) == (STRANGER,)
+                is_covered = host == "1.pr.shop.test" and not own and answers(made, host)
+                is_routed = host in made.state.route_hosts
+                is_between = host == "1.pr.shop.test" and hides_star(made)
+                is_kept = (is_routed or is_between) and not is_left and not is_covered
                 assert own == ((A1, A3) if is_kept else ()), host
 
     run_virtually(work)
