@@ -18,6 +18,7 @@ from common.features import (
 )
 from common.model.access import Credential, TrustRule
 from common.model.backup import Backup, BackupConfig, BackupPart
+from common.model.clone import Clone
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.dns import DnsChallenge, DnsName, DnsZone
@@ -82,6 +83,7 @@ StoredObject = (
     | DnsZone
     | DnsChallenge
     | DnsName
+    | Clone
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -218,6 +220,10 @@ class SwarmTables(Tables):
         self.dns_zones = declare(DnsZone, "dns_zone", PROTECTION, COPY, KEEP)
         self.dns_challenges = declare(DnsChallenge, "dns_challenge", PROTECTION, COPY, KEEP)
         self.dns_names = declare(DnsName, "dns_name", PROTECTION, COPY, KEEP)
+
+        self.clones = declare(Clone, "clone", PROTECTION, COPY, KEEP)
+        self.clones_by_name = by_keys(Clone, lambda one: one.stack_names)
+        self.clones_by_source = by_key(Clone, lambda one: one.source)
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

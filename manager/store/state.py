@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final, TypeVar
 
 from common.errors import InvalidInputError, NotFoundError
+from common.model.clone import Clone
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
@@ -143,6 +144,10 @@ class State(SwarmTables):
         for service in self.services_by_wildcard.of(wildcard):
             names = sorted(one for one in hosts_of(service) if one not in self.route_hosts)
             yield from (one for one in names if wildcard in wildcards_over([one]))
+
+    def clone_named(self, stack: str) -> Clone | None:
+        """The clone that a stack is, if it is one."""
+        return next(iter(self.clones_by_name.of(stack)), None)
 
     def route_count(self) -> int:
         """The number of routes of all services."""

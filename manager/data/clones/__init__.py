@@ -1,0 +1,1 @@
+"""Clones of stacks, and the rehearsals of releases on them."""
