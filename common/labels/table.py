@@ -563,6 +563,25 @@ SCHEDULE_SUSPEND: Final = Label(
     needs=_OF_SCHEDULE,
     rollback=Rollback.KEPT_IF_TRUE,  # the job may have been suspended as harmful
 )
+REHEARSE_CHECK: Final = Label(
+    "swarmd.rehearse.check",
+    _SERVICE,
+    values.BOOLEAN,
+    Allowed.ANY_VALUE,
+    "run this job only in rehearsals, after all other services have converged",
+    default="false",
+    needs=(
+        needs.feature("protection", "the label {label}", needs.Stage.REQUEST),
+        Requirement(Condition.JOB, "{label} applies only to jobs", _USE_JOB_MODE),
+        needs.excludes(SCHEDULE.name, "a check runs once in each rehearsal"),
+        Requirement(
+            Condition.NO_MIGRATION,
+            "{label} and {other} are mutually exclusive",
+            "a check runs last, so no service can wait for it",
+            MIGRATION.name,
+        ),
+    ),
+)
 
 # ------------------------------------------------------------------------------------------- volumes
 
