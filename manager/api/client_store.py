@@ -2,7 +2,7 @@
 
 ```
  handler ── reads ──▶ state: for the role deploy, only its stacks
-         ── propose ─▶ admission (manager.security.policy) ─▶ confirm images ─▶ protection ─▶ author ─▶ store
+         ── propose ─▶ admission (manager.security.policy) ─▶ confirm images ─▶ clones ─▶ protection ─▶ author ─▶ store
 ```
 """
 
@@ -112,6 +112,7 @@ class ClientStore:
 
         Raises:
             ForbiddenError: the client may not make these changes.
+            InvalidInputError: they would connect a clone to another stack.
         """
         if changes and not self.caller.is_admin:
             from manager.security.policy.admission import admit  # noqa: PLC0415 - only with credentials
@@ -122,6 +123,10 @@ class ClientStore:
             if admitted.images:  # the state may have changed meanwhile
                 admitted = admit(self._store.state, self.caller, changes)
             changes = admitted.changes
+        if self._store.state.clones_by_name.keys():
+            from manager.data.clones.confinement import confined  # noqa: PLC0415 - only with clones
+
+            changes = confined(self._store.state, changes)
         if self._store.state.protected_stacks.keys():
             changes = self._protected(changes)
         signed = [self._signed(change, is_first=change is changes[0]) for change in changes]

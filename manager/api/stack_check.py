@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequen
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cache, partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from aiohttp import web
 from typing_extensions import override
@@ -66,6 +66,7 @@ from manager.orchestrator.spec_changes import auth_of, image_of
 from manager.orchestrator.transitions import check_same_kind, created
 from manager.routes.forward_auth import missing_auth
 from manager.services.stacks import removals
+from manager.store.filtered import unfiltered
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -77,6 +78,7 @@ MESSAGE_CHARACTERS_MAX: Final = 1000
 _KINDS: Final = ("removal", "network", "secret", "config", "service")
 _RELEASE_ID: Final = "planned"
 """Stands for the release that the deploy would start."""
+_Written = TypeVar("_Written", Service, Network)
 
 
 class _PlannedState(State):
@@ -199,6 +201,18 @@ class _DryRun:
             with _as_refusal():
                 admission.check_write(ownership.Ownership(self._state, self._caller), old, new)
 
+    def _confined(self, old: Service | None, new: _Written) -> _Written:
+        """The object as ``ClientStore.propose`` would store it among clones."""
+        state = unfiltered(self._actual)
+        if not state.clones_by_name.keys():
+            return new
+        from manager.data.clones import confinement  # noqa: PLC0415 - only with clones
+
+        if isinstance(new, Network):
+            return replace(new, spec=confinement.confined_network(state, new.spec))
+        confinement.check_write(state, self._state.networks, old, new)
+        return new
+
     def _admit_reference(self, old: StoredObject | None, new: Network | Secret | Config) -> None:
         """An object that only lacks grants is planned, so that the grants of its services can be reported too."""
         try:
@@ -267,7 +281,7 @@ class _DryRun:
         if actual is None:
             check_subnets(self._actual, spec)
             check_subnets(self._state, spec)
-            self._state.add(Network(id=spec.name, spec=spec))
+            self._state.add(self._confined(None, Network(id=spec.name, spec=spec)))
         return Effect(warnings=[f"network {spec.name}: {warning}"] if warning else ())
 
     def _payload(self, kind: str, raw: Any) -> None:  # noqa: ANN401 - JSON
@@ -302,6 +316,7 @@ class _DryRun:
             raise
         after, merge = self._as_written(before, resolved)
         self._admit(before, after)
+        self._confined(before, after)
         check_features(state, spec)
         self._check_kept_routes(spec, merge)
         warnings += checked(state, before, after, merge)
