@@ -27,7 +27,7 @@ _Named = Service | Secret | Config | Network
 
 def confined(state: State, changes: Sequence[Change]) -> list[Change]:
     """The changes, with the new networks of clones made internal; raises as ``check_write``."""
-    found = []
+    found: list[Change] = []
     for change in changes:
         if isinstance(change, Create) and isinstance(network := change.object, Network):
             spec = confined_network(state, network.spec)
@@ -126,7 +126,7 @@ def _is_own_volume(state: State, naming: Naming, service: Service, mount: Mount)
         return True
     name = clone_refusals.volume_name(mount, service.spec)
     prefix, is_template, _ = name.partition("{{")
-    known = state.copies_by_name.keys() if is_template else [name]
+    known = {one.name for one in state.copies.values()} if is_template else {name}
     names = [one for one in known if one.startswith(prefix)]
     facts = [copy.facts for one in names for copy in state.volumes.named(one) if copy.facts]
     has_options = any(one.options_digest for one in facts)
