@@ -16,6 +16,7 @@ from common.labels import table
 from common.labels.validation import row_name
 from common.model.config import ConfigSpec
 from common.model.container_spec import ContainerSpec, Mount, MountType, VolumeOptions
+from common.model.copy import changed
 from common.model.network import IpamOptions, NetworkSpec
 from common.model.secret import SecretSpec
 from common.model.service import Replicated, ServiceSpec
@@ -129,6 +130,12 @@ def cloned_spec(spec: ServiceSpec, naming: Naming, copies: Copies, *, strips: bo
     return Cloned(cloner.service(), tuple(f"service {spec.name}: {one}" for one in cloner.warnings))
 
 
+def volume_names(spec: ServiceSpec) -> list[str]:
+    """The named volumes of a service, for ``Naming.of_all``. A name may have placeholders of the task or the node."""
+    mounts = (spec.task_template.container_spec or ContainerSpec()).mounts
+    return [volume_name(one, spec) for one in mounts if one.type is MountType.VOLUME and one.source]
+
+
 def cloned_network(
     spec: NetworkSpec, naming: Naming, *, allows_outbound: bool, strips: bool = True
 ) -> NetworkSpec:
@@ -151,10 +158,10 @@ def default_network(naming: Naming, *, allows_outbound: bool) -> NetworkSpec:
 
 def cloned_payload(spec: Payload, naming: Naming) -> Payload:
     """The copy of a secret or config, with the same data."""
-    spec = replace(spec, name=naming.of_file(spec.name))
-    if isinstance(spec, SecretSpec) and spec.generated is not None:
-        return replace(spec, generated=replace(spec.generated, stack=naming.name))
-    return replace(spec, labels={**spec.labels, STACK_LABEL: naming.name})
+    name, generated = naming.of_file(spec.name), getattr(spec, "generated", None)
+    if generated is not None:
+        return changed(spec, name=name, generated=replace(generated, stack=naming.name))
+    return replace(spec, name=name, labels={**spec.labels, STACK_LABEL: naming.name})
 
 
 class _Cloner:

@@ -10,7 +10,14 @@ from common.model.engine_json import parse, render
 from common.model.network import NetworkSpec
 from common.model.service import ServiceSpec
 from common.services.clone_refusals import network_refusals, raise_refusals, refusals
-from common.services.clones import Copies, Naming, cloned_network, cloned_spec, default_network
+from common.services.clones import (
+    Copies,
+    Naming,
+    cloned_network,
+    cloned_spec,
+    default_network,
+    volume_names,
+)
 from common.services.depends_on import known_dependencies
 
 
@@ -27,6 +34,7 @@ def cloned_stack(stack: Stack, naming: Naming, *, allows_outbound: bool, strips:
     refused = [*map(refusals, specs), *map(network_refusals, networks)]
     raise_refusals(naming.source, (text for texts in refused for text in texts))
     names = naming.of_all("service", stack.services, strips=strips)
+    naming.of_all("volume", (name for one in specs for name in volume_names(one)), strips=strips)
     copies = Copies(
         default_network=naming.default_network,
         networks=naming.of_all("network", stack.networks, strips=strips),
