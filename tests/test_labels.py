@@ -121,9 +121,10 @@ def submit(target, labels):
     is_scheduled = any(name.startswith(f"{table.SCHEDULE.name}.") for name in labels)
     if is_scheduled:
         placed[target] = {table.SCHEDULE.name: "@daily", **labels}
+    is_job = is_scheduled or table.REHEARSE_CHECK.name in labels
     return parse_service_spec(
         {
-            "Mode": {"GlobalJob": {}} if is_scheduled else None,
+            "Mode": {"GlobalJob": {}} if is_job else None,
             "Labels": placed.get(Target.SERVICE),
             "TaskTemplate": {"ContainerSpec": container},
             "EndpointSpec": {"Ports": [{"TargetPort": 80}]},

@@ -41,6 +41,7 @@ ROUTE, LEASE, DAILY = (
 MIGRATION, AUTOSCALE, SLEEP = {"migration": "true"}, {"autoscale": "1:3"}, {"sleep.after": "1m"}
 STANDBY, FAILOVER = {"volume.standby": "1m"}, {"volume.failover-max-loss": "5m"}
 LIMIT, CANARY = {"update.max-error-rate": "2%"}, {"update.canary": "1"}
+CHECK = {"rehearse.check": "true"}
 PORT = EndpointSpec(ports=(PortConfig(target_port=80),))
 REFUSED = [
     (table.DISCONNECT_STOP_AFTER, Condition.SHORT_STOP, spec(LEASE, grace=3601.0), "must stop within 1h"),
@@ -72,6 +73,9 @@ REFUSED = [
     (table.SCHEDULE_TIMEZONE, Condition.LABEL, spec({"schedule.timezone": "UTC"}), "needs swarmd.schedule"),
     (table.SCHEDULE_OVERLAP, Condition.LABEL, spec({"schedule.overlap": "forbid"}), "needs swarmd.schedule"),
     (table.SCHEDULE_SUSPEND, Condition.LABEL, spec({"schedule.suspend": "false"}), "needs swarmd.schedule"),
+    (table.REHEARSE_CHECK, Condition.JOB, spec(CHECK), "applies only to jobs"),
+    (table.REHEARSE_CHECK, Condition.NO_LABEL, spec(CHECK | DAILY, mode=JOB), "once in each rehearsal"),
+    (table.REHEARSE_CHECK, Condition.NO_MIGRATION, spec(CHECK | MIGRATION, mode=JOB), "a check runs last"),
     (table.VOLUME_STANDBY, Condition.NO_VALUE, spec(STANDBY | {"disconnect.replace": "true"}, volume="db"),
      "replace=true"),
     (table.VOLUME_STANDBY, Condition.FOLLOWED_VOLUME, spec(STANDBY), "needs a named volume"),
