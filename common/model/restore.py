@@ -86,11 +86,39 @@ class RestoreProgress:
     bytes_done: int = 0
     error: str = ""
     """Why this attempt cannot continue."""
+    data_at: Timestamp = 0.0
+    """From the stage STAGED on, the instant that a local copy has."""
+    bytes_total: int = 0
+    """Of a local copy, once the agent has measured it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalSource:
+    """Volumes of the restoring node that are copied from one instant. Each of them has the same ``LocalSource``.
+
+    The agent starts once all are assigned. If one fails, all do; a retry needs a new attempt for each.
+    """
+
+    volumes: Mapping[str, Timestamp]
+    """The creation time of each on its own node. A volume with another one has other data."""
+    standby_id: str = ""
+    """They are read from this standby, which the restoring node keeps."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CloneTarget:
+    """The clone that a volume is restored for."""
+
+    id: str
+    """The value of the volume's ``CLONE_LABEL``."""
+    stack: str
+    replaced_ids: tuple[str, ...] = ()
+    """Earlier clones of that name. The agent replaces only a volume that carries one of these ids, or ``id``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreSource:
-    """The snapshot of a volume in a backup."""
+    """The snapshot of a volume in a backup; or, with ``local``, a volume of the node, and no backup or snapshot."""
 
     backup_id: str
     volume: str
@@ -103,6 +131,10 @@ class RestoreSource:
     labels: Mapping[str, str] = field(default_factory=dict)
     history_id: str = ""
     data_at: Timestamp = 0.0
+    local: LocalSource | None = None
+    """Only with ``clone``. The agent then takes the labels from the volume that it copies."""
+    clone: CloneTarget | None = None
+    """This and ``local`` need the feature ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

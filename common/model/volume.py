@@ -103,6 +103,8 @@ class VolumeFacts:
     """It was a standby that was damaged or incomplete. This becomes part of its stale mark, and is not stored."""
     failure: str = ""
     """With ``is_missing``: the directory is there, but its file system has this error. Needs ``protection``."""
+    clone_id: str = ""
+    """The value of its ``CLONE_LABEL``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -77,6 +77,8 @@ class AssignedVolume:
     """The agent merges it with what it remembers, and reports the result."""
     admits_readers: bool = False
     """It is stale, and a service that follows no volume mounts it read-only: such tasks may still start on it."""
+    removed_clone_id: str = ""
+    """This clone is being removed: the agent deletes the volume if it carries that id, once only ended tasks have it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

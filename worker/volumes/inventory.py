@@ -88,6 +88,7 @@ class Inventory:
             restore_id=volume.restore_id,
             is_imported=volume.is_imported,
             is_damaged=volume.is_damaged,
+            clone_id=volume.clone_id,
             history_note=self._volumes.assigned.history_note(volume.name, volume.created_at),
         )
 

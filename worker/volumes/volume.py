@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 from posixpath import normpath
 
 from common.errors import ForbiddenError, InvalidInputError
+from common.model.clone import CLONE_LABEL
 from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeGuard
 
@@ -41,6 +42,11 @@ class Volume:
     """With ``move_id``: the standby that it was taken from, and returns to if the move fails."""
     is_damaged: bool = False
     """It was a standby that was damaged or incomplete."""
+
+    @property
+    def clone_id(self) -> str:
+        """The clone that it was copied for; "" for any other volume."""
+        return self.labels.get(CLONE_LABEL, "")
 
     @property
     def shown_labels(self) -> Mapping[str, str]:
