@@ -117,7 +117,11 @@ def _read_xattrs(file: int | str) -> Mapping[bytes, bytes]:
 def clear_xattrs(file: int) -> None:
     """Removes all extended attributes."""
     for name in _xattr_names(file):
-        os.removexattr(file, name)
+        try:
+            os.removexattr(file, name)
+        except OSError as error:
+            if error.errno != errno.ENODATA:  # XFS lists an ACL under two names
+                raise
 
 
 def set_metadata(file: int | str, metadata: Metadata) -> None:
