@@ -78,7 +78,7 @@ class AssignedVolume:
     admits_readers: bool = False
     """It is stale, and a service that follows no volume mounts it read-only: such tasks may still start on it."""
     removed_clone_id: str = ""
-    """This clone is being removed: the agent deletes the volume if it carries that id, once only ended tasks have it."""
+    """This clone is being removed: the agent deletes the volume if it carries that id, once no container has it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,6 +11,7 @@ from common.aio.isolated_task import run_whole
 from common.errors import UnavailableError
 from common.events import EventLog
 from common.model.container_spec import Mount, MountType
+from common.model.restore import AssignedRestore, RestoreProgress
 from common.model.standby import StandbyProgress
 from common.model.volume import MoveProgress, VolumeFacts
 from common.protocol.byte_stream import BOUNDS, ByteStream
@@ -125,13 +126,18 @@ class VolumeNode:
         self._session = self._world.group.create_task(self.sync.report(self))  # type: ignore[arg-type]
         self._tasks.add(self._session)
 
-    def assign(self, *items: AssignedVolume | AssignedMove | AssignedStandby) -> None:
+    def assign(
+        self, *items: AssignedVolume | AssignedMove | AssignedStandby | AssignedRestore
+    ) -> None:
+        restores = tuple(item for item in items if isinstance(item, AssignedRestore))
         volumes = tuple(item for item in items if isinstance(item, AssignedVolume))
         moves = tuple(item for item in items if isinstance(item, AssignedMove))
         self._standbys = standbys = tuple(
             item for item in items if isinstance(item, AssignedStandby)
         )
-        self.sync.handle(VolumeAssignments(volumes=volumes, moves=moves, standbys=standbys))
+        self.sync.handle(
+            VolumeAssignments(volumes=volumes, moves=moves, standbys=standbys, restores=restores)
+        )
 
     async def create_container(self, container_id: str, name: str, *, is_task: bool) -> None:
         mount = Mount(type=MountType.VOLUME, source=name, target="/data")
@@ -157,6 +163,10 @@ class VolumeNode:
     def progress(self, move_id: str) -> MoveProgress:
         sent = [one for one in self.sent if isinstance(one, MoveReports)]
         return sent[-1].moves.get(move_id, MoveProgress()) if sent else MoveProgress()
+
+    def restore(self, attempt_id: str) -> RestoreProgress:
+        sent = [one for one in self.sent if isinstance(one, MoveReports)]
+        return (sent[-1].restores if sent else {}).get(attempt_id, RestoreProgress())
 
     def standby(self, standby_id: str) -> StandbyProgress | None:
         sent = [one for one in self.sent if isinstance(one, MoveReports)]

@@ -77,6 +77,10 @@ class StandbySync:
         """The images that the standbys on this node need."""
         return {image.image for standby in self._kept.values() for image in standby.images}
 
+    def kept(self, standby_id: str) -> AssignedStandby | None:
+        """The assignment of a standby that this node is to keep."""
+        return self._kept.get(standby_id)
+
     def has_volume(self, name: str) -> bool:
         """Whether a standby on this node is a copy of this volume."""
         return any(name in standby.volumes for standby in self._kept.values())

@@ -33,6 +33,7 @@ from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
     from worker.agent.backups.part import PartSaver
+    from worker.volumes.clones.copier import Copier
     from worker.volumes.freezer import VolumeFreezer
     from worker.volumes.moves.source import MoveSource
     from worker.volumes.moves.target import MoveTarget
@@ -74,6 +75,8 @@ class VolumeSync:
         self._restores: Attempts[AssignedRestore, RestoreTarget] = Attempts(self._new_restore)
         self.standbys = StandbySync(volumes, clock, freezer, self._target_dependencies)
         self._read_checks = ReadChecks(volumes)
+        self._freezer = freezer
+        self._copier: Copier | None = None
         self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
         """Called when the leader relays a stream for a target that cannot reach this node."""
         self._node_id = ""
@@ -212,7 +215,17 @@ class VolumeSync:
     def _new_restore(self, assigned: AssignedRestore) -> "RestoreTarget":
         from worker.volumes.restores.target import RestoreTarget  # noqa: PLC0415 - rarely needed
 
-        return RestoreTarget(assigned, self._volumes, self._clock)
+        if assigned.source.clone is None:
+            return RestoreTarget(assigned, self._volumes, self._clock)
+        from worker.volumes.clones.copier import Copier  # noqa: PLC0415 - as above
+        from worker.volumes.clones.target import CloneRestore  # noqa: PLC0415 - as above
+
+        self._copier = self._copier or Copier(
+            self._volumes, self._freezer(), self.standbys.kept, self._clock
+        )
+        return CloneRestore(
+            assigned, assigned.source.clone, self._volumes, self._copier, self._clock
+        )
 
     async def _pull(self, image: MoveImage) -> None:
         policy = next((one for one in PullPolicy if one.value == image.pull_policy), None)
@@ -221,20 +234,28 @@ class VolumeSync:
         )
 
     async def _remove_expired(self) -> Never:
-        volumes, is_expired = self._volumes, self._volumes.assigned.is_expired
+        volumes = self._volumes
         while True:
             count, seconds = volumes.changed.count, None
             for name in volumes.assigned.expired() if self._is_reporting else ():
-                remove = partial(volumes.remove, name, only_if=lambda one: is_expired(one.name))
+                remove = partial(volumes.remove, name, only_if=lambda one: self._is_due(one.name))
                 try:
-                    what = f"the expired stale copy of volume {name}"
-                    await delete_copy(what, remove, is_confirmed=is_expired(name))
+                    kind = "clone's" if volumes.assigned.removed_clone(name) else "expired stale"
+                    what = f"the {kind} copy of volume {name}"
+                    await delete_copy(what, remove, is_confirmed=self._is_due(name))
                 except (NotFoundError, ConflictError):
                     continue  # it is gone, or a standalone container or a move still has it
                 except SwarmdError as error:
                     _log.warning("cannot remove the expired volume %s: %s", name, error)
                     seconds = RETRY_SECONDS
             await volumes.changed.after(count, seconds)
+
+    def _is_due(self, name: str) -> bool:
+        """The order for a clone applies to its own volume only, whatever else the assignment says."""
+        if clone_id := self._volumes.assigned.removed_clone(name):
+            volume = self._volumes.find(name)
+            return volume is not None and volume.clone_id == clone_id
+        return self._volumes.assigned.is_expired(name)
 
     # ------------------------------------------------------------------------------ other nodes
 

@@ -195,12 +195,17 @@ class AssignedVolumes:
         return found is not None and bool(found.stale) and found.is_expired
 
     def expired(self) -> list[str]:
-        """The stale copies that are to be removed."""
+        """The stale copies and the volumes of clones that are to be removed."""
         return [
             name
             for name, one in self._state.volumes.items()
-            if one.is_expired and self.is_expired(name)
+            if one.removed_clone_id or (one.is_expired and self.is_expired(name))
         ]
+
+    def removed_clone(self, name: str) -> str:
+        """The clone with which the volume is to be deleted, if it carries that id; "" without such an order."""
+        found = self._state.volumes.get(name)
+        return found.removed_clone_id if found else ""
 
     def is_replaceable(self, name: str) -> bool:
         """Whether a move may replace the volume's data."""

@@ -7,12 +7,13 @@ from itertools import count
 from typing import Final
 
 from common.errors import SwarmdError
+from common.model.clone import CLONE_LABEL
 from common.model.stack import STACK_LABEL
 from common.model.volume import SET_ASIDE_LABEL
 from worker.volumes.records import on_disk
 from worker.volumes.volume import NAME_LENGTH_MAX
 
-_OWNER_LABELS: Final = ("com.docker.stack.", "com.docker.compose.")
+OWNER_LABELS: Final = ("com.docker.stack.", "com.docker.compose.", CLONE_LABEL)
 _log = logging.getLogger(__name__)
 
 
@@ -63,5 +64,5 @@ def kept_name(name: str, kind: str, data_at: float, taken: Container[str]) -> st
 
 def kept_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """The stack's label keeps other stacks' credentials out. The removal of a stack or project spares the volume."""
-    kept = (key for key in labels if key == STACK_LABEL or not key.startswith(_OWNER_LABELS))
+    kept = (key for key in labels if key == STACK_LABEL or not key.startswith(OWNER_LABELS))
     return {key: labels[key] for key in kept} | {SET_ASIDE_LABEL: "true"}

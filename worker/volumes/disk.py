@@ -53,11 +53,11 @@ class Content(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncedTree:
-    """Takes the place of a staging directory: content that is durable already, and is not removed at startup."""
+    """Takes the place of a staging directory: content that is durable already."""
 
     path: Path
-    trash: Path
-    """Receives the volume that it replaces, which must never be mistaken for the tree."""
+    trash: Path | None = None
+    """For a standby's tree, which outlasts a restart: receives the volume that it replaces. None: it is staged."""
 
 
 class Mounting(Protocol):
@@ -347,6 +347,8 @@ def _prepare(staged: str | SyncedTree) -> tuple[Path, Path]:
     if isinstance(staged, str):
         sync_filesystem(staged)
         return Path(staged).parent, Path(staged).parent
+    if staged.trash is None:
+        return staged.path.parent, staged.path.parent
     staged.path.parent.chmod(0o701)
     staged.trash.parent.mkdir(exist_ok=True)
     remove_tree(str(staged.trash))

@@ -35,7 +35,14 @@ from worker.volumes.records import VolumeRecords, on_disk
 from worker.volumes.slot_volumes import slot_volume
 from worker.volumes.staging import Staging
 from worker.volumes.standby_store import StandbyStore
-from worker.volumes.volume import SlotVolumes, Volume, VolumePlace, check_guard, check_name
+from worker.volumes.volume import (
+    SlotVolumes,
+    Volume,
+    VolumePlace,
+    check_guard,
+    check_labels,
+    check_name,
+)
 
 __all__ = ["LocalVolumes", "Pruned", "Volume"]
 
@@ -265,7 +272,7 @@ class LocalVolumes:
             name=name or self._new_name(),
             created_at=self._clock.now(),
             is_anonymous=not name,
-            labels=labels or {},
+            labels=check_labels(labels or {}),
             options=options,
             is_kept=True,
         )
@@ -354,7 +361,7 @@ class LocalVolumes:
             name=mount.source or self._new_name(),
             created_at=self._clock.now(),
             is_anonymous=not mount.source,
-            labels=volume_options.labels if volume_options else {},
+            labels=check_labels(volume_options.labels) if volume_options else {},
             options=options,
             is_kept=is_kept and not mount.source,
         )
@@ -567,7 +574,8 @@ class LocalVolumes:
             await self._records.remove(volume)
 
     def _announce_users(self, name: str) -> None:
-        if self.assigned.move_of(name) or self.assigned.stale(name):
+        assigned = self.assigned
+        if assigned.move_of(name) or assigned.stale(name) or assigned.removed_clone(name):
             self.changed.notify()
 
 

@@ -1,6 +1,6 @@
 """Staging directories for moves, imports and restores, and their atomic installation as volumes."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from typing import Protocol
@@ -121,13 +121,14 @@ class Staging:
         *,
         replaces: bool = False,
         keeps_as: str = "",
+        check: Callable[[], None] = lambda: None,
     ) -> None:
         """Makes a staging directory the volume with this record, atomically and durably.
 
         It replaces an empty volume, for a move also a replaceable stale copy, and with ``replaces`` any data, unless a
         running container uses it. After a crash either the old volume or the new one exists. Cancellation waits until
         it has finished. With ``keeps_as``, replaced data becomes a volume of that name in the same step. A move or
-        an activation also keeps it if the new data is empty or cannot be read.
+        an activation also keeps it if the new data is empty or cannot be read. ``check`` may refuse it under the lock.
 
         Raises:
             InvalidInputError: the name is invalid.
@@ -141,10 +142,12 @@ class Staging:
         ):
             check_name(volume.name)
             await self._records.reload(volume.name)
+            check()
             await self.check_install(volume, replaces=replaces)
             kept = await self.kept_record(volume.name, keeps_as)
             # An import is the user's request, and a restore has just read its backup.
-            is_automatic = bool(volume.move_id) or isinstance(staged, SyncedTree)
+            is_standby = isinstance(staged, SyncedTree) and staged.trash is not None
+            is_automatic = bool(volume.move_id) or is_standby
             if is_automatic and kept is None and await self._records.has_data(volume.name):
                 await self._replace(staged, volume)
             else:

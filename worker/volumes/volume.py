@@ -92,6 +92,13 @@ def check_name(name: str) -> None:
         )
 
 
+def check_labels(labels: Mapping[str, str]) -> Mapping[str, str]:
+    """Returns the labels that a client has asked for, or raises ``InvalidInputError``."""
+    if CLONE_LABEL in labels:
+        raise InvalidInputError(f"the volume label {CLONE_LABEL} is reserved for clones of stacks")
+    return labels
+
+
 def check_guard(guard: VolumeGuard, existing: Volume, options: Mapping[str, str]) -> None:
     """Refuses an existing volume that would lead a ``deploy`` credential's task to the host or to another stack.
 

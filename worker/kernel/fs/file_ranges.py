@@ -1,8 +1,10 @@
-"""System calls on ranges of a file that Python's standard library lacks: fallocate and sync_file_range."""
+"""System calls on ranges of a file that Python's standard library lacks: fallocate, sync_file_range and reflinks."""
 
 import ctypes
 import errno
+import fcntl
 import os
+import struct
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
@@ -10,6 +12,7 @@ _libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, 
 _PUNCH_HOLE_KEEP_SIZE = 0x03
 _SYNC_FILE_RANGE_WRITE = 0x02
 _SYNC_FILE_RANGE_WRITE_AND_WAIT = 0x07
+_FICLONERANGE = 0x4020940D
 
 
 def punch_hole(file: int, offset: int, length: int) -> None:
@@ -26,6 +29,17 @@ def punch_hole(file: int, offset: int, length: int) -> None:
     end = min(offset + length, os.fstat(file).st_size)
     while offset < end:
         offset += os.pwrite(file, bytes(end - offset), offset)
+
+
+def reflink(source: int, target: int, offset: int = 0, length: int = 0) -> None:
+    """Makes a range of ``target`` share the blocks of ``source``; the length 0 extends to the end of ``source``.
+
+    It writes the dirty pages of the range first. Writes to ``source`` wait meanwhile.
+
+    Raises:
+        OSError: as ioctl_ficlonerange(2) says.
+    """
+    fcntl.ioctl(target, _FICLONERANGE, struct.pack("qQQQ", source, offset, length, offset))
 
 
 def start_writeback(file: int) -> None:

@@ -22,7 +22,9 @@ SPACE_CHECK_SECONDS: Final = 0.25
 _CONFINE: Final = Path(__file__).with_name("confine_main.py")
 
 
-async def fetch(assigned: AssignedRestore, staged: str, on_bytes: Callable[[int], None]) -> None:
+async def fetch(
+    assigned: AssignedRestore, staged: str, on_bytes: Callable[[int], None], headroom_bytes: int = 0
+) -> None:
     """Replaces the empty directory ``staged`` with the verified content of the snapshot.
 
     Raises:
@@ -37,7 +39,7 @@ async def fetch(assigned: AssignedRestore, staged: str, on_bytes: Callable[[int]
     restic = Restic(repository, scratch / "cache", launcher=launcher)
     descriptor = await on_disk(os.open, staged, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        space = SpaceGuard(descriptor)
+        space = SpaceGuard(descriptor, headroom_bytes)
         await _check_room(space, source, restic)
         async with run_alongside(_keep_reserve(space)):
             await restic.restore(

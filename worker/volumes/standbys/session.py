@@ -10,7 +10,7 @@ from common.encoding.codec import encode
 from common.system.clock import Clock
 from worker.volumes.standby_directory import Generation, StandbyDirectory
 from worker.volumes.transfer.helper import Helper, Stream, start_helper
-from worker.volumes.transfer.session import needs_another_pass
+from worker.volumes.transfer.session import catch_up
 
 _PROGRAM: Final = Path(__file__).with_name("helper") / "main.py"
 
@@ -29,14 +29,8 @@ class SourceSession:
         return bool((await self._helper.next_line())["result"])
 
     async def catch_up(self, clock: Clock) -> bool:
-        """Copies while the writers run, until little is left; returns whether that has read the state of an instant."""
-        seconds: list[float] = []
-        while needs_another_pass(seconds):
-            began = clock.monotonic()
-            if await self.run("copy"):
-                return True
-            seconds.append(clock.monotonic() - began)
-        return False
+        """Runs ``catch_up`` with the step "copy"."""
+        return await catch_up(lambda: self.run("copy"), clock)
 
 
 @asynccontextmanager

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -109,15 +109,15 @@ class StandbySource(StandbyAttempt):
     async def _send(self, stream: ByteStream, sync_id: str) -> None:
         volumes, names = self._volumes, sorted(self.assigned.volumes)
         await volumes.contents([name for name in names if not volumes.options(name)])
-        self._check_volumes()
+        check_sources(volumes, self.assigned.volumes)
         await send(stream, SourceStatus(records=records_of(map(volumes.get, names))))
         paths = {name: volumes.path(name) for name in names}
-        roots = await on_disk(_identities, paths.values())
+        roots = await on_disk(identities, paths.values())
         async with send_sync(stream, paths, self._indexes) as session:
             await self._read_instant(session, names)
             await volumes.verify_disks(names)
-            self._check_volumes()
-            if roots != await on_disk(_identities, paths.values()):
+            check_sources(volumes, self.assigned.volumes)
+            if roots != await on_disk(identities, paths.values()):
                 raise ConflictError("a volume was replaced or populated during the sync")
             self._report_end(sync_id, None, frozen_seconds=self._frozen_seconds)
             await session.run("commit")
@@ -135,17 +135,18 @@ class StandbySource(StandbyAttempt):
     def _note_thawed(self, seconds: float) -> None:
         self._frozen_seconds = seconds
 
-    def _check_volumes(self) -> None:
-        volumes = self._volumes
-        for name, created_at in self.assigned.volumes.items():
-            if reason := why_nothing_to_send(volumes, name):
-                raise ConflictError(reason)
-            if why := volumes.assigned.stale(name):
-                raise ConflictError(f"volume {name} is stale: {why}")
-            if volumes.get(name).created_at != created_at:
-                raise ConflictError(f"volume {name} was replaced by another of the same name")
+
+def check_sources(volumes: LocalVolumes, created: Mapping[str, float]) -> None:
+    """Raises ``ConflictError`` unless this node has the current data of the volumes with these creation times."""
+    for name, created_at in created.items():
+        if reason := why_nothing_to_send(volumes, name):
+            raise ConflictError(reason)
+        if why := volumes.assigned.stale(name):
+            raise ConflictError(f"volume {name} is stale: {why}")
+        if volumes.get(name).created_at != created_at:
+            raise ConflictError(f"volume {name} was replaced by another of the same name")
 
 
-def _identities(directories: Iterable[str]) -> list[int]:
+def identities(directories: Iterable[str]) -> list[int]:
     """The helper keeps these directories open, and would not notice that others have taken their place."""
     return [Path(directory).stat().st_ino for directory in directories]

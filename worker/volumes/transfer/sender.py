@@ -10,6 +10,7 @@ import re
 import stat
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import cached_property
 from typing import Final, Protocol
 
 from xxhash import xxh3_128, xxh3_128_digest
@@ -61,6 +62,16 @@ class Operations(Protocol):
         """Sends the queued operations."""
 
 
+class Reflinks(Protocol):
+    """Lets a target on the source's file system share the blocks of large files, which are then not read."""
+
+    def accepts(self, size: int) -> bool:
+        """Whether to try it for a file of this size."""
+
+    def share(self, file: int, size: int) -> bool:
+        """Gives the target's open file this content; returns False, and leaves it a hole, if it cannot."""
+
+
 class _ChangedError(ConflictError):
     """A file differs from the index."""
 
@@ -84,7 +95,9 @@ class Sender:
         settling: Settling = Settling.BARRIER,
         *,
         sends_renames: bool = False,
+        reflinks: Reflinks | None = None,
     ) -> None:
+        self._reflinks = reflinks
         self._top = _Directory(root, TOP, b"", b"")
         self._output, self._index, self._watch = output, index or Index(), Stopwatch()
         self._settling, self._sends_renames = settling, sends_renames
@@ -100,6 +113,13 @@ class Sender:
         self._steps, self._reported_at = 0, 0.0
         self._is_first_pass = True
 
+    @cached_property
+    def totals(self) -> wire.Totals:
+        """The size of the tree, which is measured once. Raises as ``run_pass``."""
+        totals = wire.Totals(0, 0)
+        self._measure(self._top.descriptor, wire.ROOT, totals, 0)
+        return totals
+
     def run_pass(self, *, is_final: bool, is_frozen: bool = False) -> bytes:
         """Sends what has changed since the previous pass; returns the digest of the tree.
 
@@ -114,9 +134,7 @@ class Sender:
             self._index.unsettle_provisional()
         if self._is_first_pass:
             self._is_first_pass = False
-            totals = wire.Totals(0, 0)
-            self._measure(self._top.descriptor, wire.ROOT, totals, 0)
-            self._output.send(totals)
+            self._output.send(self.totals)
             self._output.flush()
         digest, scanned = self.walk(is_final=is_final)
         self._output.send(scanned)
@@ -206,14 +224,17 @@ class Sender:
             self._output.flush()
 
     def _send(self, change: wire.Change, payload_bytes: int = 0) -> None:
-        """Sends a change. The target enters only the directories, and opens only the files, that have one."""
+        self._open_target()
+        self._output.send(change, payload_bytes)
+
+    def _open_target(self) -> None:
+        """The target enters only the directories, and opens only the files, that have a change."""
         while self._entered < len(self._open):
             self._output.send(wire.Enter(self._open[self._entered].name))
             self._entered += 1
         if self._pending_open is not None:
             self._output.send(self._pending_open)
             self._pending_open = None
-        self._output.send(change, payload_bytes)
 
     # ------------------------------------------------------------------------------------ entries
 
@@ -354,18 +375,31 @@ class Sender:
         self, parent: _Directory, name: bytes, file: int, status: os.stat_result, old: Entry | None
     ) -> tuple[int, bytes]:
         """Sends the blocks that differ from the index, which the target writes in place."""
-        if old is not None and inodes.size_of(old.stamp) <= BLOCK_BYTES:
-            self._remove(parent, old)  # it was small, or not a regular file
+        if old is not None and not self._can_update(old):
+            self._remove(parent, old)
             old = None
         number = old.id if old else self._index.new_id()
         opening = self._pending_open = wire.Open(name, status.st_size, is_new=old is None)
-        digest = self._send_segments(number, file, status.st_size)
+        is_shared = old is None and self._share(file, status)
+        digest = b"" if is_shared else self._send_segments(number, file, status.st_size)
         metadata = inodes.read_metadata(file, status)
         summary = inodes.summarize(metadata, digest)
         if self._pending_open is not opening or not _is_current(old, summary, status):
             self._send(wire.Close(metadata, digest), metadata.xattr_bytes)
         self._pending_open = None
         return number, summary
+
+    def _can_update(self, old: Entry) -> bool:
+        """Not if it was small or no regular file; nor a reflink, whose blocks are not in the index."""
+        if inodes.size_of(old.stamp) <= BLOCK_BYTES:
+            return False
+        return self._reflinks is None or any(self._index.segments(old.id))
+
+    def _share(self, file: int, status: os.stat_result) -> bool:
+        if self._reflinks is None or not self._reflinks.accepts(status.st_size):
+            return False
+        self._open_target()
+        return self._reflinks.share(file, status.st_size)
 
     def _send_segments(self, number: int, file: int, size: int) -> bytes:
         digest, indexed = ContentDigest(), self._index.segments(number)

@@ -4,7 +4,7 @@ Each end starts a helper process (``main.py``) for the file work, and relays byt
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import (
     AbstractAsyncContextManager,
     AsyncExitStack,
@@ -17,6 +17,7 @@ from typing import Final, Self
 
 from common.aio.gather import run_alongside
 from common.errors import SwarmdError, UnavailableError
+from common.system.clock import Clock
 from worker.volumes.transfer.helper import Helper, Stream, start_helper
 from worker.volumes.transfer.messages import COPY, FINISH
 
@@ -51,6 +52,17 @@ def needs_another_pass(seconds: list[float]) -> bool:
         return True
     is_converging = len(seconds) == 1 or seconds[-1] < 0.8 * seconds[-2]
     return seconds[-1] > SHORT_PASS_SECONDS and is_converging and len(seconds) < PASSES_MAX
+
+
+async def catch_up(copy: Callable[[], Awaitable[bool]], clock: Clock) -> bool:
+    """Repeats ``Rounds.copy`` until little is left; returns whether that has read the state of an instant."""
+    seconds: list[float] = []
+    while needs_another_pass(seconds):
+        began = clock.monotonic()
+        if await copy():
+            return True
+        seconds.append(clock.monotonic() - began)
+    return False
 
 
 def _start_helper(role: str, directory: str) -> AbstractAsyncContextManager[Helper]:

@@ -31,8 +31,9 @@ def disk_full_error() -> DiskFullError:
 class SpaceGuard:
     """Checks the free space and inodes of a directory's file system."""
 
-    def __init__(self, directory: int) -> None:
-        self._directory = directory
+    def __init__(self, directory: int, headroom_bytes: int = 0) -> None:
+        """``headroom_bytes`` stay free in addition to the reserve."""
+        self._directory, self._headroom_bytes = directory, headroom_bytes
         self._allowance = 0
 
     def require(self, data_bytes: int, files: int) -> None:
@@ -44,6 +45,7 @@ class SpaceGuard:
         found = os.fstatvfs(self._directory)
         free = found.f_bavail * found.f_frsize
         reserve = min(int(found.f_blocks * found.f_frsize * RESERVE_SHARE), RESERVE_BYTES_MAX)
+        reserve += self._headroom_bytes
         if found.f_blocks and data_bytes + reserve > free:
             needed = f"{-(-data_bytes // _MIB)} MiB more are needed," if data_bytes else "only"
             raise DiskFullError(

@@ -72,6 +72,11 @@ class TreeWriter:
             path = inodes.shown(b"/".join(filter(None, names)))
             raise SystemFailureError(f"cannot write {path}: {error.strerror}") from error
 
+    @property
+    def current(self) -> int:
+        """The descriptor of the open file, or else of the current directory."""
+        return self._open[-1].descriptor
+
     def close(self) -> None:
         """Closes what an incomplete pass has left open."""
         while len(self._open) > 1:

@@ -7,6 +7,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import IO, Final
 
+from typing_extensions import override
+
 from common.system.descriptors import closing_fd
 from worker.volumes.standbys.helper.compression import CompressingOutput
 from worker.volumes.standbys.helper.index_exchange import match_index
@@ -14,13 +16,14 @@ from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer
 from worker.volumes.standbys.helper.trees import open_indexes
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
+from worker.volumes.transfer.rounds import Rounds
 from worker.volumes.transfer.sender import Sender
 from worker.volumes.transfer.space import SpaceGuard
 
 _PIECE_BYTES: Final = 256 * 1024
 
 
-class SyncSender:
+class SyncSender(Rounds):
     """One sync over the volumes at ``paths``. Each step raises as ``Sender.run_pass`` does."""
 
     def __init__(
@@ -31,12 +34,11 @@ class SyncSender:
         self._indexes = cleanup.enter_context(open_indexes(scratch, paths))
         self._space = SpaceGuard(self._open(scratch))
         self._output = CompressingOutput(target.write)
-        self._senders = {
+        senders = {
             name: Sender(self._open(paths[name]), self._output, index, sends_renames=True)
             for name, index in self._indexes.items()
         }
-        self._with_rings: list[str] = []
-        self._paths = paths
+        super().__init__(paths, senders)
         self._digests: dict[str, bytes] = {}
         self._spool: IO[bytes] | None = None
 
@@ -48,21 +50,6 @@ class SyncSender:
         for index in self._indexes.values():
             match_index(self._target, index, self._space)
 
-    def copy(self) -> bool:
-        """Sends a round while the writers run; returns whether that has read the state of one instant.
-
-        It has if no file changed between its read and its check, because all reads precede all checks.
-        """
-        self._run_round(is_final=False)
-        if all(sender.is_unchanged() for sender in self._senders.values()):
-            return True
-        self._with_rings = [  # the freeze has no time to find out
-            self._paths[name]
-            for name, sender in self._senders.items()
-            if sender.writes.writers().has_rings
-        ]
-        return False
-
     def spool(self) -> None:
         """Writes the final round to an unlinked file. It does not use the connection."""
         spool = self._cleanup.enter_context(tempfile.TemporaryFile(dir=self._scratch))  # noqa: SIM115
@@ -72,14 +59,7 @@ class SyncSender:
             spool.write(data)
 
         self._spool, self._output.write = spool, write
-        if not self._with_rings:
-            self._run_round(is_final=True, is_frozen=True)
-            return
-        from worker.volumes import linked_requests  # noqa: PLC0415 - few containers may use io_uring
-
-        drained_ns = linked_requests.drain(self._with_rings)
-        self._run_round(is_final=True, is_frozen=True)
-        linked_requests.check_none_started(self._with_rings, drained_ns)
+        self._run_frozen_round()
 
     def pause(self) -> None:
         """Tells the target of a move that the users may stop."""
@@ -101,6 +81,7 @@ class SyncSender:
         for name, index in self._indexes.items():
             index.commit(self._digests[name])
 
+    @override
     def _run_round(self, *, is_final: bool, is_frozen: bool = False) -> None:
         for name, sender in self._senders.items():
             self._output.send(Round(name))

@@ -1,0 +1,1 @@
+"""The volumes of a clone: restores whose source is on this node."""

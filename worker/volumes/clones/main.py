@@ -1,0 +1,164 @@
+"""The helper process that copies volumes into staging directories of the same node: ``main.py``.
+
+The daemon sends the job as a line of JSON, and then a line for each step. The helper answers each with lines of
+progress, and then the result. See ``transfer.process`` for the sockets and errors.
+"""
+
+import json
+import os
+import socket
+import sys
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+sys.path.append(str(Path(__file__).resolve().parents[3]))
+
+from typing_extensions import override
+
+from common.errors import SystemFailureError
+from worker.kernel.fs.file_ranges import reflink, write_back
+from worker.volumes.transfer import inodes
+from worker.volumes.transfer import messages as wire
+from worker.volumes.transfer.content import BLOCK_BYTES
+from worker.volumes.transfer.process import CONTROL, run_helper, say
+from worker.volumes.transfer.rounds import Rounds
+from worker.volumes.transfer.sender import Sender
+from worker.volumes.transfer.space import SpaceGuard
+from worker.volumes.transfer.tree_sync import sync_tree
+from worker.volumes.transfer.writer import PACED_BYTES, TreeWriter
+
+REFLINK_BYTES: Final = 16 * 1024 * 1024
+"""Shared by one call while the writers run. A write to that file waits for the call."""
+FROZEN_COPY_BYTES_MAX: Final = 256 * 1024
+"""During a freeze, such a file is copied: a reflink would wait for the disk."""
+REWRITTEN_SHARE: Final = 0.1
+"""Room for this much of the shared data must be free, because each overwrite now needs a new block."""
+
+
+class _Target:
+    """Applies the operations of a sender to a staging directory. Implements ``Operations`` and ``Reflinks``."""
+
+    def __init__(self, name: str, source: int, root: int, space: SpaceGuard) -> None:
+        self._name, self._writer = name, TreeWriter(root, space.spend)
+        self.has_reflinks = os.fstat(source).st_dev == os.fstat(root).st_dev and _has_reflinks(root)
+        self.is_frozen = False
+        self._cached_bytes = self._total_bytes = self._done_bytes = 0
+
+    def send(self, operation: wire.Operation, _payload_bytes: int = 0, /) -> None:
+        match operation:
+            case wire.Totals(data_bytes):
+                self._total_bytes = data_bytes
+            case wire.Scanned(data_bytes):
+                done = self._done_bytes = max(self._done_bytes, data_bytes)
+                say(volume=self._name, bytes_done=done, bytes_total=max(done, self._total_bytes))
+            case wire.End() | wire.Confirm() | wire.Failure():
+                pass
+            case _:
+                self._writer.apply(operation)
+                if isinstance(operation, wire.Write) and not self.is_frozen:
+                    self._pace(len(operation.data))
+
+    def flush(self) -> None:
+        """Nothing is queued."""
+
+    def _pace(self, written_bytes: int) -> None:
+        """Production shares the disk and the page cache: its fsync queues behind little, and its pages stay."""
+        self._cached_bytes += written_bytes
+        if self._cached_bytes >= PACED_BYTES:
+            self._cached_bytes = 0
+            write_back(self._writer.current)
+            os.posix_fadvise(self._writer.current, 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def accepts(self, size: int) -> bool:
+        return self.has_reflinks and not (self.is_frozen and size <= FROZEN_COPY_BYTES_MAX)
+
+    def share(self, file: int, size: int) -> bool:
+        target, step = self._writer.current, size if self.is_frozen else REFLINK_BYTES
+        try:
+            for offset in range(0, size, step):
+                reflink(file, target, offset, step if offset + step < size else 0)
+        except OSError:  # it has shrunk, or has chattr +C; the copy reports a disk that fails
+            os.ftruncate(target, 0)
+            return False
+        finally:
+            os.ftruncate(target, size)
+        return True
+
+
+def _has_reflinks(directory: int) -> bool:
+    path = f"/proc/self/fd/{directory}"
+    with tempfile.TemporaryFile(dir=path) as one, tempfile.TemporaryFile(dir=path) as other:
+        try:
+            reflink(one.fileno(), other.fileno())
+        except OSError:
+            return False
+    return True
+
+
+class LocalCopy(Rounds):
+    """Copies the trees at ``paths`` into the empty directories ``staged``. The daemon calls each step."""
+
+    def __init__(
+        self, paths: Mapping[str, str], staged: Mapping[str, str], headroom_bytes: int
+    ) -> None:
+        self._staged, self._digests = staged, dict[str, bytes]()
+        roots = {name: os.open(path, inodes.DIRECTORY) for name, path in staged.items()}
+        self._space = SpaceGuard(next(iter(roots.values())), headroom_bytes)
+        self._targets: dict[str, _Target] = {}
+        senders = {}
+        for name, path in paths.items():
+            source = os.open(path, inodes.DIRECTORY | os.O_NOFOLLOW)
+            target = self._targets[name] = _Target(name, source, roots[name], self._space)
+            reflinks = target if target.has_reflinks else None
+            senders[name] = Sender(source, target, sends_renames=True, reflinks=reflinks)
+        super().__init__(paths, senders)
+
+    def begin(self) -> None:
+        """Checks that all volumes fit, before any is copied."""
+        data_bytes = files = 0
+        for name, sender in self._senders.items():
+            totals = sender.totals
+            shared = int(totals.data_bytes * REWRITTEN_SHARE) + totals.files * BLOCK_BYTES
+            is_shared = self._targets[name].has_reflinks
+            data_bytes += min(totals.data_bytes, shared) if is_shared else totals.data_bytes
+            files += totals.files
+        self._space.require(data_bytes, files)
+
+    def finish(self) -> None:
+        """The last round, while nothing writes. It does not wait for the disk to store the copies."""
+        for target in self._targets.values():
+            target.is_frozen = True
+        self._run_frozen_round()
+
+    def commit(self, digests: Mapping[str, str]) -> None:
+        """Compares the copies with a standby's digests, except for reflinks, and makes them durable."""
+        for name, digest in digests.items():
+            if not self._targets[name].has_reflinks and self._digests[name].hex() != digest:
+                raise SystemFailureError(f"the standby of volume {name} has a checksum mismatch")
+        for path in self._staged.values():
+            sync_tree(Path(path))
+        self._space.require(0, 0)
+
+    @override
+    def _run_round(self, *, is_final: bool, is_frozen: bool = False) -> None:
+        for name, sender in self._senders.items():
+            self._digests[name] = sender.run_pass(is_final=is_final, is_frozen=is_frozen)
+
+
+def _serve(_connection: socket.socket) -> None:
+    with os.fdopen(CONTROL, "rb", closefd=False) as control:
+        lines = map(json.loads, control)
+        copy = LocalCopy(**next(lines))
+        for line in lines:
+            say(result=getattr(copy, line.pop("step"))(**line))
+
+
+def main() -> int:
+    """Returns the exit code."""
+    return run_helper(_serve, is_source=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
