@@ -122,6 +122,26 @@ async def test_two_volumes_under_a_writer_are_from_one_instant(disk, megabytes, 
         print(f"{2 * megabytes} MiB: {seconds:.2f} s, paused {pause:.2f} s, {grown} MiB more used")
 
 
+async def test_a_fragmented_file_is_updated_in_place_during_the_freeze(disk):
+    """Sharing it again would take longer than reading it."""
+    path = disk(300)
+    async with volume_nodes(path) as (a, *_):
+        created, inodes = await create_sources(a), []
+        with table(a, "shop_a").open("wb", buffering=0) as file:
+            for page in range(0, 4000, 2):
+                os.pwrite(file.fileno(), os.urandom(PAGE), page * PAGE)
+
+            def change():
+                (staged,) = a.volumes.root.glob(".*shop_a/_data/table")
+                inodes.append(staged.stat().st_ino)
+                os.pwrite(file.fileno(), os.urandom(3 * PAGE), 1001 * PAGE)
+
+            a.freezer.before = change
+            assert await clone(a, restores(created)) == set()
+        assert describe(a.volumes.path("copy_a")) == describe(a.volumes.path("shop_a"))
+        assert inodes == [table(a, "copy_a").stat().st_ino]
+
+
 async def test_every_kind_of_file_and_of_change_is_copied(disk):
     async with volume_nodes(disk(300)) as (a, *_):
         created, rng = await create_sources(a), random.Random(0)
@@ -141,13 +161,21 @@ async def test_every_kind_of_file_and_of_change_is_copied(disk):
         assert Path(a.volumes.path("copy_a"), "sparse").stat().st_blocks < 100
 
 
-async def test_only_reflinks_fit_where_a_copy_would_take_the_room_of_production(disk):
-    path = disk(400)
+async def test_reflinks_take_no_room(disk):
+    path = disk(300)
+    async with volume_nodes(path) as (a, *_):
+        created = await create_sources(a)
+        table(a, "shop_a", 20)
+        used = shutil.disk_usage(path).used
+        assert await clone(a, restores(created)) == set()
+        assert (shutil.disk_usage(path).used < used + MIB) == disk.has_reflinks
+
+
+async def test_a_group_that_would_take_the_room_of_production_is_refused(disk):
+    path = disk(300)
     async with volume_nodes(path) as (a, *_):
         created = await create_sources(a)
         for name in NAMES:  # each would fit alone
             table(a, name, shutil.disk_usage(path).total * 22 // 100 // MIB)
-        used = shutil.disk_usage(path).used
-        errors = await clone(a, restores(created))
-        assert ["MiB more are needed" in one for one in errors] == [True] * (not disk.has_reflinks)
-        assert shutil.disk_usage(path).used < used + MIB
+        (error,) = await clone(a, restores(created))
+        assert ("MiB more are needed" in error, a.on_disk()) == (True, list(NAMES))

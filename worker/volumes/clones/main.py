@@ -9,7 +9,7 @@ import os
 import socket
 import sys
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -18,12 +18,14 @@ sys.path.append(str(Path(__file__).resolve().parents[3]))
 from typing_extensions import override
 
 from common.errors import SystemFailureError
+from common.system.descriptors import closing_fd
+from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.file_ranges import reflink, write_back
+from worker.volumes.rounds import Rounds
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.content import BLOCK_BYTES
+from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, segments
 from worker.volumes.transfer.process import CONTROL, run_helper, say
-from worker.volumes.transfer.rounds import Rounds
 from worker.volumes.transfer.sender import Sender
 from worker.volumes.transfer.space import SpaceGuard
 from worker.volumes.transfer.tree_sync import sync_tree
@@ -33,8 +35,10 @@ REFLINK_BYTES: Final = 16 * 1024 * 1024
 """Shared by one call while the writers run. A write to that file waits for the call."""
 FROZEN_COPY_BYTES_MAX: Final = 256 * 1024
 """During a freeze, such a file is copied: a reflink would wait for the disk."""
-REWRITTEN_SHARE: Final = 0.1
-"""Room for this much of the shared data must be free, because each overwrite now needs a new block."""
+READ_BYTES_PER_SECOND: Final = 2e9
+"""From the page cache. A fragmented file takes longer to share than to read, and would lengthen the freeze."""
+ACTIVE_SECONDS: Final = 600.0
+"""A file that has changed this recently is likely to change before the freeze."""
 
 
 class _Target:
@@ -43,7 +47,7 @@ class _Target:
     def __init__(self, name: str, source: int, root: int, space: SpaceGuard) -> None:
         self._name, self._writer = name, TreeWriter(root, space.spend)
         self.has_reflinks = os.fstat(source).st_dev == os.fstat(root).st_dev and _has_reflinks(root)
-        self.is_frozen = False
+        self.is_frozen = self._was_slow = False
         self._cached_bytes = self._total_bytes = self._done_bytes = 0
 
     def send(self, operation: wire.Operation, _payload_bytes: int = 0, /) -> None:
@@ -76,6 +80,8 @@ class _Target:
 
     def share(self, file: int, size: int) -> bool:
         target, step = self._writer.current, size if self.is_frozen else REFLINK_BYTES
+        watch = Stopwatch()
+        due = watch.read() + size / READ_BYTES_PER_SECOND
         try:
             for offset in range(0, size, step):
                 reflink(file, target, offset, step if offset + step < size else 0)
@@ -84,7 +90,16 @@ class _Target:
             return False
         finally:
             os.ftruncate(target, size)
+        self._was_slow = watch.read() > due
         return True
+
+    def read_back(self, status: os.stat_result) -> Iterator[Segment]:
+        if self.is_frozen or not self._was_slow or status.st_ctime < now() - ACTIVE_SECONDS:
+            return
+        with closing_fd(inodes.reopen(self._writer.current)) as file:
+            for segment in segments(file, status.st_size):
+                os.posix_fadvise(file, 0, segment.offset + SEGMENT_BYTES, os.POSIX_FADV_DONTNEED)
+                yield segment
 
 
 def _has_reflinks(directory: int) -> bool:
@@ -116,15 +131,9 @@ class LocalCopy(Rounds):
         super().__init__(paths, senders)
 
     def begin(self) -> None:
-        """Checks that all volumes fit, before any is copied."""
-        data_bytes = files = 0
-        for name, sender in self._senders.items():
-            totals = sender.totals
-            shared = int(totals.data_bytes * REWRITTEN_SHARE) + totals.files * BLOCK_BYTES
-            is_shared = self._targets[name].has_reflinks
-            data_bytes += min(totals.data_bytes, shared) if is_shared else totals.data_bytes
-            files += totals.files
-        self._space.require(data_bytes, files)
+        """Checks that all volumes fit, before any is copied. With reflinks, later overwrites need that room."""
+        totals = [sender.totals for sender in self._senders.values()]
+        self._space.require(sum(one.data_bytes for one in totals), sum(one.files for one in totals))
 
     def finish(self) -> None:
         """The last round, while nothing writes. It does not wait for the disk to store the copies."""

@@ -8,6 +8,7 @@ import math
 import os
 import re
 import stat
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cached_property
@@ -70,6 +71,9 @@ class Reflinks(Protocol):
 
     def share(self, file: int, size: int) -> bool:
         """Gives the target's open file this content; returns False, and leaves it a hole, if it cannot."""
+
+    def read_back(self, status: os.stat_result) -> Iterator[Segment]:
+        """What it has just shared, if later passes should send the changed blocks instead; else nothing."""
 
 
 class _ChangedError(ConflictError):
@@ -380,7 +384,7 @@ class Sender:
             old = None
         number = old.id if old else self._index.new_id()
         opening = self._pending_open = wire.Open(name, status.st_size, is_new=old is None)
-        is_shared = old is None and self._share(file, status)
+        is_shared = old is None and self._share(number, file, status)
         digest = b"" if is_shared else self._send_segments(number, file, status.st_size)
         metadata = inodes.read_metadata(file, status)
         summary = inodes.summarize(metadata, digest)
@@ -390,16 +394,20 @@ class Sender:
         return number, summary
 
     def _can_update(self, old: Entry) -> bool:
-        """Not if it was small or no regular file; nor a reflink, whose blocks are not in the index."""
+        """Not if it was small or no regular file; nor a reflink whose blocks are not in the index."""
         if inodes.size_of(old.stamp) <= BLOCK_BYTES:
             return False
         return self._reflinks is None or any(self._index.segments(old.id))
 
-    def _share(self, file: int, status: os.stat_result) -> bool:
+    def _share(self, number: int, file: int, status: os.stat_result) -> bool:
         if self._reflinks is None or not self._reflinks.accepts(status.st_size):
             return False
         self._open_target()
-        return self._reflinks.share(file, status.st_size)
+        if not self._reflinks.share(file, status.st_size):
+            return False
+        for segment in self._reflinks.read_back(status):
+            self._index.put_segment(number, segment.offset, segment.layout, segment.checksums)
+        return True
 
     def _send_segments(self, number: int, file: int, size: int) -> bytes:
         digest, indexed = ContentDigest(), self._index.segments(number)

@@ -10,13 +10,13 @@ from typing import IO, Final
 from typing_extensions import override
 
 from common.system.descriptors import closing_fd
+from worker.volumes.rounds import Rounds
 from worker.volumes.standbys.helper.compression import CompressingOutput
 from worker.volumes.standbys.helper.index_exchange import match_index
 from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer, Round
 from worker.volumes.standbys.helper.trees import open_indexes
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.rounds import Rounds
 from worker.volumes.transfer.sender import Sender
 from worker.volumes.transfer.space import SpaceGuard
 
