@@ -1,12 +1,14 @@
 """A clone: a stack with another stack's release and a copy of its data. It needs the feature ``protection``."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
 from common.model.fields import Timestamp
 from common.model.meta import Stored
 from common.model.service import Outcome
+from common.model.stack import Member
 
 CLONE_LABEL: Final = "swarmd.clone"
 """On a volume: the id of the clone that it was copied for. Only a restore sets it."""
@@ -16,13 +18,14 @@ class ClonePhase(StrEnum):
     """Written by the leader; the API starts COPYING and REMOVING."""
 
     COPYING = "copying"
-    """Its restore installs the volumes. It has no running task."""
+    """Its restore installs the volumes, and then the leader writes its objects and services."""
     READY = "ready"
     """Its release is started, and clients may deploy to it."""
     FAILED = "failed"
+    """The copy has failed. It is removed, unless it has taken the place of an earlier clone."""
     REMOVING = "removing"
     REMOVED = "removed"
-    """Only the record of a rehearsal is left, for the history."""
+    """Only the record is left: of a rehearsal for the history, of a failed copy for its client."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +51,23 @@ class Rehearsal:
     ended_at: Timestamp = 0.0
     deployed_as: int = 0
     """The number of the source's release that followed it."""
+    number: int = 0
+    """Counts the rehearsals of its source."""
+    images: Mapping[str, str] = field(default_factory=dict)
+    """After a success, the digest that each service of the clone ran, by name; "" if it is unknown."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Capture:
+    """The release of the source at the time of the request, in the form that the clone gets."""
+
+    members: tuple[Member, ...]
+    object_ids: Mapping[str, str] = field(default_factory=dict)
+    """The ids of the copies of its networks, secrets and configs, by the id of the original."""
+    completed: tuple[str, ...] = ()
+    """The names of the members that do not run again."""
+    has_data: bool = False
+    """The volumes have been read, so the source may change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,8 +88,20 @@ class Clone(Stored):
     author: str = ""
     commit: str = ""
     rehearsal: Rehearsal | None = None
+    source_digest: str = ""
+    """Changes with each release, revision and migration of the source."""
+    capture: Capture | None = None
+    """Only while it is COPYING."""
+    release_id: str = ""
+    """The release that starts the source's services."""
+    copied_from: str = ""
+    warnings: tuple[str, ...] = ()
+    replaces_id: str = ""
+    """The clone that keeps the name until the new data is ready to be installed."""
+    replaced_ids: tuple[str, ...] = ()
+    """Earlier clones of its name, whose volumes it has taken over."""
 
     @property
     def stack_names(self) -> tuple[str, ...]:
         """The name that it occupies, if any."""
-        return () if self.phase is ClonePhase.REMOVED else (self.name,)
+        return () if self.phase is ClonePhase.REMOVED or self.replaces_id else (self.name,)
