@@ -40,6 +40,8 @@ class StaleReason(StrEnum):
     """It was a standby that may have been the last copy, and the user has not given it up."""
     LEFTOVER = "leftover"
     """A move that failed has installed it, and the source has not confirmed its own copy. Needs ``protection``."""
+    DISCARDED = "discarded"
+    """Its clone was removed, or has newer data on another node. Needs ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,6 +148,8 @@ class VolumeCopy(Stored):
     """The service that last asked for its failover. Only for a warning: a failover needs the labels."""
     standby_stack: str = ""
     """The stack whose protection last asked for its standby. The end of that protection ends the standby."""
+    clone_id: str = ""
+    """The clone that it belongs to, as decided at its first report. Needs ``protection``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -26,6 +26,7 @@ from manager.data.backups.catalog import later_backups
 from manager.data.backups.interfaces import OpenStorage
 from manager.data.backups.records import LATEST, find_backup
 from manager.data.restores import requests
+from manager.data.restores.queries import clone_target, user_restores
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY
@@ -82,7 +83,7 @@ class Restores:
     async def list(self, request: web.Request) -> web.Response:
         """``GET /swarmd/restores``: the newest first."""
         state = state_of(self._node, request)
-        found = sorted(state.restores.values(), key=lambda one: one.created_at, reverse=True)
+        found = sorted(user_restores(state), key=lambda one: one.created_at, reverse=True)
         return json_response([render_restore(state, restore) for restore in found])
 
     async def inspect(self, request: web.Request) -> web.Response:
@@ -164,7 +165,7 @@ def _resumed(state: State, restore: Restore, decisions: requests.Decisions) -> S
 
 def _find(state: State, restore_id: str) -> Restore:
     restore = state.restores.get(restore_id)
-    if restore is None:
+    if restore is None or clone_target(state, restore):
         raise NotFoundError(f"restore {restore_id[:100]} not found")
     return restore
 

@@ -77,7 +77,7 @@ def _read_checks(state: State, node_id: str) -> tuple[AssignedReadCheck, ...]:
     return tuple(AssignedReadCheck(id=one.id, volumes=one.volumes) for one in oldest)
 
 
-def stale_text(stale: Staleness) -> str:  # noqa: PLR0911 - one for each reason
+def stale_text(stale: Staleness) -> str:  # noqa: C901, PLR0911 - one for each reason
     """Why a copy is stale, for users."""
     match stale.reason:
         case StaleReason.MOVED:
@@ -94,6 +94,8 @@ def stale_text(stale: Staleness) -> str:  # noqa: PLR0911 - one for each reason
             return "it was replaced before its host joined the swarm"
         case StaleReason.STANDBY if stale.is_damaged:
             return "it was a damaged or incomplete standby, and may be the last copy of its data"
+        case StaleReason.DISCARDED:
+            return "its clone no longer needs it, and it is deleted once the original data is confirmed"
         case StaleReason.LEFTOVER:
             return "a failed move has left it here, and it may be the last copy of its data"
         case StaleReason.STANDBY:
@@ -201,15 +203,17 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
     stale = copy.stale
     is_protected = copy.has_had_standby and not (stale or has_options(copy))
     is_claimed = is_protected or (bool(services) and any(live_users(state, copy)))
+    may_delete = is_due(copy) and judge(state, copy).may_delete and not _awaits_readers(state, copy)
+    is_discarded = stale is not None and stale.reason is StaleReason.DISCARDED
+    clone_id = copy.facts.clone_id if is_discarded and copy.facts else ""
     return AssignedVolume(
         name=copy.name,
         services=tuple(services[:SERVICES_MAX]),
         is_claimed=is_claimed,
         stale="" if stale is None else stale_text(stale),
         is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
-        is_expired=is_due(copy)
-        and judge(state, copy).may_delete
-        and not _awaits_readers(state, copy),
+        is_expired=may_delete and not clone_id,
+        removed_clone_id=clone_id if may_delete else "",
         restated_at=copy.restated_at or copy.created_at,
         is_outdated=is_outdated(copy),
         is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,

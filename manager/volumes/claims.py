@@ -226,8 +226,14 @@ def is_outdated(copy: VolumeCopy) -> bool:
 
 def is_decided_against(copy: VolumeCopy) -> bool:
     """Whether it is stale because the user has chosen other data, or has given it up."""
-    decided = (StaleReason.REPLACED, StaleReason.INHERITED)
+    decided = (StaleReason.REPLACED, StaleReason.INHERITED, StaleReason.DISCARDED)
     return copy.stale is not None and copy.stale.reason in decided
+
+
+def is_of_rehearsal(state: State, copy: VolumeCopy) -> bool:
+    """Whether it is temporary: it is neither moved off a drained node nor recovered."""
+    clone = state.clones.get(copy.clone_id) if copy.clone_id else None
+    return clone is not None and clone.rehearsal is not None
 
 
 def is_left_by_move(copy: VolumeCopy) -> bool:

@@ -15,7 +15,7 @@ from typing import Final
 from common.features import PROTECTION, is_enabled, supports
 from common.model.read_check import ReadCheck, ReadResult
 from common.model.standby import Standby
-from common.model.volume import MovePhase, VolumeCopy, VolumeMove
+from common.model.volume import MovePhase, StaleReason, VolumeCopy, VolumeMove
 from manager.store.changes import Change, Create, Delete
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -52,7 +52,7 @@ class Replacement:
 
 
 Subject = Standby | VolumeCopy | VolumeMove
-"""A standby, the source of a move, a copy that the user has given up, or what a failed move has installed."""
+"""A standby, the source of a move, a copy that was given up or discarded, or what a failed move has installed."""
 
 
 class Outcome(Enum):
@@ -105,7 +105,8 @@ def judge(state: State, subject: Subject | Replacement) -> Confirmation:
         )
         for copies in holders.values()
     ]
-    worst = min(confirmations, key=lambda one: one.outcome.value)
+    nothing_to_lose = Confirmation(Outcome.CONFIRMED)
+    worst = min(confirmations, key=lambda one: one.outcome.value, default=nothing_to_lose)
     empty = tuple(name for one in confirmations for name in one.empty)
     return Confirmation(worst.outcome, worst.reason, empty)
 
@@ -118,8 +119,16 @@ def _is_given_up(state: State, copy: VolumeCopy) -> bool:
     return is_given_up(state, copy)
 
 
+def _is_discarded(copy: VolumeCopy) -> bool:
+    return copy.stale is not None and copy.stale.reason is StaleReason.DISCARDED
+
+
 def _is_reprieved(state: State, copy: VolumeCopy) -> bool:
-    """Whether a copy that the user has given up may be in use after all."""
+    """Whether a copy that the user has given up, or that of a removed clone, may be in use after all."""
+    if _is_discarded(copy):
+        from manager.volumes.cloned import other_users  # noqa: PLC0415 - only with clones
+
+        return bool(other_users(state, copy))
     if copy.stale is None or not copy.stale.given_up_at:
         return False
     return not _is_given_up(state, copy) or bool(unpinned_services(state, copy, writes=True))
@@ -179,6 +188,10 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
                 one.name: inventory.of(one.name).holders(one.history.id, until)
                 for one in subject.volumes or subject.deleting
             }
+        case VolumeCopy() if _is_discarded(subject):
+            from manager.volumes.cloned import originals  # noqa: PLC0415 - only with clones
+
+            found = dict(originals(state, subject))
         case VolumeCopy() if _is_given_up(state, subject):
             from manager.volumes.old_copies import current_copies, is_unavailable  # noqa: PLC0415
 

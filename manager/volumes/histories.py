@@ -120,8 +120,8 @@ def _parent_id(parent: VolumeCopy | None) -> str:
 
 
 def restored(state: State, volume: VolumeRestore) -> History:
-    """The history that a restore begins."""
-    source = volume.source
+    """The history that a restore begins. That of a clone continues no other, so it never stands in for one."""
+    source = None if volume.source is None or volume.source.clone else volume.source
     return History(
         id=derived_id(volume.id, volume.node_id),
         origin=Origin.RESTORE,

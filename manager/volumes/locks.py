@@ -29,6 +29,7 @@ from manager.store.watch import Changed
 from manager.volumes.claims import (
     active_move,
     host_of,
+    is_node_ready,
     live_users,
     name_of_node,
     tasks_mounting,
@@ -154,10 +155,17 @@ def _of_parts(parts: Iterable[BackupPart]) -> Iterator[VolumeLock]:
 
 def _of_restores(state: State, volumes: Iterable[VolumeRestore]) -> Iterator[VolumeLock]:
     for volume in volumes:
-        if is_locked(state, volume):
-            yield VolumeLock(
-                volume.name, volume.node_id, _restore_text(state, volume), volume.users
-            )
+        for node_id in nodes_of_restore(state, volume) if is_locked(state, volume) else ():
+            yield VolumeLock(volume.name, node_id, _restore_text(state, volume), volume.users)
+
+
+def nodes_of_restore(state: State, volume: VolumeRestore) -> list[str]:
+    """Its target; and, when a clone's data is replaced, the nodes that are up and have the earlier copies."""
+    if volume.source is None or volume.source.clone is None:
+        return [volume.node_id]
+    copies = (one for one in state.volumes.named(volume.name) if one.users)
+    others = (one.node_id for one in copies if is_node_ready(state, one.node_id))
+    return sorted({volume.node_id, *others})
 
 
 def _of_recoveries(state: State) -> Iterator[VolumeLock]:
@@ -236,7 +244,8 @@ def is_locked(state: State, volume: VolumeRestore) -> bool:
         return False
     if restore.is_swarm:
         return not volume.is_finished
-    return not volume.replaces or bool(restore.stopped_at)
+    is_for_clone = volume.source is not None and volume.source.clone is not None
+    return not (volume.replaces or is_for_clone) or bool(restore.stopped_at)
 
 
 def why_locked_out(state: State, task: Task) -> str:

@@ -14,8 +14,13 @@ from manager.volumes.histories import history_id, history_of
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.set_aside import original_name, set_aside_at
 
-_NOT_OF_A_LOSS: Final = (StaleReason.MOVED, StaleReason.LEFTOVER, StaleReason.ABANDONED)
-"""Moves have left the first two. No older data has replaced an abandoned copy, so a recovery may still need it."""
+_NOT_OF_A_LOSS: Final = (
+    StaleReason.MOVED,
+    StaleReason.LEFTOVER,
+    StaleReason.ABANDONED,
+    StaleReason.DISCARDED,
+)
+"""Left by moves and clones. No older data has replaced an abandoned copy, so a recovery may still need it."""
 
 
 def old_copies(state: State, node_id: str) -> list[VolumeCopy]:

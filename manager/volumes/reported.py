@@ -16,6 +16,7 @@ from manager.volumes.set_aside import name_after_move, original_name, set_aside_
 
 INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
 FAILURE_CHARS_MAX: Final = 512
+ID_CHARS_MAX: Final = 64
 
 
 def reported_copy(
@@ -36,10 +37,15 @@ def reported_copy(
         is_damaged=False,
         history_note=believed_history_note(state, facts),
         failure=failure_text(facts.failure) if has_failed else "",
+        clone_id=described.clone_id[:ID_CHARS_MAX] if state.clones else "",
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
     if copy.facts is not None and copy.facts.created_at != stored.created_at:
-        after = changed(after, stale=None, former_users=(), lost_at=0.0)
+        after = changed(after, stale=None, former_users=(), lost_at=0.0, clone_id="")
+    if state.clones and (copy.facts is None or copy.facts.created_at != stored.created_at):
+        from manager.volumes.cloned import reported_owner  # noqa: PLC0415 - only with clones
+
+        after = changed(after, clone_id=reported_owner(state, copy, facts))
     if not records_histories(state):
         return after
     history = reported_history(state, copy, facts)

@@ -56,6 +56,10 @@ def decide(state: State, copy: VolumeCopy, now: float) -> Decision:
             else Decision(look_again_at=max(forget_at, now + 1))
         )
     after = with_outdated_mark(state, _with_present_users(state, _dated(state, copy, now)))
+    if copy.clone_id and not (copy.users or copy.move_id):
+        from manager.volumes import cloned  # noqa: PLC0415 - only with clones
+
+        after = cloned.discarded(after, now) if cloned.is_left_over(state, copy) else after
     if after is not copy:
         return Decision(changes=(Update(object=after),))
     if marks := tuple(undone_marks(state, copy)):
@@ -84,7 +88,7 @@ def _with_present_users(state: State, copy: VolumeCopy) -> VolumeCopy:
 
 def _is_worth_remembering(state: State, copy: VolumeCopy) -> bool:
     if copy.stale is not None:
-        return copy.stale.reason is not StaleReason.INHERITED
+        return copy.stale.reason not in (StaleReason.INHERITED, StaleReason.DISCARDED)
     return bool(slots_of(state, copy))
 
 

@@ -3,21 +3,38 @@
 from collections.abc import Iterable
 
 from common.model.backup import BackupPart
+from common.model.clone import Clone
 from common.model.node import Node
+from common.model.recovery import Recovery
 from common.model.restore import Restore, VolumeRestore
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
 
+_OF_SOURCES = (VolumeCopy, Standby, Recovery)
+"""The restore of a clone gives way when its source needs the data."""
+
 
 class RestoreLoop:
     """Advances restores; its key is the id of a restore."""
 
     name = "restores"
-    kinds = (Node, Service, Task, VolumeCopy, BackupPart, Restore, VolumeRestore)
+    kinds = (
+        Node,
+        Service,
+        Task,
+        VolumeCopy,
+        BackupPart,
+        Restore,
+        VolumeRestore,
+        Clone,
+        Standby,
+        Recovery,
+    )
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -27,6 +44,10 @@ class RestoreLoop:
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """The restore of a volume, and the restores that wait for a node, a constraint or the end of a task."""
         if not state.restores or _only_counts_bytes(changed):
+            return ()
+        if state.clones and isinstance(changed.new or changed.old, _OF_SOURCES):
+            return list(state.restores)
+        if isinstance(changed.new or changed.old, Standby | Recovery):
             return ()
         volumes: Iterable[VolumeRestore]
         match changed.new or changed.old:

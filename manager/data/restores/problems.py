@@ -14,6 +14,7 @@ def restore_problems(state: State) -> Iterator[VolumeProblem]:
             volume.waits_for
             and (volume.is_blocked or not volume.node_id)
             and is_locked(state, volume)
+            and not (volume.source and volume.source.clone)
         ):
             yield VolumeProblem(
                 volume=volume.name,

@@ -1,13 +1,29 @@
 """Questions about restores that other parts of the manager ask."""
 
-from common.model.restore import Restore, RestorePhase, RestoreStage, VolumeRestore
+from common.model.restore import CloneTarget, Restore, RestorePhase, RestoreStage, VolumeRestore
 from manager.store.state import State
 from manager.volumes.needs import needs_of_copy
 
 
 def is_restoring(state: State) -> bool:
     """Whether a restore still needs snapshots in the repository."""
-    return any(restore.is_active for restore in state.restores.values())
+    return any(restore.is_active and restore.backup_id for restore in state.restores.values())
+
+
+def clone_target(state: State, restore: Restore) -> CloneTarget | None:
+    """The clone whose volumes it copies; None for a restore that users see."""
+    volume = next(iter(state.restore.volumes_of(restore.id)), None)
+    return volume.source.clone if volume and volume.source else None
+
+
+def clone_restores(state: State) -> list[Restore]:
+    """Those that only their clones steer."""
+    return [one for one in state.restores.values() if clone_target(state, one)]
+
+
+def user_restores(state: State) -> list[Restore]:
+    """Those that users can list, follow and cancel."""
+    return [one for one in state.restores.values() if not clone_target(state, one)]
 
 
 def swarm_restore(state: State) -> Restore | None:

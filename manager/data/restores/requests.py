@@ -8,6 +8,7 @@ from typing import Final
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.features import BACKUPS, supports
 from common.model.backup import Backup, BackupTimes, VolumeBackup
+from common.model.clone import CLONE_LABEL
 from common.model.node import Node, is_down, node_name
 from common.model.restore import (
     LostNode,
@@ -25,6 +26,7 @@ from common.services.service_volumes import is_volume_name
 from common.text.wording import and_more
 from manager.data.restores import transitions
 from manager.data.restores.placement import can_restore
+from manager.data.restores.queries import user_restores
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import NewId
 from manager.store.state import State
@@ -130,7 +132,7 @@ def start(
         refuse_during_recovery(state, name)
     if (joined := _join_active(state, saved, sources, names)) is not None:
         return joined
-    if sum(one.is_active for one in state.restores.values()) >= ACTIVE_MAX:
+    if sum(one.is_active for one in user_restores(state)) >= ACTIVE_MAX:
         raise ConflictError(f"{ACTIVE_MAX} restores are in progress", hint="wait for one to end")
     restore = Restore(
         id=new_id(), backup_id=backup.id, repository=backup.repository, environment=environment
@@ -223,7 +225,7 @@ def _join_active(
         same = [
             v
             for v in active
-            if (v.source and v.source.snapshot_id == source.snapshot_id)
+            if (v.source and v.source.snapshot_id == source.snapshot_id and not v.source.clone)
             or (v.lost_node_id and is_same_copy(one, name, v.lost_node_id, v.users))
         ]
         if active and not same:
@@ -265,7 +267,7 @@ def _volume(  # noqa: PLR0913, PLR0917 - one row of the request
     node = wanted.node or _default_node(state, saved, name)
     _check_target(state, name, node)
     if name != saved.name:  # or removing the stack would remove the restored volume too
-        kept = (key for key in source.labels if key != STACK_LABEL)
+        kept = (key for key in source.labels if key not in (STACK_LABEL, CLONE_LABEL))
         labels = {key: source.labels[key] for key in kept if not key.startswith(_PROJECT_LABELS)}
         source = replace(source, labels=labels)
     services = {service.spec.name for service in state.volumes.services_mounting(name)}

@@ -33,13 +33,14 @@ from manager.data.restores.placement import (
     recognize_successors,
     skip_spare_copies,
 )
+from manager.data.restores.queries import clone_target, user_restores
 from manager.data.restores.resumed_tasks import resumed_tasks
 from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision, soonest
 from manager.store.state import State
 from manager.volumes.claims import is_missing
 from manager.volumes.histories import history_id, records_histories, restored, with_standby_of
-from manager.volumes.locks import running_users
+from manager.volumes.locks import nodes_of_restore, running_users
 
 FETCHES_PER_NODE_MAX: Final = 2
 CHANGES_PER_LOOK_MAX: Final = 100
@@ -57,11 +58,16 @@ KEPT_MAX: Final = 32
 CANCELLED: Final = "it was cancelled"
 
 
-def advance(state: State, restore: Restore, now: float) -> Decision:
+def advance(state: State, restore: Restore, now: float) -> Decision:  # noqa: PLR0911 - one for each step
     """The next transitions of a restore and its volumes."""
     if changes := recognize_successors(state, restore):
         return Decision(changes=changes)
     volumes = sorted(state.restore.volumes_of(restore.id), key=lambda one: (one.name, one.id))
+    if clone_target(state, restore):
+        from manager.data.restores import for_clones  # noqa: PLC0415 - only with clones
+
+        if (found := for_clones.decide(state, restore, volumes, now)) is not None:
+            return found
     if not restore.is_active:
         return _after_the_end(state, restore, volumes, now)
     if all(volume.is_finished for volume in volumes):
@@ -124,7 +130,7 @@ def _after_the_end(
     recovery = state.recoveries.get(restore.recovery_id)
     if recovery is not None and recovery.is_active:
         return Decision(look_again_at=max(restore.ended_at + KEPT_SECONDS, now + STALL_SECONDS))
-    later = sum(one.created_at > restore.created_at for one in state.restores.values())
+    later = sum(one.created_at > restore.created_at for one in user_restores(state))
     if now < restore.ended_at + KEPT_SECONDS and later < KEPT_MAX:
         return Decision(look_again_at=restore.ended_at + KEPT_SECONDS)
     rows = [Delete(table="volume_restore", id=one.id) for one in volumes[:CHANGES_PER_LOOK_MAX]]
@@ -148,6 +154,7 @@ class _Look:
         self, state: State, restore: Restore, volumes: Sequence[VolumeRestore], now: float
     ) -> None:
         self._state, self._restore, self._volumes, self._now = state, restore, volumes, now
+        self._is_for_clone = clone_target(state, restore) is not None
         self._open = [volume for volume in volumes if not volume.is_finished]
         self._fetching = Counter(
             volume.node_id
@@ -176,10 +183,12 @@ class _Look:
         """Stages all volumes, then stops their users, then installs them."""
         restore, now = self._restore, self._now
         is_committed = any(map(_may_have_changed, self._volumes))
+        # A retry would give one volume of a clone another instant than the others.
+        may_retry = is_committed and not self._is_for_clone
         for volume in self._open:
             is_lost = volume.node_id not in self._state.nodes
             error = self._failure(volume) or self._relocation(volume)
-            if error and (is_lost or not is_committed):
+            if error and (is_lost or not may_retry):
                 return Decision(changes=(fail(restore, f"volume {volume.name}: {error}", now),))
         if is_committed:
             return self.decide()
@@ -224,7 +233,7 @@ class _Look:
 
     def _relocation(self, volume: VolumeRestore) -> str:
         copy = self._state.volumes.copy(volume.name, volume.node_id)
-        replaces_stale = bool(self._restore.recovery_id)
+        replaces_stale = bool(self._restore.recovery_id) or self._is_for_clone
         is_moved = copy is not None and bool((copy.stale and not replaces_stale) or copy.move_id)
         return "it has been moved to another node meanwhile" if is_moved else ""
 
@@ -237,7 +246,8 @@ class _Look:
         return service is not None and service.job_status is not None
 
     def _users(self, volume: VolumeRestore) -> list[Task]:
-        return running_users(self._state, volume.node_id, (volume.name,))
+        nodes = nodes_of_restore(self._state, volume)
+        return [one for key in nodes for one in running_users(self._state, key, (volume.name,))]
 
     def _look_again(self, at: float) -> None:
         self._due = soonest(self._due, at)
@@ -344,7 +354,8 @@ class _Look:
             return self._waits(volume, why, is_blocked=True)
         if self._now < volume.retry_at:
             return self._after_failure(volume)
-        if self._fetching[node.id] >= FETCHES_PER_NODE_MAX:
+        is_local = volume.source is not None and volume.source.local is not None
+        if self._fetching[node.id] >= FETCHES_PER_NODE_MAX and not is_local:  # those start together
             return self._waits(volume, f"node {host} is restoring other volumes first")
         self._fetching[node.id] += 1
         started = replace(volume, phase=RestorePhase.FETCHING, attempt=volume.attempt + 1)

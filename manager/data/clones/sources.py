@@ -1,0 +1,342 @@
+"""Which data a clone gets, and on which nodes: from a standby, from the source's volumes, or from a backup. Pure."""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from common.errors import ConflictError, NotFoundError
+from common.features import PROTECTION, supports
+from common.model.backup import Backup, VolumeBackup
+from common.model.clone import Clone
+from common.model.container_spec import Mount, MountType
+from common.model.node import Availability, Node, is_shutting_down, node_name
+from common.model.restore import LocalSource, RestoreSource
+from common.model.service import Service
+from common.model.stack import STACK_LABEL
+from common.model.standby import Standby
+from common.model.volume import VolumeCopy, VolumeUser
+from common.services.jobs import pending_run
+from common.services.revisions import current_revision
+from common.services.service_volumes import NamedVolume, follows_volumes, volumes_of_service
+from common.text.wording import and_more
+from manager.data.restores.placement import can_restore
+from manager.data.restores.requests import source_of
+from manager.store.state import State
+from manager.volumes.anonymous import current_anonymous_volumes
+from manager.volumes.claims import (
+    has_data,
+    has_options,
+    host_of,
+    is_missing,
+    is_node_lost,
+    is_node_ready,
+    was_never_created,
+)
+from manager.volumes.groups import suits_all
+from manager.volumes.histories import history_id
+from manager.volumes.locks import is_locked, refuse_during_recovery
+from manager.volumes.losses import is_awaited
+from manager.volumes.migrations import migrations_of
+from manager.volumes.standbys import is_used_by_move, standbys_of
+
+STANDBY_SECONDS_MAX: Final = 600.0
+"""The age up to which the data of a standby counts as today's."""
+_FROM_BACKUP: Final = "take the data from a backup with `swarmctl stack clone --from BACKUP`"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FromBackup:
+    """A backup, and the means to read it."""
+
+    backup: Backup
+    key_of: Callable[[str], str]
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Planned:
+    """One volume of the clone."""
+
+    name: str
+    node_id: str
+    users: tuple[VolumeUser, ...]
+    source: RestoreSource
+
+
+@dataclass(slots=True)
+class _Wanted:
+    """One copy of the source, and its slots under the clone's names."""
+
+    name: str
+    labels: Mapping[str, str]
+    users: list[VolumeUser] = field(default_factory=list)
+    services: list[Service] = field(default_factory=list)
+
+
+_Group = dict[str, _Wanted]
+"""The copies that are or were on one node, by their names there."""
+
+
+def plan(
+    state: State, clone: Clone, renamed: Mapping[str, str], backup: FromBackup | None, now: float
+) -> tuple[list[Planned], list[str]]:
+    """The volumes to copy, and warnings about the data that the clone does not get.
+
+    Raises:
+        ConflictError: the data is unavailable, or no node can take it.
+        NotFoundError: the backup lacks a volume.
+    """
+    services = state.services_labelled(f"{STACK_LABEL}={clone.source}")
+    services = sorted(services, key=lambda one: one.spec.name)
+    if backup is not None and not backup.backup.is_restorable:
+        outcome = backup.backup.outcome.value
+        raise ConflictError(f"backup {backup.backup.id} is {outcome}, and cannot be restored")
+    groups = defaultdict[str, _Group](dict)
+    for service in services:
+        found = _saved(state, service, backup.backup) if backup else _claimed(state, service)
+        name = f"{clone.name}_{service.spec.name.removeprefix(f'{clone.source}_')}"
+        for node_id, volume, slot in found:
+            if new := _renamed(service, name, renamed, slot).get(volume):
+                wanted = groups[node_id].setdefault(volume, _Wanted(new.name, new.labels))
+                wanted.users.append(VolumeUser(service=name, slot=slot))
+                wanted.services.append(service)
+    copied = {name for group in groups.values() for name in group}
+    warnings = [
+        text
+        for service in services
+        for text in _not_copied(state, service, renamed, copied, is_live=backup is None)
+    ]
+    planned: list[Planned] = []
+    for node_id, group in sorted(groups.items()):
+        # The copies of several replicas have one name, so each needs a node of its own.
+        taken = {key for key, other in groups.items() if key != node_id and other.keys() & group}
+        taken |= {one.node_id for one in planned if one.source.volume in group}
+        if backup is None:
+            planned += _from_node(state, clone, node_id, group, taken, now)
+        else:
+            planned += _from_backup(state, backup, node_id, group, taken)
+    if len(groups) > 1:
+        warnings.insert(
+            0,
+            f"the volumes of stack {clone.source} are on {len(groups)} nodes: each node's are copied from "
+            "one instant, but the nodes' instants differ",
+        )
+    return planned, list(dict.fromkeys(warnings))
+
+
+def _mounts(service: Service) -> Iterator[Mount]:
+    container = service.spec.task_template.container_spec
+    return (one for one in (container.mounts if container else ()) if one.type is MountType.VOLUME)
+
+
+def _volume_of(service: Service, name: str, mount: Mount, slot: int) -> NamedVolume | None:
+    """The volume that a slot would follow if the service had that name, and only that mount."""
+    template = service.spec.task_template
+    container = template.container_spec and replace(template.container_spec, mounts=(mount,))
+    spec = replace(
+        service.spec, name=name, task_template=replace(template, container_spec=container)
+    )
+    volumes = volumes_of_service(replace(service, spec=spec), slot)
+    return next((one for one in volumes if one.is_pinned and follows_volumes(service)), None)
+
+
+def _renamed(
+    service: Service, name: str, renamed: Mapping[str, str], slot: int
+) -> dict[str, NamedVolume]:
+    """A slot's volumes in the clone, where the service has that name, by their names in the source."""
+    found = {}
+    for mount in _mounts(service):
+        if mount.source in renamed and ".Service.ID" not in mount.source:
+            old = _volume_of(service, service.spec.name, mount, slot)
+            new = _volume_of(service, name, replace(mount, source=renamed[mount.source]), slot)
+            if old is not None and new is not None and not old.options_digest:
+                found[old.name] = new
+    return found
+
+
+def _claimed(state: State, service: Service) -> Iterator[tuple[str, str, int]]:
+    """The node, the volume and the slot of each claim, whether the slot has a task or not."""
+    for copy in state.volumes.of_service(service.spec.name):
+        if not (has_options(copy) or was_never_created(state, copy)):
+            slots = (user.slot for user in copy.users if user.service == service.spec.name)
+            yield from ((copy.node_id, copy.name, slot) for slot in slots)
+
+
+def _saved(state: State, service: Service, backup: Backup) -> Iterator[tuple[str, str, int]]:
+    """Like ``_claimed``, at the time of the backup. A volume that has got data since is in it without a node."""
+    found = [
+        (saved.node_id, saved.name, user.slot)
+        for saved in backup.volumes
+        for user in saved.users
+        if user.service == service.spec.name
+    ]
+    yield from found
+    for node_id, name, slot in _claimed(state, service):
+        copy = state.volumes.copy(name, node_id)
+        if copy and (has_data(copy) or is_missing(copy)) and all(name != one[1] for one in found):
+            yield "", name, slot
+
+
+def _not_copied(
+    state: State,
+    service: Service,
+    renamed: Mapping[str, str],
+    copied: Collection[str],
+    *,
+    is_live: bool,
+) -> Iterator[str]:
+    name = service.spec.name
+    for anonymous in current_anonymous_volumes(state, service):
+        yield f"the anonymous volume at {anonymous.path} of service {name} is not copied: it starts empty"
+    for mount in (one for one in _mounts(service) if one.source in renamed):
+        volume = _volume_of(service, name, mount, 1)
+        copies = state.volumes.named(volume.name) if volume else ()
+        for copy in copies if is_live else ():
+            if is_awaited(state, copy) or (is_missing(copy) and copy.name not in copied):
+                _check_is_readable(state, copy)
+        is_unclaimed = any(has_data(one) and one.name not in copied for one in copies)
+        if volume is None or is_unclaimed:
+            yield (
+                f"volume {mount.source} is not copied, since no replica of service {name} has claimed it: "
+                "it starts empty"
+            )
+
+
+def _why_unsuitable(state: State, node: Node, group: _Group) -> str:
+    """Why the clone cannot have these volumes, and their tasks, on a node; "" if it can."""
+    services = (service for wanted in group.values() for service in wanted.services)
+    unsuited = sorted({one.spec.name for one in services if not suits_all((one,), node)})
+    reasons = {
+        "is not ready": not is_node_ready(state, node.id) or is_shutting_down(node),
+        "is drained": node.spec.availability is Availability.DRAIN,
+        "runs a release that cannot clone volumes": not supports(node, PROTECTION),
+        "has a full or failed disk": bool(node.description.disk_fault),
+        f"does not satisfy the constraints of {and_more(unsuited)}": bool(unsuited),
+    }
+    return next((f"node {node_name(node)} {why}" for why, holds in reasons.items() if holds), "")
+
+
+def _planned(wanted: _Wanted, node_id: str, source: RestoreSource) -> Planned:
+    return Planned(name=wanted.name, node_id=node_id, users=tuple(wanted.users), source=source)
+
+
+# ---------------------------------------------------------------------------------- the present data
+
+
+def _from_node(
+    state: State, clone: Clone, node_id: str, group: _Group, taken: Collection[str], now: float
+) -> Iterator[Planned]:
+    copies = [copy for copy in state.volumes.on_node(node_id) if copy.name in group]
+    for copy in copies:
+        _check_is_readable(state, copy)
+    usable = (
+        one
+        for one in standbys_of(state, copies[0])
+        if one.target_id not in taken
+        and _is_whole(state, one, copies)
+        and _is_recent(state, one, clone.source, now)
+        and state.nodes[one.target_id].spec.availability is Availability.ACTIVE
+        and not _why_unsuitable(state, state.nodes[one.target_id], group)
+    )
+    # The source's node confirms its data before the copy is deleted, which an earlier release cannot.
+    standby = next(usable, None) if supports(state.nodes[node_id], PROTECTION) else None
+    if standby is None and (why := _why_unsuitable(state, state.nodes[node_id], group)):
+        raise ConflictError(
+            f"cannot copy volume {and_more(sorted(group))}: {why}", hint=f"or {_FROM_BACKUP}"
+        )
+    local = LocalSource(
+        volumes={copy.name: copy.facts.created_at for copy in copies if copy.facts},
+        standby_id=standby.id if standby else "",
+    )
+    for copy in copies:
+        source = RestoreSource(
+            backup_id="",
+            volume=copy.name,
+            series="",
+            snapshot_id="",
+            history_id=history_id(copy) if has_data(copy) else "",
+            data_at=standby.data_at if standby else now,
+            local=local,
+        )
+        yield _planned(group[copy.name], standby.target_id if standby else node_id, source)
+
+
+def _check_is_readable(state: State, copy: VolumeCopy) -> None:
+    where = f"volume {copy.name} on node {host_of(state, copy)}"
+    if is_node_lost(state, copy.node_id) or is_missing(copy):
+        why = "missing" if is_missing(copy) else "unavailable: the node is down"
+        raise ConflictError(f"{where} is {why}", hint=_FROM_BACKUP)
+    refuse_during_recovery(state, copy.name)
+    reasons = {
+        "is being moved": bool(copy.move_id),
+        "is being restored": any(is_locked(state, one) for one in state.restore.named(copy.name)),
+        "is being created": copy.facts is None,
+    }
+    if why := next((why for why, holds in reasons.items() if holds), ""):
+        raise ConflictError(f"{where} {why}", hint="try again afterwards")
+
+
+def _is_whole(state: State, standby: Standby, copies: Sequence[VolumeCopy]) -> bool:
+    """Whether it is healthy, and has all these copies."""
+    is_healthy = standby.is_complete and not (standby.failures or standby.target.is_damaged)
+    is_free = standby.activation is None and not is_used_by_move(state, standby)
+    has_all = all(
+        standby.source_id == copy.node_id and standby in standbys_of(state, copy) for copy in copies
+    )
+    return is_healthy and is_free and has_all
+
+
+def _is_recent(state: State, standby: Standby, stack: str, now: float) -> bool:
+    """A rehearsal on data from before the last deploy would try a migration that production will not run."""
+    if standby.has_last_writes:
+        return True
+    services, record = state.services_labelled(f"{STACK_LABEL}={stack}"), state.stacks.get(stack)
+    moments = [now - STANDBY_SECONDS_MAX, *(current_revision(one).created_at for one in services)]
+    moments += (
+        state.releases[key].updated_at for key in (record.release_ids[-1:] if record else ())
+    )
+    for migration in migrations_of(state, [one.spec.name for one in services]):
+        runs = migration.job_status.runs if migration.job_status else ()
+        moments += (now,) if pending_run(migration) else (run.ended_at for run in runs)
+    return standby.data_at > max(moments)
+
+
+# ------------------------------------------------------------------------------------------ backups
+
+
+def _from_backup(
+    state: State, backup: FromBackup, node_id: str, group: _Group, taken: Collection[str]
+) -> Iterator[Planned]:
+    record = backup.backup
+    saved = [_in_backup(record, name, node_id) for name in sorted(group)]
+    nodes = [
+        node
+        for node in state.nodes.values()
+        if can_restore(node) and not _why_unsuitable(state, node, group)
+        if node.id not in taken
+    ]
+    if not nodes:
+        raise ConflictError(
+            f"no node can take volume {and_more(sorted(group))} of node {saved[0].node_name}",
+            hint="it must be active, run swarmd 0.4.0 or later with restic, satisfy the constraints of "
+            "the services, and get no other copy of that name",
+        )
+    names = [wanted.name for wanted in group.values()]
+    present = {copy.node_id for name in names for copy in state.volumes.named(name) if copy.users}
+    node = min(nodes, key=lambda one: (one.id not in present, one.id != node_id, one.id))
+    for one in saved:
+        source = source_of(state, record, one, backup.key_of(one.series))
+        yield _planned(group[one.name], node.id, source)
+
+
+def _in_backup(backup: Backup, name: str, node_id: str) -> VolumeBackup:
+    saved = next(
+        (one for one in backup.volumes if (one.name, one.node_id) == (name, node_id)), None
+    )
+    if saved is None or saved.error:
+        raise NotFoundError(
+            f"volume {name} is missing from backup {backup.id}{f': {saved.error}' if saved else ''}",
+            hint="`swarmctl backup ls` lists the other backups",
+        )
+    return saved

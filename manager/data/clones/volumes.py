@@ -1,0 +1,249 @@
+"""The volumes of a clone: the restore that copies them, its progress, and their removal. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from common.errors import ConflictError
+from common.model.clone import Clone
+from common.model.node import Availability, node_name
+from common.model.restore import CloneTarget, Restore, VolumeRestore
+from common.model.task import may_run
+from common.model.volume import VolumeCopy
+from common.text.wording import and_more
+from manager.data.clones.sources import FromBackup, Planned, plan
+from manager.data.restores import requests, transitions
+from manager.data.restores.queries import clone_restores, may_have_changed
+from manager.store.changes import Change, Create, Update
+from manager.store.decision import Decision, NewId
+from manager.store.state import State
+from manager.volumes.claims import (
+    host_of,
+    is_missing,
+    is_node_lost,
+    is_node_ready,
+    name_of_node,
+    tasks_mounting,
+)
+from manager.volumes.cloned import discarded, is_discarded, why_kept
+from manager.volumes.deletion import judge
+from manager.volumes.locks import refuse_during_recovery
+from manager.volumes.warnings import WARNINGS_MAX
+
+__all__ = ["FromBackup", "Progress", "Started", "progress", "remaining", "removal", "start"]
+
+ACTIVE_MAX: Final = 8
+"""Clones whose volumes are copied at the same time. They do not count among the users' restores."""
+REPORT_SECONDS: Final = 30.0
+"""How long a node that is up may take to report a volume that it has installed after the end of its restore."""
+RECHECK_SECONDS: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Started:
+    """What the entry that stores a clone needs for its volumes."""
+
+    restore_id: str = ""
+    """ "" if there is nothing to copy."""
+    changes: Sequence[Change] = ()
+    warnings: Sequence[str] = ()
+    data_at: float = 0.0
+    """The copy has every write that was acknowledged before this time."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Progress:
+    """How far the volumes of a clone are."""
+
+    is_done: bool = False
+    """They are installed, and the clone's slots have claimed them."""
+    error: str = ""
+    copied_from: str = ""
+    """ "standby", "backup", or "volumes" if any is read from the source's node."""
+    bytes_done: int = 0
+    bytes_total: int = 0
+    data_at: float = 0.0
+
+
+def start(
+    state: State,
+    clone: Clone,
+    renamed: Mapping[str, str],
+    backup: FromBackup | None,
+    now: float,
+    new_id: NewId,
+) -> Started:
+    """Copies the volumes whose mounts have their sources, which may be templates, in ``renamed``.
+
+    If ``state`` has a clone of that name, its data is replaced, and its volumes pass to ``clone``.
+
+    Raises:
+        ConflictError: the data is unavailable, no node can take it, or a name is taken.
+        NotFoundError: the backup lacks a volume.
+    """
+    earlier = state.clone_named(clone.name)
+    planned, warnings = plan(state, clone, renamed, backup, now)
+    _check_names(state, clone, earlier, {*renamed.values(), *(one.name for one in planned)})
+    own = _copies(state, earlier) if earlier else []
+    if max(len(planned), len(own)) > requests.VOLUMES_MAX:
+        raise ConflictError(f"a clone can have at most {requests.VOLUMES_MAX} copies of volumes")
+    changes: list[Change] = [
+        Update(object=replace(copy, clone_id=clone.id)) for copy in own if copy.clone_id != clone.id
+    ]
+    if not planned:
+        return Started(changes=changes, warnings=warnings[:WARNINGS_MAX])
+    if sum(one.is_active for one in clone_restores(state)) >= ACTIVE_MAX:
+        raise ConflictError(f"{ACTIVE_MAX} clones are being copied", hint="wait for one to end")
+    restore = Restore(
+        id=new_id(),
+        backup_id=backup.backup.id if backup else "",
+        repository=backup.backup.repository if backup else "",
+        environment=backup.environment if backup else {},
+    )
+    labels = {copy.facts.clone_id for copy in own if copy.facts} - {"", clone.id}
+    target = CloneTarget(id=clone.id, stack=clone.name, replaced_ids=tuple(sorted(labels)))
+    rows = [_row(state, one, target, restore, new_id()) for one in planned]
+    return Started(
+        restore_id=restore.id,
+        changes=[*changes, Create(object=restore), *(Create(object=row) for row in rows)],
+        warnings=warnings[:WARNINGS_MAX],
+        data_at=min(one.source.data_at for one in planned),
+    )
+
+
+def _check_names(state: State, clone: Clone, earlier: Clone | None, names: set[str]) -> None:
+    for copy in state.copies.values():
+        is_of_stack = earlier is None and copy.facts and copy.facts.stack == clone.name
+        if copy.node_id not in state.nodes or not (copy.name in names or is_of_stack):
+            continue
+        host = host_of(state, copy)
+        if earlier is None or copy.clone_id != earlier.id:
+            raise ConflictError(
+                f"volume {copy.name} already exists on {host}, and does not belong to the clone {clone.name}",
+                hint=f"choose another name, or remove it with `swarmctl volume rm --node {host} {copy.name}`",
+            )
+        refuse_during_recovery(state, copy.name)
+        if copy.move_id:
+            raise ConflictError(f"volume {copy.name} is being moved", hint="wait for the move")
+
+
+def _row(
+    state: State, planned: Planned, target: CloneTarget, restore: Restore, row_id: str
+) -> VolumeRestore:
+    present = state.volumes.copy(planned.name, planned.node_id)
+    if present is not None and is_discarded(present):
+        host = host_of(state, present)
+        raise ConflictError(
+            f"an earlier copy of volume {present.name} on {host} has not been deleted yet",
+            hint=f"try again, or remove it with `swarmctl volume rm --node {host} {present.name}`",
+        )
+    mounting = (one.spec.name for one in state.volumes.services_mounting(planned.name))
+    return VolumeRestore(
+        id=row_id,
+        restore_id=restore.id,
+        name=planned.name,
+        source=replace(planned.source, clone=target),
+        replaces=present is not None,
+        node_id=planned.node_id,
+        users=planned.users,
+        services=tuple(sorted({*mounting, *(user.service for user in planned.users)})),
+    )
+
+
+def progress(state: State, clone: Clone) -> Progress:
+    """The state of the clone's restore, which is kept for as long as the clone."""
+    if not clone.restore_id:
+        return Progress(is_done=True)
+    restore = state.restores.get(clone.restore_id)
+    if restore is None:
+        return Progress(error="its restore was lost with the state of the swarm")
+    rows = state.restore.volumes_of(restore.id)
+    pairs = [(row.progress, row.source) for row in rows if row.source]
+    kinds = {
+        "backup" if one.local is None else "standby" if one.local.standby_id else "volumes"
+        for _, one in pairs
+    }
+    error = restore.error
+    if error and any(row.replaces and may_have_changed(row) for row in rows):
+        error += "; some of its volumes may have the new data: run the command again"
+    return Progress(
+        is_done=not (restore.is_active or error),
+        error=error,
+        copied_from=max(kinds, default=""),
+        bytes_done=sum(done.bytes_done for done, _ in pairs),
+        bytes_total=sum(done.bytes_total or one.size_bytes for done, one in pairs),
+        data_at=min((done.data_at or one.data_at for done, one in pairs), default=0.0),
+    )
+
+
+def why_unavailable(state: State, clone: Clone) -> str:
+    """Why a rehearsal cannot continue on its volumes, which neither move nor are recovered; "" if it can."""
+    for copy in (one for one in _copies(state, clone) if one.users):
+        node, host = state.nodes.get(copy.node_id), host_of(state, copy)
+        if node is None or is_node_lost(state, node.id):
+            return f"node {host}, which has its volumes, is down"
+        if node.spec.availability is Availability.DRAIN:
+            return f"node {node_name(node)}, which has its volumes, is drained"
+        if is_missing(copy):
+            return f"volume {copy.name} is missing on node {host}"
+    return ""
+
+
+# ----------------------------------------------------------------------------------------- removal
+
+
+def removal(state: State, clone: Clone, now: float, new_id: NewId) -> Decision:  # noqa: ARG001 - as every decision
+    """Cancels the restore, and marks each copy once its tasks have ended. ``judge`` then permits the deletion."""
+    again = now + RECHECK_SECONDS if remaining(state, clone) else None
+    restore = state.restores.get(clone.restore_id)
+    if restore is not None and restore.is_active:
+        return Decision(changes=tuple(requests.cancel(state, restore, now)), look_again_at=again)
+    changes = [
+        Update(object=discarded(copy, now))
+        for copy in _copies(state, clone)
+        if not (is_discarded(copy) or copy.move_id)
+        and not any(map(may_run, tasks_mounting(state, copy.node_id, (copy.name,))))
+    ]
+    for row in _unreported(state, clone):
+        node = state.nodes[row.node_id]
+        is_due = now >= max(row.updated_at, node.updated_at) + REPORT_SECONDS
+        is_reported = state.volumes.copy(row.name, node.id) is not None
+        if (is_reported and not row.replaces) or (is_due and is_node_ready(state, node.id)):
+            changes.append(Update(object=replace(row, may_be_installed=False)))
+    return Decision(changes=tuple(changes[: transitions.CHANGES_PER_LOOK_MAX]), look_again_at=again)
+
+
+def remaining(state: State, clone: Clone) -> list[str]:
+    """The volumes that the clone has or may still get, as "NAME on NODE". A removed node has none."""
+    restore = state.restores.get(clone.restore_id)
+    rows = state.restore.volumes_of(restore.id) if restore and restore.is_active else ()
+    places = {
+        (one.name, name_of_node(state, one.node_id))
+        for one in (*_copies(state, clone), *rows, *_unreported(state, clone))
+        if one.node_id in state.nodes
+    }
+    return [f"{name} on {host}" for name, host in sorted(places)]
+
+
+def kept_text(state: State, clone: Clone) -> str:
+    """Says which volumes of a removed clone are not deleted, and why; "" if all are."""
+    names = defaultdict[str, list[str]](list)
+    for copy in _copies(state, clone):
+        if is_discarded(copy) and copy.node_id in state.nodes and judge(state, copy).must_keep:
+            names[judge(state, copy).reason or why_kept(state, copy)].append(copy.name)
+    texts = [f"volume {and_more(found)} is kept: {why}" for why, found in names.items()]
+    return "; ".join([*texts, "`swarmctl volume rm` deletes it"]) if texts else ""
+
+
+def _copies(state: State, clone: Clone) -> list[VolumeCopy]:
+    own = (copy for copy in state.copies.values() if copy.clone_id == clone.id)
+    return sorted(own, key=lambda copy: copy.id)
+
+
+def _unreported(state: State, clone: Clone) -> Iterator[VolumeRestore]:
+    """The volumes that a node may have installed although their restore has failed."""
+    restore = state.restores.get(clone.restore_id)
+    for row in state.restore.volumes_of(restore.id) if restore and restore.error else ():
+        if may_have_changed(row) and row.node_id in state.nodes:
+            yield row

@@ -1,0 +1,101 @@
+"""Which copies belong to a clone, and which data of its source must exist before they are deleted."""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from common.model.clone import Clone, ClonePhase
+from common.model.copy import changed
+from common.model.restore import RestoreSource
+from common.model.stack import STACK_LABEL
+from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts
+from common.text.wording import named
+from manager.store.state import State
+from manager.volumes.inventory import Inventory
+from manager.volumes.needs import needs_of
+
+CLOCK_SKEW_SECONDS: Final = 60.0
+"""How far a node's clock may be behind when it creates a volume for a clone."""
+_ANY_DATA: Final = 1.0
+"""A moment that every history has reached, unless it began empty."""
+
+
+def reported_owner(state: State, copy: VolumeCopy, facts: VolumeFacts) -> str:
+    """The id of the clone that a newly reported volume belongs to; "" if there is none.
+
+    A node can report any label, but only for its own copy, and only under a name that the clone has.
+    """
+    if not facts.name.startswith(f"{facts.stack}_"):
+        return ""
+    clones = (one for one in state.clones.values() if one.name == facts.stack)
+    for clone in sorted(clones, key=lambda one: -one.created_at):
+        is_moved = any(
+            one.clone_id == clone.id and one.facts and one.facts.created_at == facts.created_at
+            for one in state.volumes.named(facts.name)
+        )
+        if facts.clone_id == clone.id or is_moved or _is_created_by(clone, copy, facts):
+            return clone.id
+    return ""
+
+
+def _is_created_by(clone: Clone, copy: VolumeCopy, facts: VolumeFacts) -> bool:
+    """Whether a task of the clone has created the volume, which then has no label of its own."""
+    if facts.clone_id or facts.is_imported:
+        return False
+    if clone.phase is ClonePhase.REMOVED:  # another stack may have its name by now
+        return not copy.users and clone.created_at <= facts.created_at <= clone.updated_at
+    is_claimed = copy.facts is None and bool(copy.users) and copy.created_at >= clone.created_at
+    return is_claimed or facts.created_at >= clone.created_at - CLOCK_SKEW_SECONDS
+
+
+def discarded(copy: VolumeCopy, now: float) -> VolumeCopy:
+    """The copy with the decision to delete it."""
+    stale = Staleness(reason=StaleReason.DISCARDED, since=now, successor="", is_expired=True)
+    return changed(copy, users=(), former_users=(), blocked="", stale=stale)
+
+
+def is_discarded(copy: VolumeCopy) -> bool:
+    """Whether its clone no longer needs it."""
+    return copy.stale is not None and copy.stale.reason is StaleReason.DISCARDED
+
+
+def is_left_over(state: State, copy: VolumeCopy) -> bool:
+    """Whether its node has reported it only after the clone was removed."""
+    clone = state.clones.get(copy.clone_id)
+    return clone is not None and clone.phase is ClonePhase.REMOVED and not is_discarded(copy)
+
+
+def originals(state: State, copy: VolumeCopy) -> Mapping[str, list[VolumeCopy]]:
+    """By the name of the volume that it was copied from, the available copies that continue that data.
+
+    It is empty for a volume that had no data or came from a backup, and while the clone has a newer copy.
+    """
+    inventory, found = Inventory(state), dict[str, list[VolumeCopy]]()
+    for source in _sources(state, copy):
+        if source.local is not None and source.history_id:
+            holders = inventory.of(source.volume).holders(source.history_id, _ANY_DATA)
+            found[source.volume] = [one for one in holders if not one.stale]
+    return found
+
+
+def _sources(state: State, copy: VolumeCopy) -> Iterator[RestoreSource]:
+    """With several replicas, that of the copy's node comes last."""
+    clone = state.clones.get(copy.clone_id)
+    is_removed = clone is not None and clone.phase in (ClonePhase.REMOVING, ClonePhase.REMOVED)
+    rows = state.restore.volumes_of(clone.restore_id) if clone and is_removed else ()
+    for row in sorted(rows, key=lambda one: one.node_id == copy.node_id):
+        if row.name == copy.name and row.source is not None:
+            yield row.source
+
+
+def other_users(state: State, copy: VolumeCopy) -> list[str]:
+    """The services outside its clone that need a volume of that name."""
+    clone = state.clones.get(copy.clone_id)
+    services = (need.service.spec for need in needs_of(state, copy.name, copy.node_id))
+    return [one.name for one in services if not clone or one.labels.get(STACK_LABEL) != clone.name]
+
+
+def why_kept(state: State, copy: VolumeCopy) -> str:
+    """Why ``judge`` takes a discarded copy for the last one."""
+    if services := other_users(state, copy):
+        return f"it is mounted by {named('service', services)}"
+    return "no node that is up has the original data, so the clone may be all that is left of it"
