@@ -40,6 +40,13 @@ class Caller:
     """As ``Credential.claims``."""
     scope: NodeScope = field(default_factory=NodeScope)
     """Set for the role ``deploy`` in requests to a node's engine."""
+    rehearsals: tuple[str, ...] = ()
+    """Those of ``rights.stacks`` that it has only for now, because they are rehearsals of the others."""
+
+    @property
+    def lasting_stacks(self) -> tuple[str, ...]:
+        """Its stacks without the rehearsals."""
+        return tuple(one for one in self.rights.stacks if one not in self.rehearsals)
 
     @property
     def is_admin(self) -> bool:
@@ -62,6 +69,16 @@ def needs_grant(caller: Caller, what: str, grant: Grant, value: str) -> "Missing
 
     message = f"credential {caller.name} is not allowed to use {what}"
     return MissingGrantError(message, caller.name, ((grant, value),))
+
+
+def needs_stack(caller: Caller, stack: str) -> ForbiddenError:
+    """The refusal of a stack that is not the caller's, with the command that adds it."""
+    from common.access.needed_grants import stack_advice  # noqa: PLC0415 - only with credentials
+
+    return ForbiddenError(
+        f"credential {caller.name} is not allowed to use the stack {stack[:100]}",
+        hint=f"its role is {caller.rights.role}{stack_advice(caller.name, stack)}",
+    )
 
 
 def needs_admin(caller: Caller, what: str) -> ForbiddenError:

@@ -14,8 +14,10 @@ from common.access.grants import (
     is_port_granted,
     port_range,
 )
+from common.access.ownership import looks_like_rehearsal
 from common.errors import ForbiddenError, InvalidInputError
 from common.model.access import Rights
+from common.model.stack import check_stack_name
 
 Needed = tuple[Grant, str]
 """A grant and its value; "" if the caller may not learn the value."""
@@ -66,6 +68,16 @@ def update_command(credential: str, grants: Iterable[Needed]) -> str:
     ]
     command = " ".join(("swarmctl access update", shlex.quote(credential), *flags))
     return command if flags else ""
+
+
+def stack_advice(credential: str, stack: str) -> str:
+    """The end of a hint, with the command that adds a stack; "" if that would not help."""
+    try:
+        check_stack_name(stack)
+    except InvalidInputError:
+        return ""
+    command = f"swarmctl access update {shlex.quote(credential)} --stack-add {stack}"
+    return "" if looks_like_rehearsal(stack) else f"; an administrator can run `{command}`"
 
 
 def _can_be_granted(needed: Needed) -> bool:

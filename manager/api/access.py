@@ -193,7 +193,9 @@ class Access:
             for sign, grants in (("+", wanted.add), ("-", wanted.remove))
             for grant, value in grant_changes.listed(grants)
         )
-        audit_detail(request, " ".join(words))
+        stacks = (("+", wanted.add_stacks), ("-", wanted.remove_stacks))
+        of_stacks = (f"{sign}stack={name}" for sign, names in stacks for name in names)
+        audit_detail(request, " ".join((*of_stacks, *words)))
         answer: Json = {}
 
         def decide() -> list[Change]:

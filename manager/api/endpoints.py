@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from common.access.audit import Action, Kind, change, quiet, transfer
-from common.access.caller import Caller, needs_admin
+from common.access.caller import Caller, needs_stack
 from common.access.permissions import ADMIN_ONLY, ANY_ROLE, IS_UP_TO_DATE, Permission
 from common.engine_api.endpoints import CURRENT, LOCAL, Endpoint, lazily
 from common.events import EventLog
@@ -77,7 +77,7 @@ else:
 async def _own_stack(request: web.Request, caller: Caller) -> None:
     name = request.match_info["name"]
     if name not in caller.rights.stacks:
-        raise needs_admin(caller, f"the stack {name[:100]}")
+        raise needs_stack(caller, name)
 
 
 VIEW: Final = Permission(view=True)

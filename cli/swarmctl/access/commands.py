@@ -89,9 +89,9 @@ def renew(name: str, expires: int | None, output: str, *, as_base64: bool) -> No
 
 @command(argument("name", "CREDENTIAL|RULE"), *UPDATE_FLAGS)
 def update(name: str, **flags: Any) -> None:  # noqa: ANN401 - the options
-    """Add or remove grants of a credential, or of a trust rule and its logins.
+    """Add or remove grants and stacks of a credential, or of a trust rule and its logins.
 
-    The credential's file stays valid. Removing a grant closes its open connections.
+    The credential's file stays valid. Removing a grant or a stack closes its open connections.
     """
     change = grant_change(flags)
     if not any(change.values()):
@@ -103,6 +103,8 @@ def update(name: str, **flags: Any) -> None:  # noqa: ANN401 - the options
     noun = "trust rule" if updated["TrustRule"] else "credential"
     grants = " ".join(grant_flags(updated["Rights"])) or "none"
     echo(f"Updated {noun} {updated['Name']}; its grants: {grants}")
+    if change.keys() & {"AddStacks", "RemoveStacks"}:
+        echo(f"Its stacks: {', '.join(updated['Rights']['Stacks'])}")
     show_warnings(updated)
 
 

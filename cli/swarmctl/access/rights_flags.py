@@ -35,10 +35,17 @@ RIGHTS_FLAGS: Final = (
         for grant in Grant
     ),
 )
-UPDATE_FLAGS: Final = tuple(
-    repeatable(flag_of(grant, value, f"-{verb}"), text, to=f"{grant.name.lower()}_{verb}")
-    for grant, (value, allows) in _GRANTS.items()
-    for verb, text in (("add", allows), ("rm", f"Remove a grant of {flag_of(grant, '').strip()}"))
+UPDATE_FLAGS: Final = (
+    repeatable("--stack-add NAME", "Add a stack that it may deploy", to="stack_add"),
+    repeatable("--stack-rm NAME", "Remove one of its stacks", to="stack_rm"),
+    *(
+        repeatable(flag_of(grant, value, f"-{verb}"), text, to=f"{grant.name.lower()}_{verb}")
+        for grant, (value, allows) in _GRANTS.items()
+        for verb, text in (
+            ("add", allows),
+            ("rm", f"Remove a grant of {flag_of(grant, '').strip()}"),
+        )
+    ),
 )
 _DAYS: Final = re.compile(r"([0-9]{1,6})d([0-9a-z.]*)")
 _DAY_NANOSECONDS: Final = 24 * 3600 * arguments.NANO
@@ -67,9 +74,10 @@ def rights_of(flags: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def grant_change(flags: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """The API's ``Add`` and ``Remove`` for the values of ``UPDATE_FLAGS``."""
-    return {
+def grant_change(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """The API's request for the values of ``UPDATE_FLAGS``."""
+    stacks = {"AddStacks": flags["stack_add"], "RemoveStacks": flags["stack_rm"]}
+    return {key: names for key, names in stacks.items() if names} | {
         key: {one: values for one in Grant if (values := flags[f"{one.name.lower()}_{verb}"])}
         for key, verb in (("Add", "add"), ("Remove", "rm"))
     }

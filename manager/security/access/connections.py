@@ -3,13 +3,14 @@
 import asyncio
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
 from aiohttp import web
 
 from common.cache import BoundedCache
+from common.model.access import Rights
 from common.pki.identity import credential_id_in
 from manager.cluster.rate_limit import TokenBucket
 
@@ -45,7 +46,7 @@ class Connection:
     is_over_limit: bool = False
     is_authenticated: bool = False
     """A request of it has been accepted."""
-    grants: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    rights: Rights = field(default_factory=Rights)
     """Those with which its latest request was accepted."""
     request: web.Request | None = None
     window_started_at: float = 0.0

@@ -19,6 +19,7 @@ from common.model.shared import cached_by_identity
 from common.system.clock import Clock
 from manager.security.access.connections import Connection, Connections
 from manager.security.access.credentials import CredentialState, credential_state
+from manager.security.policy.ownership import with_rehearsals
 from manager.security.policy.scope import on_node
 from manager.store.store import Store
 
@@ -30,7 +31,7 @@ UNCONFIRMED_SECONDS_MAX: Final = 15.0
 UNAUTHENTICATED_SECONDS_MAX: Final = 20.0
 """The lifetime of a connection on which no credential has been accepted."""
 _OF_THE_CLUSTER: Final = re.compile(
-    r"(/v\d+\.\d+)?/(_ping|version|services|tasks|nodes|secrets|configs|swarmd/(services|stacks|releases))(/|$)"
+    r"(/v\d+\.\d+)?/(_ping|version|services|tasks|nodes|secrets|configs|swarmd/(services|stacks|releases|clones))(/|$)"
 )
 """Paths that never need a ``NodeScope``."""
 
@@ -111,11 +112,13 @@ class Gate:
             request[CLAIMED_NAME] = known.name
         credential = self._valid_credential(connection)
         self._connections.accept(connection)
-        connection.grants = credential.rights.grants
+        connection.rights = credential.rights
         caller = _caller(credential)
-        if caller.is_confined and not _OF_THE_CLUSTER.match(request.path):
-            return on_node(state, caller, self._node_id)
-        return caller
+        if not caller.is_confined:
+            return caller
+        if _OF_THE_CLUSTER.match(request.path):
+            return with_rehearsals(state, caller)
+        return on_node(state, caller, self._node_id)
 
     def _is_valid(self, connection: Connection) -> bool:
         try:
@@ -171,10 +174,12 @@ class Gate:
 
     def _has_lost_a_grant(self, connection: Connection) -> bool:
         """A stream is authorized only when it starts, and it is not known which grants it relies on."""
-        held = self._store.state.credentials[connection.credential_id].rights.grants
-        return held is not connection.grants and any(
-            not set(values).issubset(held.get(kind, ()))
-            for kind, values in connection.grants.items()
+        held = self._store.state.credentials[connection.credential_id].rights
+        if held is (used := connection.rights):
+            return False
+        return not set(used.stacks).issubset(held.stacks) or any(
+            not set(values).issubset(held.grants.get(kind, ()))
+            for kind, values in used.grants.items()
         )
 
     def _must_close(self, connection: Connection, now: float) -> bool:

@@ -14,10 +14,12 @@ from manager.store.state import State
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GrantChange:
-    """The body of the request; both are as ``Rights.grants``."""
+    """The body of the request; ``add`` and ``remove`` are as ``Rights.grants``."""
 
     add: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     remove: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    add_stacks: tuple[str, ...] = ()
+    remove_stacks: tuple[str, ...] = ()
 
 
 def listed(grants: Mapping[str, tuple[str, ...]]) -> list[Needed]:
@@ -57,8 +59,17 @@ def changed_rights(rights: Rights, change: GrantChange) -> Rights:
         InvalidInputError: the change is empty or invalid, or does not apply to the role.
     """
     added, removed = listed(change.add), listed(change.remove)
-    if not (added or removed):
+    if not (added or removed or change.add_stacks or change.remove_stacks):
         raise InvalidInputError("no grant to add or remove")
+    for stack in change.remove_stacks:
+        if stack not in rights.stacks or stack in change.add_stacks:
+            raise InvalidInputError(
+                f"cannot remove the stack {stack[:100]}",
+                hint="name one of its stacks, and do not add it too",
+            )
+    stacks = (
+        one for one in (*rights.stacks, *change.add_stacks) if one not in change.remove_stacks
+    )
     if both := [one for one in added if one in removed]:
         raise InvalidInputError(f"cannot both add and remove {flags_of(both)}")
     if absent := [one for one in removed if one[1] not in rights.grants.get(one[0], ())]:
@@ -73,7 +84,7 @@ def changed_rights(rights: Rights, change: GrantChange) -> Rights:
     for grant, value in added:
         if value not in (values := grants.get(grant.value, ())):
             grants[grant.value] = (*values, value)
-    return checked_rights(replace(rights, grants=grants))
+    return checked_rights(replace(rights, stacks=tuple(dict.fromkeys(stacks)), grants=grants))
 
 
 def warnings_for(rights: Rights, change: GrantChange) -> list[str]:

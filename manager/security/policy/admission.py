@@ -18,10 +18,12 @@ from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeGuard, VolumeMove
 from common.privileges import Privilege
 from common.services.depends_on import known_dependencies
+from common.services.jobs import stack_of
 from common.services.revisions import current_revision, last_good_revision, spec_of
 from common.services.service_volumes import mounts_volumes
 from common.services.volume_labels import keeps_anonymous_volumes
 from manager.orchestrator.spec_changes import Difference, auth_of, difference, image_of
+from manager.security.policy import clones
 from manager.security.policy.images import ImageClaim, follows_own_tag, image_claims
 from manager.security.policy.ownership import GRANT_OF, Ownership, owner_of
 from manager.security.policy.rules import Subject, subject_of
@@ -34,7 +36,7 @@ from manager.store.state import State
 
 _Named = Service | Secret | Config | Network
 _WRITABLE: Final = (Service, Task, Secret, Config, Network, Stack, Release, VolumeCopy, VolumeMove)
-"""The kinds of objects that the role ``deploy`` can write."""
+"""The kinds of objects that the role ``deploy`` can write, beside those of ``clones``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,11 +57,12 @@ def admit(state: State, caller: Caller, changes: Sequence[Change]) -> Admitted:
     """
     if not caller.is_confined:
         raise needs_admin(caller, "requests that change the swarm")
-    ownership = Ownership(state, caller)
+    ownership = clones.admit_start(Ownership(state, caller), changes)
     admitted: list[Change] = []
     images: list[ImageClaim] = []
     for change in changes:
-        if admitted and _opens_own_paths(ownership, change):
+        is_of_route = bool(admitted) and _opens_own_paths(ownership, change)
+        if is_of_route or clones.admits(ownership, change, changes):
             admitted.append(change)
             continue
         old, new = _effect(ownership, change)
@@ -177,7 +180,7 @@ def _check_identity(ownership: Ownership, old: StoredObject | None, new: _Named)
     if not ownership.owns(new):
         raise ForbiddenError(
             f"credential {caller.name} is not allowed to write {what} outside of its stacks",
-            hint=f"set the label {STACK_LABEL}={ownership.stacks[0]}",
+            hint=f"set the label {STACK_LABEL}={ownership.example_stack}",
         )
     if isinstance(old, _Named):
         if owner_of(old) != owner_of(new):
@@ -187,7 +190,7 @@ def _check_identity(ownership: Ownership, old: StoredObject | None, new: _Named)
         if grant is None:
             raise ForbiddenError(
                 f"credential {caller.name} is not allowed to use the name of {what}",
-                hint=f"it must begin with {ownership.stacks[0]}_, and not with the name of a longer stack",
+                hint=f"it must begin with {ownership.example_stack}_, and not with the name of a longer stack",
             )
         if not ownership.has(grant, name):
             raise needs_grant(caller, f"the name of {what}", grant, name)
@@ -315,7 +318,7 @@ def _guarded(ownership: Ownership, old: StoredObject | None, new: Service) -> Se
         if old.volume_guard is None or not is_its_own:
             return new
     guard = VolumeGuard(
-        stacks=ownership.stacks,
+        stacks=tuple(dict.fromkeys((*ownership.caller.lasting_stacks, stack_of(new)))),
         granted=ownership.caller.rights.grants.get(Grant.VOLUME, ()),
         allows_options=ownership.has(Grant.PRIVILEGE, Privilege.VOLUME_OPTIONS),
     )

@@ -19,6 +19,7 @@ from common.services.service_labels import PullPolicy
 from common.services.task_image import own_build
 from manager.orchestrator.spec_changes import auth_of
 from manager.security.policy.rules import Subject
+from manager.services.stacks.history import services_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,9 +58,9 @@ def image_claims(
     """
     ownership, spec = subject.ownership, service.spec
     text, pinned, pull = choice = _choice(spec, current_revision(service).image.digest)
-    earlier = revisions_of(before) if before else ()
-    if before and any(choice == _choice(spec_of(before, one), one.image.digest) for one in earlier):
-        return
+    for other in (*filter(None, [before]), *_cloned_services(subject)):
+        if any(choice == _choice(spec_of(other, r), r.image.digest) for r in revisions_of(other)):
+            return
     if ownership.has(Grant.IMAGE, "*") or ownership.has(Grant.BASE_IMAGE, "*"):
         return
     if id_prefix(text) is not None:
@@ -80,6 +81,14 @@ def image_claims(
     if not digest and pull not in ("", PullPolicy.ALWAYS):
         raise claim.refusal(f"with {PULL.name}={pull} it needs a digest")
     yield replace(claim, image=replace(image, digest=digest), is_unpinned=not digest and not pull)
+
+
+def _cloned_services(subject: Subject) -> Iterator[Service]:
+    """On a clone, its services and those of its source, as far as they are the caller's."""
+    ownership = subject.ownership
+    if (clone := ownership.state.clone_named(subject.stack)) is not None:
+        for stack in (clone.name, clone.source):
+            yield from filter(ownership.owns, services_of(ownership.state, stack))
 
 
 def follows_own_tag(subject: Subject, spec: ServiceSpec, digest: str) -> bool:

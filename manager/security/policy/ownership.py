@@ -1,6 +1,7 @@
 """Decides which objects and names belong to the stacks of a ``deploy`` credential, and which it may see. Pure."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
@@ -9,6 +10,7 @@ from common.access.grants import Grant, is_granted
 from common.access.ownership import is_own_repository, own_stack_of
 from common.images.reference import Reference, parse_reference
 from common.model.access import Credential
+from common.model.clone import Clone
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.failure import FailureHistory
@@ -45,12 +47,36 @@ def _label_of(copy: VolumeCopy | None) -> str:
     return copy.facts.stack if copy is not None and copy.facts is not None else ""
 
 
+def with_rehearsals(state: State, caller: Caller) -> Caller:
+    """The caller with the present rehearsals of its stacks, and with no other, even if its rights name one."""
+    if not (state.clones or caller.rehearsals) or state.cluster() is None:
+        return caller
+    given = caller.lasting_stacks
+    rehearsed = (state.clone_named(one) for one in given)
+    dropped = {one.name for one in rehearsed if one and one.rehearsal}
+    lasting = tuple(one for one in given if one not in dropped)
+    clones = (one for stack in lasting for one in state.clones_by_source.of(stack))
+    rehearsals = tuple(sorted(name for one in clones if one.rehearsal for name in one.stack_names))
+    rights = replace(caller.rights, stacks=lasting + rehearsals)
+    return replace(caller, rights=rights, rehearsals=rehearsals)
+
+
 class Ownership:
     """Answers for one caller during one request. On a worker, ``state`` is empty and the caller's scope stands in."""
 
     def __init__(self, state: State, caller: Caller) -> None:
-        self.state, self.caller = state, caller
-        self.stacks: Final = caller.rights.stacks
+        self.state, self.caller = state, with_rehearsals(state, caller)
+        self.stacks: Final = self.caller.rights.stacks
+
+    def including(self, stack: str) -> "Ownership":
+        """As if the caller had one more stack."""
+        rights = replace(self.caller.rights, stacks=tuple(dict.fromkeys((*self.stacks, stack))))
+        return Ownership(self.state, replace(self.caller, rights=rights))
+
+    @property
+    def example_stack(self) -> str:
+        """For a hint."""
+        return next(iter(self.stacks), "STACK")
 
     def owns(self, item: StoredObject) -> bool:
         """Whether the caller may change an object."""
@@ -68,6 +94,8 @@ class Ownership:
                 stack = item.stack
             case VolumeCopy():
                 return self._owns_copy(item.name, item.node_id)
+            case Clone():  # ``clones`` decides what it may change
+                return any(one in self.stacks for one in (item.source, *item.stack_names))
             case VolumeMove():
                 return all(self._owns_copy(name, item.source_id) for name in item.volumes)
             case _:
@@ -153,6 +181,7 @@ class Ownership:
         services = (one for text in prefixes for one in self.state.services_with_name_prefix(text))
         known = {
             *self.state.stacks,
+            *self.state.clones_by_name.keys(),
             *self._reserved,
             *self._stacks_of_volumes,
             *map(stack_of, services),
@@ -172,7 +201,7 @@ class Ownership:
         """It reads every service, because the indexes are case-sensitive."""
         of_services = map(stack_of, self.state.services.values())
         known = {*self.state.stacks, *self._reserved, *self._stacks_of_volumes, *of_services}
-        return known.difference(self.stacks)
+        return known.union(self.state.clones_by_name.keys()).difference(self.stacks)
 
     def _is_other_volume(self, name: str) -> bool:
         stacks = set(map(_label_of, self.state.volumes.named(name))) - {""}
@@ -198,6 +227,7 @@ class Ownership:
         return (
             stack in self.state.stacks
             or bool(self.state.services_labelled(f"{STACK_LABEL}={stack}"))
+            or self.state.clone_named(stack) is not None
             or stack in self._reserved
             or stack in self._stacks_of_volumes
         )

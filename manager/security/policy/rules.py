@@ -12,6 +12,7 @@ from common.access.needed_grants import MissingGrantError
 from common.access.refusals import collected, raise_combined
 from common.errors import ForbiddenError, InvalidInputError
 from common.labels.table import ROUTE_AUTH, RUN_PUBLISH
+from common.model.clone import CLONE_LABEL
 from common.model.container_spec import (
     ConfigReference,
     Driver,
@@ -196,7 +197,8 @@ def log_driver(subject: Subject, driver: Driver, field: str) -> None:
 def identity_labels(subject: Subject, labels: Mapping[str, str], field: str) -> None:
     """Labels that would make a container or a volume pass as another service's."""
     for key, value in labels.items():
-        if key.startswith(_SWARM_LABELS) or (key == STACK_LABEL and value != subject.stack):
+        is_of_other_stack = key == STACK_LABEL and value != subject.stack
+        if key.startswith(_SWARM_LABELS) or key == CLONE_LABEL or is_of_other_stack:
             raise subject.forbidden(f"the label {key}={value} ({field})")
 
 

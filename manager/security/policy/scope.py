@@ -7,6 +7,7 @@ from common.access.caller import Caller, NodeScope
 from common.images.reference import parse_reference
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
+from common.services.jobs import stack_of
 from manager.orchestrator.spec_changes import image_of
 from manager.security.policy.ownership import Ownership
 from manager.security.policy.rules import Subject, subject_of
@@ -30,7 +31,7 @@ def on_node(state: State, caller: Caller, node_id: str) -> Caller:
             if copy.stale and copy.stale.awaits_decision and ownership.sees_volume(copy.name)
         ),
     )
-    return replace(caller, scope=scope)
+    return replace(ownership.caller, scope=scope)
 
 
 def _tasks(ownership: Ownership, node_id: str) -> dict[str, bool]:
@@ -56,8 +57,17 @@ def _other_images(ownership: Ownership) -> Iterator[str]:
     for stack in ownership.stacks:
         for service in ownership.state.services_with_image_like(stack):
             image = parse_reference(image_of(service.spec))
-            if ownership.owns_image(image) and not controls(ownership, service):
+            if ownership.owns_image(image) and not controls(
+                _with_clone(ownership, service), service
+            ):
                 yield image.familiar_name
+
+
+def _with_clone(ownership: Ownership, service: Service) -> Ownership:
+    """A clone runs the images of its source, which must not stop the source's builds."""
+    clone = ownership.state.clone_named(stack_of(service))
+    is_of_own = clone is not None and clone.source in ownership.stacks
+    return ownership.including(stack_of(service)) if is_of_own else ownership
 
 
 def controls(ownership: Ownership, service: Service) -> bool:

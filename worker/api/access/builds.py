@@ -97,7 +97,7 @@ class ConfinedBuilder:
         images = ConfinedImages(self._sources, self.caller)
         check_build(options, self.caller, images)
         confinement = Confinement(
-            cache_namespace=key_of(*sorted(self.caller.rights.stacks)),
+            cache_namespace=key_of(*sorted(self.caller.lasting_stacks)),
             images=images,
             address_filter=self._filter,
         )

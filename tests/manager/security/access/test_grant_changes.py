@@ -55,6 +55,20 @@ async def test_only_a_removal_closes_streams(port):
         assert await asyncio.wait_for(closed, 30)
 
 
+async def test_stacks_change_like_grants(port):
+    context = await port.create(Rights=RIGHTS)
+    async with port.connect(context, "GET /endless HTTP/1.1") as (reader, _):
+        await reader.readuntil(b"started\n\r\n")
+        closed = asyncio.ensure_future(is_closed(reader))
+        await update(port, AddStacks=["staging", "shop"])
+        await port.swarm.clock.advance(1)
+        assert (await port.call(context, "GET", SELF))[1]["Rights"]["Stacks"] == ["shop", "staging"]
+        assert not closed.done()
+        assert (await update(port, RemoveStacks=["shop"]))[1]["Rights"]["Stacks"] == ["staging"]
+        await port.swarm.clock.advance(1)
+        assert await asyncio.wait_for(closed, 30)
+
+
 async def test_a_rule_changes_with_its_active_and_its_pending_logins(port):
     with mock_issuer(port.swarm.clock.now) as issuer:
         await trust(port, issuer, Rights=RIGHTS)
@@ -83,6 +97,9 @@ async def test_it_waits_for_managers_that_would_keep_streams_open(port):
         (GrantChange(), "no grant to add"),
         (GrantChange(remove={"port": ("80",)}), "no such grant"),
         (GrantChange(add={"port": ("1-100",)}, remove={"port": ("1-100",)}), "both"),
+        (GrantChange(remove_stacks=("shop",)), "needs a stack"),
+        (GrantChange(remove_stacks=("other",)), "cannot remove the stack"),
+        (GrantChange(add_stacks=("a b",)), "invalid stack name"),
         (GrantChange(add={"role": ("admin",)}), "unknown grant"),
         (GrantChange(add={"port": tuple(map(str, range(1, 257)))}), "at most"),
     ],

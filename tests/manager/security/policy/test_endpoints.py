@@ -129,7 +129,11 @@ async def test_deploy_neither_sees_nor_changes_another_stack(swarm):
         is_aimed = "{" in endpoint.path and NODE_ID not in path
         is_absent = status in (403, 404)
         assert is_absent if is_aimed else status < 500, (endpoint, status, text)
-        unsent = re.sub("billing_data|the stack billing", "", text) if "billing" in path else text
+        unsent = (
+            re.sub("billing_data|(the stack|--stack-add) billing", "", text)
+            if "billing" in path
+            else text
+        )
         assert not re.search(f"billing|{TOKEN}", unsent), (endpoint, text)
     assert swarm.root.store.state.index == index
 

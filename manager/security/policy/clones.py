@@ -1,0 +1,177 @@
+"""Admission of the changes that start, renew and end a clone. Pure.
+
+A credential may clone a stack whose volumes and secrets it could mount itself, so it needs no ``exec``.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from common.access.caller import needs_admin, needs_grant, needs_stack
+from common.access.grants import Grant
+from common.access.ownership import looks_like_rehearsal
+from common.access.refusals import collected, raise_combined
+from common.errors import ForbiddenError, NotFoundError
+from common.model.clone import Clone, ClonePhase, Rehearsal
+from common.model.restore import Restore, VolumeRestore
+from common.model.service import Outcome, ServiceSpec
+from common.model.stack import STACK_LABEL
+from common.privileges import Privilege
+from manager.security.policy.ownership import Ownership, owner_of
+from manager.security.policy.rules import Subject
+from manager.security.policy.specs import check_spec
+from manager.services.stacks.history import history_of, numbered, saved_spec, services_of
+from manager.store.changes import Change, Create, Delete, Update
+from manager.store.kinds import KINDS
+
+
+def check_stacks(ownership: Ownership, source: str, name: str) -> None:
+    """Refuses a request before its errors can reveal another stack. ``name`` is "" for a rehearsal."""
+    for stack in filter(None, (source, name)):
+        if stack not in ownership.caller.lasting_stacks:
+            raise needs_stack(ownership.caller, stack)
+    if replaced := ownership.state.clone_named(name):
+        _check_source(ownership, replaced)
+
+
+def admit_start(ownership: Ownership, changes: Sequence[Change]) -> Ownership:
+    """Checks the clones that the changes create, and returns the ownership that includes them."""
+    for clone in _created(changes):
+        check_stacks(ownership, clone.source, "" if clone.rehearsal else clone.name)
+        if clone.rehearsal and not _is_new_rehearsal(ownership, clone, clone.rehearsal):
+            raise needs_admin(ownership.caller, f"the rehearsal {clone.name}")
+        if clone.allows_outbound:
+            _check_outbound(ownership, clone)
+        _check_services(ownership, clone)
+        _check_backup_secrets(ownership, clone)
+        ownership = ownership.including(clone.name)
+    return ownership
+
+
+def admits(ownership: Ownership, change: Change, changes: Sequence[Change]) -> bool:
+    """Checks a change of a clone or of its restore; False for any other change. ``admit_start`` has run."""
+    state = ownership.state
+    match change:
+        case Create(object=Clone()):
+            pass
+        case Update(object=Clone() as new):
+            _check_update(ownership, _stored(ownership, new.id), new)
+        case Delete(table=table, id=key) if table in KINDS and KINDS[table].model is Clone:
+            old = _stored(ownership, key)
+            _check_source(ownership, old)
+            is_replaced = any(one.name == old.name for one in _created(changes))
+            if old.stack_names and not is_replaced:
+                raise needs_admin(ownership.caller, f"the data of {old.name} outside of a clone")
+        case Create(object=Restore(is_swarm=False, recovery_id="") as restore):
+            return any(one.restore_id == restore.id for one in _created(changes))
+        case Create(object=VolumeRestore() as volume):
+            clone = next((c for c in _created(changes) if c.restore_id == volume.restore_id), None)
+            if clone is None or volume.restore_id in state.restores:
+                return False
+            _check_volume(ownership, clone, volume)
+        case Update(object=item) if item is state.cluster():  # it orders concurrent requests
+            return any(_created(changes))
+        case _:
+            return False
+    return True
+
+
+def _created(changes: Sequence[Change]) -> Iterator[Clone]:
+    for change in changes:
+        if isinstance(change, Create) and isinstance(change.object, Clone):
+            yield change.object
+
+
+def _stored(ownership: Ownership, clone_id: str) -> Clone:
+    found = ownership.state.clones.get(clone_id)
+    if found is None or not ownership.sees(found):
+        raise NotFoundError(f"clone {clone_id} not found")
+    return found
+
+
+def _check_source(ownership: Ownership, clone: Clone) -> None:
+    """A credential for only the clone works on its data, but does not decide what it holds or reaches."""
+    if clone.source not in ownership.stacks:
+        raise needs_stack(ownership.caller, clone.source)
+
+
+def _check_outbound(ownership: Ownership, clone: Clone) -> None:
+    """The clone of a clone is no way out of its confinement."""
+    state = ownership.state
+    for _ in state.clones:  # replaced clones can be each other's sources
+        source = state.clone_named(clone.source)
+        if source is None or source.allows_outbound:
+            return
+        _check_source(ownership, source)
+        clone = source
+
+
+def _is_new_rehearsal(ownership: Ownership, clone: Clone, rehearsal: Rehearsal) -> bool:
+    """Its stack becomes the caller's, so it must be nobody else's."""
+    state, name = ownership.state, clone.name
+    is_used = name in state.stacks or services_of(state, name) or state.clone_named(name)
+    return looks_like_rehearsal(name) and not is_used and rehearsal.outcome is Outcome.PENDING
+
+
+def _check_services(ownership: Ownership, clone: Clone) -> None:
+    """The leader writes them later. A clone has no ports or routes, so only the tasks' specs count."""
+    state = ownership.state
+    release = numbered(history_of(state, clone.source), clone.source_release)
+    saved = (saved_spec(state, one) for one in (release.members if release else ()))
+    specs: list[ServiceSpec] = [one.spec for one in services_of(state, clone.source)]
+    refusals: list[ForbiddenError] = []
+    for spec in (*specs, *filter(None, saved)):
+        with collected(refusals):
+            check_spec(Subject(ownership, spec.name, clone.source), spec.task_template)
+    raise_combined(refusals)
+
+
+def _check_backup_secrets(ownership: Ownership, clone: Clone) -> None:
+    """The copy of such a secret could be mounted."""
+    state = ownership.state
+    config = state.backup.config()
+    for secret in filter(None, map(state.secrets.get, config.spec.secret_ids if config else ())):
+        if owner_of(secret) == clone.source:
+            what = f"a copy of the secret {secret.spec.name}, which backups use"
+            raise needs_admin(ownership.caller, what)
+
+
+def _check_volume(ownership: Ownership, clone: Clone, volume: VolumeRestore) -> None:
+    """The caller could mount the original, and the copy is the clone's."""
+    caller, source = ownership.caller, volume.source
+    is_for_clone = source and source.clone and source.clone.id == clone.id
+    is_named = volume.name.startswith(f"{clone.name}_") and ownership.owns_volume(volume.name)
+    if source is None or not (is_for_clone and is_named):
+        raise needs_admin(caller, f"the volume {volume.name} for a clone")
+    if ownership.has(Grant.VOLUME, source.volume):
+        return
+    state = ownership.state
+    backup = state.backups.get(source.backup_id)
+    saved = [one for one in (backup.volumes if backup else ()) if one.name == source.volume]
+    stacks = {one.labels.get(STACK_LABEL, clone.source) for one in saved}
+    copies = state.volumes.named(source.volume)
+    stacks.update(one.facts.stack for one in copies if one.facts and one.facts.stack)
+    has_options = any(one.facts and one.facts.options_digest for one in copies)
+    if (
+        not ownership.owns_volume(source.volume)
+        or not stacks.issubset(ownership.stacks)
+        or (has_options and not ownership.has(Grant.PRIVILEGE, Privilege.VOLUME_OPTIONS))
+    ):
+        raise needs_grant(
+            caller, f"the data of volume {source.volume}", Grant.VOLUME, source.volume
+        )
+
+
+def _check_update(ownership: Ownership, old: Clone, new: Clone) -> None:
+    """A client renews or ends a clone, and names the releases of a rehearsal. Only a release makes that succeed."""
+    if 0 < new.version < old.version:
+        return  # the store refuses an outdated change, and the handler decides again
+    allowed = old
+    if new.phase is ClonePhase.REMOVING and old.stack_names:
+        allowed = replace(old, phase=new.phase)
+    if old.rehearsal and new.rehearsal:
+        release = ownership.state.releases.get(old.rehearsal.release_id)
+        outcomes = (old.rehearsal.outcome, Outcome.FAILED, release and release.outcome)
+        if new.rehearsal.outcome in outcomes:
+            allowed = replace(allowed, rehearsal=new.rehearsal)
+    if new != allowed:
+        raise needs_admin(ownership.caller, f"this change of the clone {old.name}")
