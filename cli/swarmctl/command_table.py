@@ -80,6 +80,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "stack": {
         "commands.stack": "history ls ps services",
+        "commands.stack_clone": "clone",
         "commands.stack_deploy": "config deploy logs plan rm rollback",
         "commands.stack_promote": "promote",
         "commands.stack_protect": "protect",

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from cli.swarmctl.client import current_client, on_unknown_endpoint
+from cli.swarmctl.client import ApiError, current_client, is_unknown_endpoint, on_unknown_endpoint
 from cli.swarmctl.commands.service import SERVICE_COLUMNS, service_row
 from cli.swarmctl.compose.labels import NAMESPACE
 from cli.swarmctl.errors import failure
@@ -39,12 +39,27 @@ def ls(format_: str | None) -> None:
         name = service["Spec"]["Labels"][NAMESPACE]
         counts[name] = counts.get(name, 0) + 1
     losses = protected_stacks(current_client()) if counts else {}
+    clones = _clones() if counts else {}
     rows = [
         {"Name": name, "Services": str(counts[name]), "Orchestrator": "Swarm", "Namespace": ""}
         | {"Protection": f"max loss {losses[name]}" if name in losses else ""}
+        | {"CloneOf": clones.get(name, "")}
         for name in sorted(counts, key=formatting.natural)
     ]
-    show_list(rows, _COLUMNS, format_=format_, key="Name")
+    has_column = format_ not in (None, "table") or clones.keys() & counts.keys()
+    columns = _COLUMNS | ({"CloneOf": "CLONE OF"} if has_column else {})
+    show_list(rows, columns, format_=format_, key="Name")
+
+
+def _clones() -> dict[str, str]:
+    """The source of each clone."""
+    try:
+        found = current_client().get("/swarmd/clones")
+    except ApiError as error:
+        if is_unknown_endpoint(error):
+            return {}
+        raise
+    return {one["Name"]: one["Source"] for one in found if one["Phase"] != "removed"}
 
 
 def in_one_stack(stack: str, filters: tuple[str, ...]) -> dict[str, str]:
@@ -81,10 +96,11 @@ def ps(stack: str, filters: tuple[str, ...], format_: str | None, **more: Any) -
 
 @command(argument("stack"), FORMAT, QUIET._replace(help="Only display release numbers"))
 def history(stack: str, format_: str | None, *, quiet: bool) -> None:
-    """List the releases of a stack."""
+    """List the releases of a stack, and its rehearsals."""
     client = current_client()
     with on_unknown_endpoint("this manager does not support stack history: upgrade swarmd"):
-        releases = client.get(f"/swarmd/stacks/{stack}")["Releases"]
+        record = client.get(f"/swarmd/stacks/{stack}")
+    releases = record["Releases"]
     if not releases and not client.get("/services", **in_one_stack(stack, ())):
         raise failure(f"nothing found in stack: {stack}")
     if not releases:
@@ -95,6 +111,14 @@ def history(stack: str, format_: str | None, *, quiet: bool) -> None:
     for release in releases:
         rows.append(_release_row(release, earlier))
         earlier |= {(one["Name"], one["Revision"]) for one in release["Services"]}
+    if not quiet and format_ in (None, "table"):
+        # The latest release stays the last line, for scripts.
+        older = [*rows[:-1], *map(_rehearsal_row, record.get("Rehearsals") or ())]
+        if len(older) >= len(rows):
+            rows = [
+                *sorted(older, key=lambda row: formatting.seconds_of(row["CreatedAt"])),
+                *rows[-1:],
+            ]
     show_list(rows, _HISTORY_COLUMNS, format_=format_, quiet=quiet, key="Release", whole=True)
 
 
@@ -119,6 +143,23 @@ def _release_row(release: dict[str, Any], earlier: set[tuple[str, int]]) -> dict
         "Commit": release.get("Commit", ""),
         "_Commit": formatting.short(release.get("Commit", "")),
         "Description": " ".join((": ".join(filter(None, texts)) + notes).split()),
+    }
+
+
+def _rehearsal_row(clone: dict[str, Any]) -> dict[str, Any]:
+    rehearsal = clone["Rehearsal"]
+    text = ": ".join(filter(None, (rehearsal["Message"], rehearsal["Reason"])))
+    text += f" (deployed as release {rehearsal['DeployedAs']})" if rehearsal["DeployedAs"] else ""
+    text += f" (stack {clone['Name']})" if clone["Phase"] in ("copying", "ready") else ""
+    return {
+        **clone,
+        "Label": "rehearsal",
+        "Created": formatting.ago(clone["CreatedAt"], now()),
+        "Outcome": rehearsal["Outcome"],
+        "_Revisions": "",
+        "Images": "",
+        "_Commit": formatting.short(clone["Commit"]),
+        "Description": " ".join(text.split()),
     }
 
 

@@ -8,14 +8,22 @@ from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.files import load_project, named_files, request_of, show_warnings
 from cli.swarmctl.compose.load import STANDARD_INPUT, merged
 from cli.swarmctl.compose.logs import Asked, show_logs
-from cli.swarmctl.compose.project import dns_label
+from cli.swarmctl.compose.project import Project, dns_label
 from cli.swarmctl.compose.remove import note_kept_secrets, remove_stacks
 from cli.swarmctl.compose.run import Options, Planner, Waiting, roll_back
 from cli.swarmctl.compose.run import deploy as deploy_plan
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import model_text, plan_json, plan_text, project_text
-from cli.swarmctl.errors import CommandError, failure
-from cli.swarmctl.flags.declaration import argument, command, integer, option, repeatable, switch
+from cli.swarmctl.errors import CommandError, failure, wrong_usage
+from cli.swarmctl.flags.declaration import (
+    argument,
+    boolean,
+    command,
+    integer,
+    option,
+    repeatable,
+    switch,
+)
 from cli.swarmctl.flags.log_flags import LOGS
 from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.flags.shared_flags import WAITING
@@ -42,6 +50,13 @@ LOG_FLAGS = (
     *(flag for flag in LOGS if flag.name != "until"),
     switch("--no-log-prefix", "Do not prefix log lines with the service name"),
 )
+ALLOW_OUTBOUND = switch(
+    "--allow-outbound", "Let the copy reach the outside world, with the passwords of the original"
+)
+REGISTRY_AUTH = switch(
+    "--with-registry-auth", "Send registry authentication details to Swarm agents"
+)
+_ONLY = "only"
 _FILES = repeatable(
     "-c --compose-file FILE",
     'Path to a Compose file, or "-" for STDIN (default compose.yaml)',
@@ -60,13 +75,35 @@ _PLAN_FLAGS = (
 )
 
 
+def load_for_deploy(files: tuple[str, ...], stack: str, **options: Any) -> Project:  # noqa: ANN401 - how files are read
+    """Loads the files; all further requests name the commit that they are from."""
+    project = load_project(files, stack, **options)
+    first = named_files(files)[0]
+    send_commit(None if first == STANDARD_INPUT else Path(first).absolute().parent)
+    return project
+
+
+def _rehearse_mode(text: str) -> bool | str:
+    try:
+        return text if text == _ONLY else boolean(text)
+    except ValueError:
+        raise ValueError(f"invalid value {text!r}: use only, true or false") from None
+
+
 @command(
     argument("stack"),
     *_PLAN_FLAGS,
-    switch("--with-registry-auth", "Send registry authentication details to Swarm agents"),
+    REGISTRY_AUTH,
     switch("--build", "Build the images of all services that have a build section"),
     switch("--atomic", "If a service fails, roll all services back to the previous release"),
     option("-m --message TEXT", "Describe the release in the stack's history", default=""),
+    switch(
+        "--rehearse",
+        "Try the release on a copy of the stack and its data first; with =only, do not deploy it",
+        read=_rehearse_mode,
+    ),
+    switch("--keep", "Keep the copy for 24 hours if the rehearsal fails"),
+    ALLOW_OUTBOUND,
     *WAITING,
 )
 def deploy(  # noqa: PLR0913 - docker's flags
@@ -82,12 +119,15 @@ def deploy(  # noqa: PLR0913 - docker's flags
     build: bool,
     atomic: bool,
     message: str,
+    rehearse: bool | str,
+    keep: bool,
+    allow_outbound: bool,
     **options: Any,  # noqa: ANN401 - how files are read
 ) -> None:
     """Deploy a new stack or update an existing stack."""
-    project = load_project(files, stack, **options)
-    first = named_files(files)[0]
-    send_commit(None if first == STANDARD_INPUT else Path(first).absolute().parent)
+    if (keep or allow_outbound) and not rehearse:
+        raise wrong_usage(f"{'--keep' if keep else '--allow-outbound'} needs --rehearse")
+    project = load_for_deploy(files, stack, **options)
     client = current_client()
     wanted = Options(
         prunes=prune,
@@ -97,10 +137,16 @@ def deploy(  # noqa: PLR0913 - docker's flags
         is_atomic=atomic,
         message=message,
         protects=True,
-        wait_seconds=None if detach else wait_seconds,
+        wait_seconds=None if detach and not rehearse else wait_seconds,
     )
     waiting = Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds)
-    deploy_plan(client, Planner(client, project, wanted), waiting)
+    if not rehearse:
+        deploy_plan(client, Planner(client, project, wanted), waiting)
+        return
+    from cli.swarmctl.compose import rehearsal  # noqa: PLC0415 - rarely needed
+
+    asked = rehearsal.Asked(deploys=rehearse != _ONLY, keeps=keep, allows_outbound=allow_outbound)
+    rehearsal.rehearse_and_deploy(client, project, wanted, waiting, asked)
 
 
 @command(

@@ -23,6 +23,7 @@ from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.live import can_redraw
+from cli.swarmctl.service_images import with_tag
 from common.images.reference import parse_reference
 from common.services.file_targets import SECRETS_DIRECTORY
 
@@ -62,6 +63,19 @@ def with_images(project: Project) -> Project:
         name: {**service, "image": image_of(project, name)}
         for name, service in project.services.items()
     }
+    return replace(project, services=services)
+
+
+def with_own_images(project: Project, source: str, when: When) -> Project:
+    """The project for a clone of ``source``: its builds have only the clone's names, so no tag of production moves."""
+    services, renamed = dict(project.services), {}
+    for name in built_here(project, named_too=when is When.ALWAYS):
+        service = services[name] = dict(services[name])
+        renamed[with_tag(service.pop("image", f"{source}-{name}"))] = f"{project.name}-{name}"
+        service["build"] = {**service["build"], "tags": []}
+    for name, service in services.items():
+        if image := renamed.get(with_tag(service.get("image", ""))):
+            services[name] = {**service, "image": image}
     return replace(project, services=services)
 
 

@@ -177,8 +177,7 @@ def _fault(project: Project, step: Step, message: str, hint: str) -> Fault:
         keys = (key for key in project.services if full_name(project.name, key) == step.name)
         key = next(keys, step.name.removeprefix(f"{project.name}_"))
     else:
-        key = next(
-            key for key, one in getattr(project, section).items() if one["name"] == step.name
-        )
+        keys = (key for key, one in getattr(project, section).items() if one["name"] == step.name)
+        key = next(keys, step.name)  # a clone renames it
     way = getattr(project, section).get(key, {}).get(BIND, (section, key))
     return Fault(project.place(way), key_text(way), message, hint)

@@ -218,7 +218,11 @@ class Cluster:
             for name, spec in stack.services.items()
             if spec["Labels"].get(PULL) != PullPolicy.NEVER
         }
-        own = {name: self._built(images[name], builds[name]) for name in images if builds.get(name)}
+        own = {
+            name: self.built_facts(images[name], builds[name])
+            for name in images
+            if builds.get(name)
+        }
 
         def is_asked(name: str) -> bool:
             if resolve == "never":  # a pinned build is not unpinned, which would replace its tasks
@@ -237,7 +241,7 @@ class Cluster:
             option = "changed" if all(name in known for name in strict) else "never"
             insistence = Insistence(wait_seconds, f"--resolve-image {option}")
             insisted = {asked[name]: insistence for name in strict}
-        facts, specs = self._facts(asked.values(), insisted), {}
+        facts, specs = self.facts(asked.values(), insisted), {}
         for name, spec in stack.services.items():
             found = own.get(name) or facts.get(asked.get(name, ""))
             if (
@@ -252,7 +256,7 @@ class Cluster:
                     "was rolled back. To deploy a build, use --build"
                 )
             elif found:
-                specs[name] = _pinned(spec, found)
+                specs[name] = pinned(spec, found)
             elif name in known and (resolve != "never" or name in asked):
                 specs[name] = _as_before(spec, known[name])
                 if name in asked and "@" in _image_of(known[name]):
@@ -269,7 +273,7 @@ class Cluster:
             self._built_images[image_id] = self._client.get(f"/images/{image_id}/json")
         return self._built_images[image_id]
 
-    def _built(self, image: str, image_id: str) -> RegistryFacts | None:
+    def built_facts(self, image: str, image_id: str) -> RegistryFacts | None:
         """The build itself: its tag may mean another image, of a registry or of a concurrent build."""
         found = self.built_image(image_id)
         if not found.get("SwarmdManifest"):
@@ -280,12 +284,16 @@ class Cluster:
             ({"Architecture": architecture, "OS": found["Os"]},),
         )
 
+    def assume(self, image: str, facts: RegistryFacts) -> None:
+        """Answers all lookups of an image with a build that does not have its tag yet."""
+        self._answers[image] = facts
+
     def _warn_once(self, warning: str) -> None:
         if warning not in self._warnings:
             self._warnings.add(warning)
             echo(f"WARNING: {warning}", err=True)
 
-    def _facts(
+    def facts(
         self, images: Iterable[str], insisted: Mapping[str, Insistence]
     ) -> dict[str, RegistryFacts]:
         """What registries tell of images; a warning for each that they tell nothing of."""
@@ -459,7 +467,8 @@ def _image_of(spec: Json) -> str:
     return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
 
 
-def _pinned(spec: Json, facts: RegistryFacts) -> Json:
+def pinned(spec: Json, facts: RegistryFacts) -> Json:
+    """The spec with this image, restricted to its platforms."""
     task = spec["TaskTemplate"]
     container = {**task["ContainerSpec"], "Image": facts.image}
     placement = dict(task.get("Placement", {}))

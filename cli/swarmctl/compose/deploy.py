@@ -73,6 +73,8 @@ class Deployment:
     """How long the services may take to converge; 0: as long as they need, if there are nodes that can take them."""
     release: Release | None = None
     """None if the swarm keeps no releases."""
+    checks: Collection[str] = ()
+    """The services that are submitted only when all others have converged."""
     changed: dict[str, int] = field(default_factory=dict, init=False)
     """The services that it has created, updated or retried, with their revisions."""
     canaries: list[str] = field(default_factory=list, init=False)
@@ -96,6 +98,8 @@ class Deployment:
         steps = shared_volumes.most_constrained_first(steps, self.plan.specs)
         moving = shared_volumes.moving_together(steps, self.plan.specs)
         port_owners = handover.previous_port_owners(self.plan)
+        # A check waits for the others as the next owner of a port does.
+        port_owners |= {name: sorted(self.plan.specs.keys() - self.checks) for name in self.checks}
         route_owners = handover.previous_route_owners(self.plan)
         if waits or port_owners:
             self._follow(steps, moving, port_owners, route_owners, waits=waits)

@@ -26,6 +26,8 @@ from common.services.service_labels import PULL
 class _Prerequisites(SelectionPlanner):
     """Plans the services to start, and new networks, secrets and configs. The command's service stays as it is."""
 
+    keeps_checks = True
+
     def __init__(
         self, client: Client, project: Project, options: Options, name: str, to_start: set[str]
     ) -> None:

@@ -13,9 +13,11 @@ from cli.swarmctl.compose.env_file import layered, read_env_file
 from cli.swarmctl.compose.faults import Diagnostics, Fault, Place, key_text, nearest, within_budget
 from cli.swarmctl.compose.graph import CycleError, depth_first
 from cli.swarmctl.compose.kinds import GENERATE, Json
-from common.labels.table import SCHEDULE
+from common.labels.table import REHEARSE_CHECK, SCHEDULE
+from common.labels.values import boolean_or
 
 DEFAULT: Final = "default"
+CHECK: Final = REHEARSE_CHECK.name
 COMPLETED: Final = "service_completed_successfully"
 _NAMED: Final = ("networks", "volumes", "secrets", "configs")
 _OF_SERVICE: Final = "service:"
@@ -87,14 +89,38 @@ def is_scheduled(service: Mapping[str, Any]) -> bool:
 
 
 def mode_of(service: Mapping[str, Any]) -> str:
-    """A service's ``deploy.mode``; with a schedule the default is a replicated job."""
-    default = "replicated-job" if is_scheduled(service) else "replicated"
+    """A service's ``deploy.mode``; with a schedule, and for a check, the default is a replicated job."""
+    default = "replicated-job" if is_scheduled(service) or is_check(service) else "replicated"
     return str(service.get("deploy", {}).get("mode", default))
 
 
 def is_job(service: Mapping[str, Any]) -> bool:
     """Whether a service has one of Docker's job modes."""
     return mode_of(service).endswith("-job")
+
+
+def is_check(service: Mapping[str, Any]) -> bool:
+    """Whether a service runs only in rehearsals."""
+    return boolean_or(_check_label(service), default=False)
+
+
+def _check_label(service: Mapping[str, Any]) -> str:
+    return str(service.get("deploy", {}).get("labels", {}).get(CHECK) or "")
+
+
+def without_checks(project: Project) -> Project:
+    """The project as it is deployed for real: without its checks, and what only they use."""
+    services = {name: one for name, one in project.services.items() if not is_check(one)}
+    if len(services) == len(project.services):
+        return project
+    used = {(section, name) for _, section, name, _ in _uses(services)}
+    sections: dict[str, Any] = {
+        section: {
+            key: one for key, one in getattr(project, section).items() if (section, key) in used
+        }
+        for section in _NAMED
+    }
+    return replace(project, services=services, **sections)
 
 
 def is_always_restarted(service: Mapping[str, Any]) -> bool:
@@ -308,9 +334,27 @@ class _Normalizing:
                         else nearest(other, services)
                     )
                     self._fault(place, f"depends on undefined service {other}", hint)
+            self._check_rehearsal_only(name, service, active)
         self._check_cycle(active, "depends_on", lambda service: service.get("depends_on", ()))
         self._check_cycle(active, "build", build_contexts)
         return dict(active)
+
+    def _check_rehearsal_only(self, name: str, service: Json, active: Mapping[str, Json]) -> None:
+        """A check is no part of a real stack, so a service that needed one could never be deployed."""
+        way: Way = ("services", name)
+        needed = {"depends_on": service.get("depends_on", ()), "build": build_contexts(service)}
+        for key, others in needed.items():
+            for other in (one for one in others if is_check(active.get(one, {}))):
+                message = f"depends on {other}, which is a check and runs only in rehearsals"
+                self._fault((*way, key), message, "remove the dependency: checks run last")
+        if CHECK in service.get("labels", {}):
+            self._fault(
+                (*way, "labels"), f"{CHECK} is a label of services", "move it to deploy.labels"
+            )
+        elif (text := _check_label(service)) and boolean_or(text, default=True) != is_check(
+            service
+        ):
+            self._fault((*way, "deploy", "labels", CHECK), "must be true or false")
 
     def _check_cycle(
         self, active: Mapping[str, Json], key: str, refers_to: Callable[[Json], Iterable[str]]

@@ -116,17 +116,22 @@ class Release:
         return self.state
 
     def keep_alive(self) -> None:
-        """Renews the lease in a thread, since one write may wait for a slow registry."""
-        threading.Thread(target=self._renew, daemon=True).start()
+        """Renews the lease until ``close``."""
+        renew_lease(self._client, self._path, self._stop_renewing)
 
     def close(self) -> None:
         """Stops renewing the lease."""
         self._stop_renewing.set()
 
-    def _renew(self) -> None:
-        client = self._client.with_timeout(RENEW_SECONDS)
-        while not self._stop_renewing.wait(RENEW_SECONDS):
+
+def renew_lease(client: Client, path: str, stop: threading.Event) -> None:
+    """Renews the lease of a release or a rehearsal in a thread, since one write may wait for a slow registry."""
+
+    def renew() -> None:
+        while not stop.wait(RENEW_SECONDS):
             try:
-                client.post(f"{self._path}/renew")
+                client.with_timeout(RENEW_SECONDS).post(f"{path}/renew")
             except (ApiError, CannotConnectError):
-                continue  # if the lease expires or the release has ended, the command reads that
+                continue  # if the lease expires or its object has ended, the command reads that
+
+    threading.Thread(target=renew, daemon=True).start()

@@ -1,5 +1,6 @@
 """From a project to what runs: what ``stack deploy``, ``stack plan`` and ``compose up`` have in common."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -20,7 +21,13 @@ from cli.swarmctl.compose.local_tags import (
 )
 from cli.swarmctl.compose.mounts import with_deployed_binds, with_deployed_image_labels
 from cli.swarmctl.compose.plan import Plan, Present, plan
-from cli.swarmctl.compose.project import Project, full_name, is_always_restarted, is_scheduled
+from cli.swarmctl.compose.project import (
+    Project,
+    full_name,
+    is_always_restarted,
+    is_scheduled,
+    without_checks,
+)
 from cli.swarmctl.compose.release import Release, stack_record, unsupported
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
@@ -95,11 +102,20 @@ class Waiting:
 class Planner:
     """Plans the deploy of a project, again if necessary. Images are built and resolved once."""
 
-    def __init__(self, client: Client, project: Project, options: Options) -> None:
+    keeps_checks = False
+    """Whether it builds and resolves the services that run only in rehearsals."""
+
+    def __init__(
+        self, client: Client, project: Project, options: Options, clone: Json | None = None
+    ) -> None:
+        """``clone`` has the ``Source`` and ``AllowOutbound`` of a stack that is about to be cloned."""
         self._client, self.options = client, options
+        project = project if self.keeps_checks else without_checks(project)
         self._swarm = SwarmInfo(client)
         self.failover = Failover(Stopwatch())
-        self.has_releases = stack_record(client, project.name, self.failover) is not None
+        record = stack_record(client, project.name, self.failover)
+        self.has_releases = record is not None
+        self._clone: Json | None = clone or (record or {}).get("Clone")
         self.cluster = Cluster(
             client, sends_credentials=options.sends_credentials, has_revisions=self.has_releases
         )
@@ -119,8 +135,20 @@ class Planner:
         project = shipping.with_shipped_files(project)
         project = project if options.protects else protection.ignored(project)
         self._project, self._placed = self._prepared(project)
-        self._stack = stack_of(self._project, self._placed)
+        self._stack = self._stack_of(self._project, self._placed)
         self.failover.call(lambda: check_specs(self._swarm, self._stack.services.values()))
+
+    def _stack_of(self, project: Project, placed: Placed) -> Stack:
+        """On a clone, the files get its names and its internal networks."""
+        stack = stack_of(project, placed)
+        if not self._clone:
+            return stack
+        from cli.swarmctl.compose.cloned import cloned_stack  # noqa: PLC0415 - rarely needed
+        from common.services.clones import Naming  # noqa: PLC0415 - rarely needed
+
+        naming, allows = Naming(self._clone["Source"], stack.name), self._clone["AllowOutbound"]
+        cloned = cloned_stack(stack, naming, allows_outbound=allows, strips=False)
+        return replace(cloned, warnings=(*stack.warnings, *cloned.warnings))
 
     def _prepared(self, project: Project) -> tuple[Project, Placed]:
         client, options = self._client, self.options
@@ -157,6 +185,8 @@ class Planner:
         from cli.swarmctl.compose import build  # noqa: PLC0415 - slow to load
 
         client, options, when = self._client, self.options, build.When(self.options.builds)
+        if self._clone:
+            project = build.with_own_images(project, self._clone["Source"], when)
         local = build.built_here(project, named_too=options.all_here)
         named = build.built_here(project, named_too=True)
         project = build.with_images(project)
@@ -174,34 +204,37 @@ class Planner:
         elif when is not build.When.ALWAYS and is_shared:
             names = [name for name in local if build.is_due(client, project, name, when)]
             when = build.When.ALWAYS
-        ids = build.build_images(client, project, names, when)
+        ids = self._build_images(project, names, when)
         self._built = {full_name(project.name, name): ids.get(name, "") for name in named}
         for image_id in filter(None, self._built.values()) if client.endpoints else ():
             self.cluster.built_image(image_id)  # no later step needs this manager
         return project, {name: ids.get(name, "") for name in local}
+
+    def _build_images(self, project: Project, names: Sequence[str], when: str) -> dict[str, str]:
+        from cli.swarmctl.compose import build  # noqa: PLC0415 - slow to load
+
+        return build.build_images(self._client, project, names, build.When(when))
+
+    def start_release(self, **query: str) -> Release:
+        """Starts the release in which the plan is deployed."""
+        query |= {"atomic": str(int(self.options.is_atomic)), "message": self.options.message}
+        body = {"ProtectedRoutes": self.protected_routes} if self.protected_routes else None
+        return Release.start(self._client, self.failover, self._stack.name, "deploy", body, **query)
 
     def plan(self) -> tuple[Stack, Plan]:
         """What deploying would do now."""
         return self.failover.call(self._plan)
 
     def _plan(self) -> tuple[Stack, Plan]:
-        stack, cluster, options = self._stack, self.cluster, self.options
-        present = cluster.present(stack)
-        stack, self._present = self._wanted(present), present
-        if record := stack_record(self._client, stack.name, self.failover):
+        cluster, options = self.cluster, self.options
+        self._present = present = cluster.present(self._stack)
+        if record := stack_record(self._client, self._stack.name, self.failover):
             in_use, earlier = frozenset(record["InUse"]), frozenset(record["KeptForRollback"])
             present = replace(present, in_use=in_use, kept_for_rollback=earlier)
         if options.all_here:
-            present = replace(present, stopped=stopped_services(self._client, stack.name))
+            present = replace(present, stopped=stopped_services(self._client, self._stack.name))
+        stack = self._resolved(present)
         specs = dict(stack.services)
-        for name in specs.keys() & present.services.keys() if options.all_here else ():
-            specs[name] = with_deployed_binds(specs[name], present.services[name]["Spec"])
-        for name in self._built.keys() & specs.keys():
-            specs[name] = _with_build(specs[name], self._built[name], present.services.get(name))
-        stack = replace(stack, services=specs)
-        specs = cluster.with_digests(
-            stack, present.services, options.resolve, self._built, options.wait_seconds
-        )
         unbuilt = {
             name: spec for name, spec in specs.items() if BUILT_IMAGE not in container_labels(spec)
         }
@@ -224,6 +257,20 @@ class Planner:
                 found = found.for_older_manager()
         return stack, found
 
+    def _resolved(self, present: Present) -> Stack:
+        """The wanted stack, with its builds and digests."""
+        stack, options = self._wanted(present), self.options
+        specs = dict(stack.services)
+        for name in specs.keys() & present.services.keys() if options.all_here else ():
+            specs[name] = with_deployed_binds(specs[name], present.services[name]["Spec"])
+        for name in self._built.keys() & specs.keys():
+            specs[name] = _with_build(specs[name], self._built[name], present.services.get(name))
+        stack = replace(stack, services=specs)
+        specs = self.cluster.with_digests(
+            stack, present.services, options.resolve, self._built, options.wait_seconds
+        )
+        return replace(stack, services=specs)
+
     def _wanted(self, present: Present) -> Stack:
         """The stack, in which deployed migrations stay migrations: as servers they would run in an endless loop."""
         project = self._project
@@ -244,7 +291,7 @@ class Planner:
         project = replace(
             project, migrations=project.migrations | kept, warnings=(*project.warnings, *warnings)
         )
-        return stack_of(project, replace(self._placed, has_jobs=True))
+        return self._stack_of(project, replace(self._placed, has_jobs=True))
 
     def checked_plan(self, *, is_preview: bool = False) -> tuple[Stack, Plan]:
         """The first plan, validated by the manager; prints the warnings about it.
@@ -289,17 +336,19 @@ def _with_build(spec: Json, image_id: str, found: Json | None) -> Json:
     return with_container_label(spec, BUILT_IMAGE, image_id)
 
 
-def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
-    """Deploys a project.
+def deploy(
+    client: Client, planner: Planner, waiting: Waiting, checked: tuple[Stack, Plan] | None = None
+) -> None:
+    """Deploys a project; ``checked`` is the planner's first plan, if the command has already asked for it.
 
     Raises:
         FailureError: a service failed, or a newer deploy has superseded this one.
     """
     screen = Screen(is_quiet=waiting.is_quiet)
-    stack, found = planner.checked_plan()  # invalid files supersede no running deploy
+    stack, found = checked or planner.checked_plan()  # invalid files supersede no running deploy
     if planner.protection:  # first, so that new volumes start on one node
         protection.apply(client, planner.failover, stack.name, planner.protection, screen)
-    release = _start(client, planner, stack.name, screen) if planner.has_releases else None
+    release = _start(planner, screen) if planner.has_releases else None
     run = Deployment(
         client, planner.cluster, stack, found, screen, wait_seconds=waiting.seconds, release=release
     )
@@ -328,14 +377,11 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
         screen.say(f"No changes to stack {stack.name}.")
 
 
-def _start(client: Client, planner: Planner, name: str, screen: Screen) -> Release:
-    options = planner.options
-    query = {"atomic": str(int(options.is_atomic)), "message": options.message}
-    body = {"ProtectedRoutes": planner.protected_routes} if planner.protected_routes else None
-    release = Release.start(client, planner.failover, name, "deploy", body, **query)
+def _start(planner: Planner, screen: Screen) -> Release:
+    release = planner.start_release()
     release.keep_alive()
     planner.cluster.write_in_release(release.writer)
-    if release.state["Atomic"] and not options.is_atomic:
+    if release.state["Atomic"] and not planner.options.is_atomic:
         screen.warn([f"{release.title} is atomic, because it supersedes an atomic release"])
     return release
 

@@ -11,10 +11,11 @@ from cli.swarmctl.compose.build import image_of
 from cli.swarmctl.compose.faults import Fault, Place
 from cli.swarmctl.compose.handover import protected_routes
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step
-from cli.swarmctl.compose.project import Project, build_contexts, full_name
+from cli.swarmctl.compose.project import Project, build_contexts, full_name, is_check
 from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.shipping import with_shipped_files
 from cli.swarmctl.compose.stack import Json, Stack
+from cli.swarmctl.errors import failure
 from common.services.depends_on import LABEL as DEPENDS_ON
 from common.services.depends_on import label_value
 
@@ -72,7 +73,13 @@ class _WithoutDependencies(SelectionPlanner):
 def planner_for(
     client: Client, project: Project, options: Options, names: AbstractSet[str], *, alone: bool
 ) -> Planner:
-    """Plans these services ``alone``, or with their dependencies."""
+    """Plans these services ``alone``, or with their dependencies.
+
+    Raises:
+        FailureError: one of them is a check.
+    """
+    if checks := sorted(name for name in names if is_check(project.services[name])):
+        raise failure(f"service {checks[0]} is a check: use `swarmctl compose run {checks[0]}`")
     if alone:
         return _WithoutDependencies(client, project, options, names)
     return SelectionPlanner(client, project, options, with_dependencies(project, names))

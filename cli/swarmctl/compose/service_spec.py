@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.mounts import local_binds, mounts_of
-from cli.swarmctl.compose.project import Project, full_name, is_job, mode_of
+from cli.swarmctl.compose.project import Project, full_name, is_check, is_job, mode_of
 from cli.swarmctl.flags import arguments
 from common.images.reference import parse_reference
 from common.labels import table
@@ -138,7 +138,7 @@ def _durations(given: Mapping[str, Any], names: Mapping[str, str]) -> Json:
 
 
 def _restart_policy(project: Project, name: str, placed: Placed) -> Json:
-    """What ``deploy`` says, else what ``restart`` means. Migrations and ``compose up`` default to no restart."""
+    """What ``deploy`` says, else ``restart``. Migrations, checks and ``compose up`` default to no restart."""
     service = project.services[name]
     given = service.get("deploy", {}).get("restart_policy")
     if given is not None:
@@ -147,7 +147,8 @@ def _restart_policy(project: Project, name: str, placed: Placed) -> Json:
         return policy | _durations(given, {"delay": "Delay", "window": "Window"})
     word, _, attempts = str(service.get("restart", "")).partition(":")
     is_awaited = name in project.migrations
-    if not word and placed.has_jobs and (is_awaited or placed.everything):
+    runs_once = is_check(service) or (placed.has_jobs and (is_awaited or placed.everything))
+    if not word and runs_once:
         word = "no"
     match word:
         case "" | "always" | "unless-stopped" if is_awaited:

@@ -1,0 +1,105 @@
+"""swarmctl stack clone."""
+
+from typing import Any
+
+from cli.swarmctl.client import current_client
+from cli.swarmctl.commands.stack_deploy import (
+    ALLOW_OUTBOUND,
+    PROJECT_FLAGS,
+    REGISTRY_AUTH,
+    load_for_deploy,
+)
+from cli.swarmctl.compose.clone import OUTBOUND_HINT, Clone, how_to_reach, source_record
+from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
+from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.errors import FailureError, failure, wrong_usage
+from cli.swarmctl.flags.declaration import argument, command, option, repeatable, switch
+from cli.swarmctl.flags.shared_flags import WAITING
+from cli.swarmctl.output.display import echo
+
+_BACKGROUND = "The clone continues in the background: see `swarmctl stack ps {}`."
+
+
+@command(
+    argument("source", completes="stack"),
+    argument("name"),
+    option("--from BACKUP", "Take the data from this backup", to="backup", default=""),
+    switch("--replace", "Replace an earlier clone with this name, and delete its data"),
+    ALLOW_OUTBOUND,
+    repeatable(
+        "-c --compose-file FILE", 'Deploy this Compose file on the copy; "-" for STDIN', to="files"
+    ),
+    switch("--build", "Build the images of all services that have a build section"),
+    *PROJECT_FLAGS,
+    REGISTRY_AUTH,
+    *WAITING,
+)
+def clone(  # noqa: PLR0913 - the flags
+    source: str,
+    name: str,
+    files: tuple[str, ...],
+    *,
+    backup: str,
+    replace: bool,
+    allow_outbound: bool,
+    build: bool,
+    with_registry_auth: bool,
+    detach: bool,
+    quiet: bool,
+    wait_seconds: float,
+    **options: Any,  # noqa: ANN401 - how files are read
+) -> None:
+    """Copy a stack with its data.
+
+    The copy has the current release of SOURCE, and its volumes from one instant. It has no published ports or routes,
+    and reaches neither SOURCE nor the outside world.
+    """
+    if source == name:
+        raise wrong_usage("the copy needs another name than its source")
+    if not files and (build or with_registry_auth or any(options.values())):
+        raise wrong_usage(
+            "--build, --env-file, --profile, --project-directory and --with-registry-auth need --compose-file"
+        )
+    project = load_for_deploy(files, name, **options) if files else None
+    client, screen = current_client(), Screen(is_quiet=quiet)
+    source_record(client, source, "stack clone")
+    body = {"Name": name, "Backup": backup, "Replace": replace, "AllowOutbound": allow_outbound}
+    if project:
+        wanted = Options(
+            sends_credentials=with_registry_auth,
+            builds="always" if build else "missing",
+            protects=True,
+            wait_seconds=None if detach else wait_seconds,
+        )
+        planner = Planner(client, project, wanted, {**body, "Source": source})
+        checked = planner.checked_plan()
+    copy = Clone(client, source)
+    copy.start(body, screen)
+    if detach and not project:
+        return
+    reason = _wait(copy, screen, wait_seconds, has_files=bool(project))
+    if project:
+        screen.warn([f"the current release does not run on the copy: {reason}"] if reason else ())
+        deploy(
+            client,
+            planner,
+            Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds),
+            checked,
+        )
+    elif reason:
+        lines = [f"stack {name} has the data, but does not run: {reason}"]
+        raise failure("\n".join(lines + [OUTBOUND_HINT] * (not allow_outbound)))
+    screen.say(f"Stack {name} is a copy of stack {source}. {how_to_reach(name)}")
+
+
+def _wait(copy: Clone, screen: Screen, seconds: float, *, has_files: bool) -> str:
+    """Returns why the source's release does not run on the copy, or ""."""
+    try:
+        copy.wait_for_data(screen, seconds)
+        return copy.wait_for_services(screen, seconds)
+    except (KeyboardInterrupt, FailureError):
+        if copy.state["Phase"] in ("copying", "ready"):
+            echo(
+                _BACKGROUND.format(copy.name) + " The files are not deployed." * has_files, err=True
+            )
+        raise

@@ -1,0 +1,138 @@
+"""A clone as its client sees it: requests it, follows the copy of its data and its first release, and ends it."""
+
+import os
+import threading
+from collections.abc import Callable
+from typing import Final
+from urllib.parse import quote
+
+from cli.swarmctl.client import Client
+from cli.swarmctl.compose.release import Release, renew_lease, stack_record
+from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.compose.stack import Json
+from cli.swarmctl.compose.watch import follow_rollback
+from cli.swarmctl.errors import failure
+from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
+from cli.swarmctl.follow import POLL_SECONDS, RESPONSE_SECONDS
+from cli.swarmctl.output import formatting
+from common.operation import BYTES, OperationState, Row, Status, refresh_seconds
+from common.system.stopwatch import Stopwatch, now
+
+OUTBOUND_HINT: Final = (
+    "A copy cannot reach anything outside of it. If the application needs that, add --allow-outbound: "
+    "the copy has production's passwords, so it can then send mail, charge cards or write to external databases."
+)
+_ID_BYTES: Final = 13
+_ORIGINS: Final = {
+    "standby": "the standbys of stack {Source}",
+    "volumes": "the volumes of stack {Source}",
+    "backup": "backup {Backup}",
+}
+
+
+def source_record(client: Client, stack: str, needed_for: str) -> Json:
+    """The releases of a stack that is to be cloned.
+
+    Raises:
+        FailureError: the manager is older than 0.4.0, and would ignore what it does not know of a request.
+    """
+    record = stack_record(client, stack, Failover(Stopwatch()))
+    if record is None or "Clone" not in record:
+        raise failure(
+            f"{needed_for} needs swarmd 0.4.0, and this manager is older: upgrade all managers. "
+            "Nothing was changed"
+        )
+    return record
+
+
+class Clone:
+    """One clone. Its requests are repeated during a leader election."""
+
+    def __init__(self, client: Client, source: str) -> None:
+        self._client, self._source, self._stopwatch = client, source, Stopwatch()
+        self._failover = Failover(self._stopwatch, has_reached_manager=True)
+        self._stop_renewing = threading.Event()
+        self.id = os.urandom(_ID_BYTES).hex()
+        self._path = f"/swarmd/clones/{self.id}"
+        self.state: Json = {}
+        """As it was last read; empty until the request is answered."""
+
+    @property
+    def name(self) -> str:
+        """Of its stack."""
+        return str(self.state["Name"])
+
+    def start(self, body: Json, screen: Screen) -> None:
+        """Requests it. The lease of a rehearsal is renewed until ``end``."""
+        path = f"/swarmd/stacks/{quote(self._source, safe='')}/clone"
+        self.state = self._failover.call(lambda: self._client.post(path, body, id=self.id))
+        if self.state["Rehearsal"]:
+            renew_lease(self._client, self._path, self._stop_renewing)
+        screen.say(f"Cloning stack {self._source} as {self.name}")
+        screen.warn(self.state.get("Warnings") or ())
+
+    def read_until(self, is_done: Callable[[Json], bool], seconds: float) -> bool:
+        """Polls it; returns False if ``seconds`` pass first. With 0, only the managers' deadlines apply."""
+        client, began = self._client.with_timeout(RESPONSE_SECONDS), self._stopwatch.read()
+        while True:
+            self.state = self._failover.call(lambda: client.get(self._path))
+            waited = self._stopwatch.read() - began
+            if is_done(self.state):
+                return True
+            if seconds and waited >= seconds:
+                return False
+            self._stopwatch.sleep(max(POLL_SECONDS, refresh_seconds(waited)))
+
+    def wait_for_data(self, screen: Screen, seconds: float) -> None:
+        """Returns when its volumes are copied, and says where their data is from.
+
+        Raises:
+            FailureError: the copy failed, was removed or took longer than ``seconds``.
+        """
+
+        def is_copied(state: Json) -> bool:
+            if total := state["BytesTotal"]:
+                row = Row("volumes", "copying", done=state["BytesDone"], total=total, unit=BYTES)
+                screen.show(Status("clone", self.id, OperationState.RUNNING, rows=(row,)))
+            return bool(state["Phase"] != "copying")
+
+        try:
+            if not self.read_until(is_copied, seconds):
+                raise failure(f"stack {self._source} is not copied after {seconds:g} seconds")
+        finally:
+            screen.close()
+        state = self.state
+        if state["Phase"] != "ready":
+            reason = state["Error"] or (state["Rehearsal"] or {}).get("Reason")
+            raise failure(f"cannot copy stack {self._source}: {reason or 'the copy was removed'}")
+        screen.say(data_text(state, now()))
+
+    def wait_for_services(self, screen: Screen, seconds: float) -> str:
+        """Follows the release that starts the source's services; returns why it did not succeed, or ""."""
+        if not self.state["ReleaseID"]:
+            return ""
+        screen.say(f"Starting the current release of stack {self._source} on the copy")
+        release = Release(self._client, self._failover, {"ID": self.state["ReleaseID"]})
+        return follow_rollback(self._client, release, screen, self._stopwatch, seconds)
+
+    def end(self, reason: str = "", seconds: float = FAILOVER_SECONDS) -> None:
+        """Ends a rehearsal; a reason fails one that is pending. The managers remove the copy, unless it is kept."""
+        self._stop_renewing.set()
+        client, path = self._client.with_timeout(RESPONSE_SECONDS), f"{self._path}/end"
+        self.state = self._failover.call(lambda: client.post(path, reason=reason[:500]), seconds)
+
+
+def data_text(state: Json, moment: float) -> str:
+    """Where the data of a clone is from, and how old it is."""
+    if not state["CopiedFrom"]:
+        return f"Stack {state['Source']} has no volumes to copy"
+    origin = _ORIGINS.get(state["CopiedFrom"], "stack {Source}").format_map(state)
+    if not state["DataAt"]:
+        return f"Copied the data from {origin}"
+    age = formatting.ago(state["DataAt"], moment).lower()
+    return f"Copied the data from {origin}, as of {formatting.utc(state['DataAt'])} ({age})"
+
+
+def how_to_reach(stack: str) -> str:
+    """The commands that reach a copy, which has no ports or routes."""
+    return f"Reach it with `swarmctl forward {stack}_SERVICE PORT` or `swarmctl exec -it {stack}_SERVICE.1 sh`."

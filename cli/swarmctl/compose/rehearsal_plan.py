@@ -1,0 +1,194 @@
+"""Plans a release once, so that its rehearsal and its deploy have the same images, files and secrets.
+
+Builds get a tag of their own until the deploy starts: a later deploy must not find one whose rehearsal has failed.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+from typing_extensions import override
+
+from cli.swarmctl.client import Client
+from cli.swarmctl.compose.cluster import pinned
+from cli.swarmctl.compose.files import show_warnings
+from cli.swarmctl.compose.local_tags import LocalTags
+from cli.swarmctl.compose.plan import Plan, Present, network_names, service_step
+from cli.swarmctl.compose.project import Project, full_name, is_check, without_checks
+from cli.swarmctl.compose.release import Release
+from cli.swarmctl.compose.run import Options, Planner
+from cli.swarmctl.compose.stack import Json, Stack
+from cli.swarmctl.credentials.store import authorized_if_possible
+from cli.swarmctl.service_images import RegistryError, registry_facts, with_tag
+from common.images.reference import parse_reference
+from common.services.service_labels import PULL
+
+_TAG_SUFFIX: Final = "-rehearsal"
+_TAG_CHARACTERS_MAX: Final = 128
+_NOT_PINNED: Final = (
+    "service {0} may get another image than the one that is rehearsed, because {1} is not pinned to a "
+    "digest: {2}"
+)
+
+
+def rehearsal_tag(image: str) -> str:
+    """The name of a build until it is deployed. It has the same repository, so the same grants apply."""
+    reference = parse_reference(image).tagged()
+    tag = reference.tag[: _TAG_CHARACTERS_MAX - len(_TAG_SUFFIX)] + _TAG_SUFFIX
+    return replace(reference, tag=tag).familiar
+
+
+class RehearsalPlanner(Planner):
+    """Its plans are those of the real stack. The first one fixes what is rehearsed and deployed."""
+
+    keeps_checks = True
+
+    def __init__(self, client: Client, project: Project, options: Options) -> None:
+        self._builds: dict[str, str] = {}
+        """The id of each build, by each tag that it gets with the deploy."""
+        self._whole = Stack(name="", services={})
+        """With the checks; the first plan sets it."""
+        self._unpinned: dict[str, Json] = {}
+        """The specs of services that already run the rehearsed image. A digest would replace their tasks."""
+        self.rehearsal_id = ""
+        """Of the rehearsal that has succeeded."""
+        self.checks = {
+            full_name(project.name, name) for name, one in project.services.items() if is_check(one)
+        }
+        super().__init__(client, project, options)
+
+    @override
+    def _build_images(self, project: Project, names: Sequence[str], when: str) -> dict[str, str]:
+        services = dict(project.services)
+        for name in names:
+            image, build = rehearsal_tag(services[name]["image"]), services[name]["build"]
+            services[name] = {**services[name], "image": image, "build": {**build, "tags": []}}
+        ids = super()._build_images(replace(project, services=services), names, when)
+        for name, image_id in ids.items():
+            service = project.services[name]
+            tags = (service["image"], *service["build"].get("tags", ()))
+            self._builds |= dict.fromkeys(map(with_tag, tags), image_id)
+        for image in {one["image"] for one in project.services.values()}:
+            image_id = self._builds.get(with_tag(image))
+            if image_id and (facts := self.cluster.built_facts(image, image_id)):
+                self.cluster.assume(image, facts)
+        return ids
+
+    @override
+    def _resolved(self, present: Present) -> Stack:
+        if not self._whole.name:
+            self._whole = self._all_pinned(super()._resolved(present), present)
+        stack = _part(self._whole, without_checks(self._project))
+        services = {name: self._unpinned.get(name, spec) for name, spec in stack.services.items()}
+        return replace(stack, services=services)
+
+    def _all_pinned(self, stack: Stack, present: Present) -> Stack:
+        """Also resolves the tags that the manager would resolve at each write, as with ``--resolve-image never``."""
+        tagged = {name: spec for name, spec in stack.services.items() if "@" not in _image(spec)}
+        asked = {name: _image(spec) for name, spec in tagged.items() if PULL not in spec["Labels"]}
+        facts, services = self.cluster.facts(asked.values(), {}), dict(stack.services)
+        for name, spec in tagged.items():
+            if known := facts.get(asked.get(name, "")):
+                services[name] = pinned(spec, known)
+                if _runs_already(spec, known.image, present):
+                    self._unpinned[name] = spec
+            elif name not in self.checks:
+                why = (
+                    "it could not be resolved"
+                    if name in asked
+                    else "its pull policy follows the tag"
+                )
+                show_warnings([_NOT_PINNED.format(name, _image(spec), why)])
+        return replace(stack, services=services)
+
+    def has_changes(self, plan: Plan) -> bool:
+        """Whether the deploy does more than run jobs again: that includes a retry, and a build for a followed tag."""
+        outcomes = {step.found["SwarmdRollout"]["Outcome"] for step in plan.kept}
+        is_rebuilt = any(
+            with_tag(_image(spec)) in self._builds and PULL in spec["Labels"]
+            for spec in plan.specs.values()
+        )
+        return bool(plan.steps or outcomes - {"succeeded"} or is_rebuilt)
+
+    def rehearsed_stack(self, planned: Stack) -> Stack:
+        """The planned stack with its checks and all digests. Sets the rehearsal tags, which another build may move."""
+        services, tags = dict(self._whole.services), {}
+        services |= {
+            name: one for name, one in planned.services.items() if name not in self._unpinned
+        }
+        for name, spec in services.items():
+            image, sign, digest = _image(spec).partition("@")
+            image_id = self._built.get(name) or self._builds.get(with_tag(image))
+            if image_id and digest in (
+                "",
+                self.cluster.built_image(image_id).get("SwarmdManifest"),
+            ):
+                tags[rehearsal_tag(image)] = image_id
+                services[name] = _with_image(spec, rehearsal_tag(image) + sign + digest)
+        self._tag(tags)
+        return replace(self._whole, services=services)
+
+    @override
+    def start_release(self, **query: str) -> Release:
+        """Only once the managers have accepted the release do the builds get their tags."""
+        for name in [name for name in self._unpinned if self._has_moved(name)]:
+            del self._unpinned[name]
+        query |= {"rehearsal": self.rehearsal_id} if self.rehearsal_id else {}
+        release = super().start_release(**query)
+        self._tag(self._builds)
+        self._tags = LocalTags(self._client, self._stack.name, all_here=False)
+        return release
+
+    def _has_moved(self, name: str) -> bool:
+        """Whether the manager might now resolve the tag of an unchanged service to another image."""
+        image = _image(self._unpinned[name])
+        if with_tag(image) in self._builds:
+            return False
+        client = authorized_if_possible(self._client, parse_reference(image).domain)
+        try:
+            return registry_facts(client, with_tag(image)).image != _image(
+                self._whole.services[name]
+            )
+        except RegistryError:
+            return True
+
+    def _tag(self, ids: Mapping[str, str]) -> None:
+        for image, image_id in ids.items():
+            name = parse_reference(image)
+            path = f"/images/{image_id}/tag"
+            answer = self.failover.call(
+                partial(self._client.post, path, repo=name.name, tag=name.tag)
+            )
+            show_warnings((answer or {}).get("SwarmdWarnings") or ())
+
+
+def _runs_already(spec: Json, image: str, present: Present) -> bool:
+    """Whether a service keeps its tasks with this spec, and they run this image."""
+    found = present.services.get(spec["Name"])
+    if found is None or service_step(spec, found, network_names(present)).replaces_tasks():
+        return False
+    return bool(found["SwarmdRollout"].get("Digest") == image.partition("@")[2])
+
+
+def _part(stack: Stack, project: Project) -> Stack:
+    """What a project with fewer services has of a stack."""
+    kept: dict[str, Any] = {}
+    for section in ("networks", "secrets", "configs"):
+        names = {one["name"] for one in getattr(project, section).values()}
+        kept[section] = {
+            name: one for name, one in getattr(stack, section).items() if name in names
+        }
+    names = {full_name(project.name, name) for name in project.services}
+    services = {name: spec for name, spec in stack.services.items() if name in names}
+    return replace(stack, services=services, **kept)
+
+
+def _image(spec: Json) -> str:
+    return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
+
+
+def _with_image(spec: Json, image: str) -> Json:
+    task = spec["TaskTemplate"]
+    container = {**task["ContainerSpec"], "Image": image}
+    return {**spec, "TaskTemplate": {**task, "ContainerSpec": container}}
