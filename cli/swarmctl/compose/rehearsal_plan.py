@@ -3,7 +3,7 @@
 Builds get a tag of their own until the deploy starts: a later deploy must not find one whose rehearsal has failed.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -79,7 +79,7 @@ class RehearsalPlanner(Planner):
     def _resolved(self, present: Present) -> Stack:
         if not self._whole.name:
             self._whole = self._all_pinned(super()._resolved(present), present)
-        stack = _part(self._whole, without_checks(self._project))
+        stack = _without_checks(self._whole, self._project, self.checks)
         services = {name: self._unpinned.get(name, spec) for name, spec in stack.services.items()}
         return replace(stack, services=services)
 
@@ -171,17 +171,19 @@ def _runs_already(spec: Json, image: str, present: Present) -> bool:
     return bool(found["SwarmdRollout"].get("Digest") == image.partition("@")[2])
 
 
-def _part(stack: Stack, project: Project) -> Stack:
-    """What a project with fewer services has of a stack."""
-    kept: dict[str, Any] = {}
+def _without_checks(stack: Stack, project: Project, checks: Collection[str]) -> Stack:
+    """The stack without its checks, and what only they use."""
+    real = without_checks(project)
+    unused = {"services": set(checks)}
     for section in ("networks", "secrets", "configs"):
-        names = {one["name"] for one in getattr(project, section).values()}
-        kept[section] = {
-            name: one for name, one in getattr(stack, section).items() if name in names
-        }
-    names = {full_name(project.name, name) for name in project.services}
-    services = {name: spec for name, spec in stack.services.items() if name in names}
-    return replace(stack, services=services, **kept)
+        items, used = getattr(project, section), getattr(real, section)
+        unused[section] = {items[key]["name"] for key in items.keys() - used.keys()}
+        unused[section] -= {one["name"] for one in used.values()}
+    kept: dict[str, Any] = {
+        section: {name: one for name, one in getattr(stack, section).items() if name not in names}
+        for section, names in unused.items()
+    }
+    return replace(stack, **kept)
 
 
 def _image(spec: Json) -> str:
