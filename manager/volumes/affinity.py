@@ -19,6 +19,7 @@ from manager.volumes.claims import (
     host_of,
     is_abandoned,
     is_evacuated,
+    is_left_behind,
     is_missing,
     is_node_lost,
     is_replaced_while_down,
@@ -71,6 +72,8 @@ def affinity_of_claim(
     state: State, service: Service, task: Task, volume: NamedVolume, claimed: VolumeCopy
 ) -> Affinity | None:
     """The affinity of a slot that has a claim; None if the claim no longer binds it."""
+    if claimed.clone_id and (waits := _why_clone_waits(state, claimed)):
+        return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=waits)
     must_wait = is_node_lost(state, claimed.node_id) and needs_recovery(state, claimed)
     if must_wait and is_abandoned(state, claimed):
         return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=awaited_text(state, claimed))
@@ -84,6 +87,15 @@ def affinity_of_claim(
     if unusable and not volume.writes and (others := _other_copies(state, service, claimed)):
         return Affinity(name=volume.name, bond=Bond.FOUND, copies=others)
     return Affinity(name=volume.name, bond=Bond.CLAIMED, copies=(claimed,))
+
+
+def _why_clone_waits(state: State, claimed: VolumeCopy) -> str:
+    """No lease and no removal of a node starts a clone on an empty volume, and a rehearsal leaves a drained node."""
+    where = f"volume {claimed.name} is on node {host_of(state, claimed)}"
+    if is_node_lost(state, claimed.node_id) and not needs_recovery(state, claimed):
+        return f"{where}, which is down: `swarmctl stack clone --replace` copies the data again"
+    is_left = is_left_behind(state, claimed)
+    return f"{where}, which is drained: a rehearsal does not move" if is_left else ""
 
 
 def tasks_per_node_max(spec: TaskSpec, ports: Iterable[PortConfig]) -> int:

@@ -20,6 +20,7 @@ from common.services.volume_labels import keeps_anonymous_volumes
 from common.text.plain_text import one_line
 from common.text.wording import and_more
 from manager.store.state import State
+from manager.volumes.claims import clone_of
 
 SERVICES_MAX: Final = 20
 """The most services that one request warns of."""
@@ -115,6 +116,7 @@ def backup_warnings(state: State) -> list[str]:
     return _bounded(
         text
         for service in state.services.values()
+        if clone_of(state, service) is None
         for text in _warning(service, current_anonymous_volumes(state, service), "is not backed up")
     )
 

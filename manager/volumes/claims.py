@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 
 from common.features import VOLUMES, is_enabled
 from common.labels.table import VOLUME_STANDBY
+from common.model.clone import Clone
 from common.model.node import (
     Availability,
     Node,
@@ -14,6 +15,7 @@ from common.model.node import (
     node_name,
 )
 from common.model.service import ReplicatedJob, Service
+from common.model.stack import STACK_LABEL
 from common.model.task import Task, TaskSpec, TaskState, may_run
 from common.model.volume import StaleReason, VolumeCopy, VolumeMove, VolumeUser
 from common.services.constraints import node_satisfies, parse_constraints, runs_on
@@ -234,6 +236,17 @@ def is_of_rehearsal(state: State, copy: VolumeCopy) -> bool:
     """Whether it is temporary: it is neither moved off a drained node nor recovered."""
     clone = state.clones.get(copy.clone_id) if copy.clone_id else None
     return clone is not None and clone.rehearsal is not None
+
+
+def is_left_behind(state: State, copy: VolumeCopy) -> bool:
+    """Whether it is a rehearsal's copy on a drained node. Its tasks stop, so that the drain does not wait."""
+    node = state.nodes.get(copy.node_id)
+    return node is not None and is_of_rehearsal(state, copy) and is_evacuated(node)
+
+
+def clone_of(state: State, service: Service) -> Clone | None:
+    """The clone whose stack has the service."""
+    return state.clone_named(service.spec.labels.get(STACK_LABEL, "")) if state.clones else None
 
 
 def is_left_by_move(copy: VolumeCopy) -> bool:

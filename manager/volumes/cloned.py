@@ -28,11 +28,13 @@ def reported_owner(state: State, copy: VolumeCopy, facts: VolumeFacts) -> str:
         return ""
     clones = (one for one in state.clones.values() if one.name == facts.stack)
     for clone in sorted(clones, key=lambda one: -one.created_at):
+        ids = (clone.id, *clone.replaced_ids)
         is_moved = any(
-            one.clone_id == clone.id and one.facts and one.facts.created_at == facts.created_at
+            one.clone_id in ids and one.facts and one.facts.created_at == facts.created_at
             for one in state.volumes.named(facts.name)
         )
-        if facts.clone_id == clone.id or is_moved or _is_created_by(clone, copy, facts):
+        is_own = facts.clone_id in ids or is_moved or _is_created_by(clone, copy, facts)
+        if facts.clone_id == clone.id or (is_own and not clone.replaces_id):
             return clone.id
     return ""
 
@@ -45,6 +47,14 @@ def _is_created_by(clone: Clone, copy: VolumeCopy, facts: VolumeFacts) -> bool:
         return not copy.users and clone.created_at <= facts.created_at <= clone.updated_at
     is_claimed = copy.facts is None and bool(copy.users) and copy.created_at >= clone.created_at
     return is_claimed or facts.created_at >= clone.created_at - CLOCK_SKEW_SECONDS
+
+
+def copies_of(state: State, clone: Clone) -> list[VolumeCopy]:
+    """The copies of a clone, and those of the earlier clones that it replaces."""
+    ids = {clone.id, *clone.replaced_ids}
+    return sorted(
+        (one for one in state.copies.values() if one.clone_id in ids), key=lambda one: one.id
+    )
 
 
 def discarded(copy: VolumeCopy, now: float) -> VolumeCopy:

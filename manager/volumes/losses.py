@@ -55,6 +55,9 @@ def loss_of(state: State, inventory: Inventory, copy: VolumeCopy) -> Loss | None
     if all(user.is_scaled_away for user in live):
         return None
     sources = inventory.of(copy.name).sources(history_id(copy))
+    # A clone is copied again. Without data of its own to return to, it must not hold up the node's recovery.
+    if copy.clone_id and not (sources or needs_recovery(state, copy)):
+        return None
     # Readers, and services that have asked to run on whichever copy is there, lack nothing without a source.
     has_moved_on = bool(copy.former_users) and not (copy.users or copy.stale)
     if has_moved_on and not (sources and any(user.volume.writes for user in live)):

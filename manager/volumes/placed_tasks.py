@@ -12,8 +12,10 @@ from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import (
     claimed_slots,
+    clone_of,
     has_options,
     host_of,
+    is_evacuated,
     pinned_volume,
     pinned_volumes,
     suits,
@@ -36,6 +38,8 @@ class PlacedTasks:
     locks: VolumeLocks | None = None
     spared: Collection[str] = ()
     """The ids of the tasks that keep running until others have stopped."""
+    is_rehearsed: bool = False
+    """The service is in a rehearsal, for which no drain waits."""
 
     def detached(self) -> "PlacedTasks":
         """The same answers from a copy of the state, for a thread."""
@@ -53,6 +57,8 @@ class PlacedTasks:
         """Whether the task stays on its node, even if that is drained or unsuitable, until its volumes move."""
         node = self.state.nodes.get(task.node_id)
         is_usable = node is not None and not why_unusable(node)
+        if self.is_rehearsed and node is not None and is_evacuated(node):
+            return False
         return task.id in self.spared or (is_usable and self.has_claim(task))
 
     def has_claim(self, task: Task) -> bool:
@@ -119,7 +125,8 @@ def placed_tasks(state: State, service: Service) -> PlacedTasks | None:
     locks = locks_of(state, service)
     if locks is None and not state.volumes.of_service(service.spec.name):
         return None
-    return PlacedTasks(state, service, locks)
+    clone = clone_of(state, service)
+    return PlacedTasks(state, service, locks, is_rehearsed=bool(clone and clone.rehearsal))
 
 
 def work_per_task(service: Service) -> int:

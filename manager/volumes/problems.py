@@ -15,6 +15,7 @@ from manager.volumes.claims import (
     host_of,
     is_missing,
     is_node_lost,
+    is_of_rehearsal,
     is_outdated,
     live_users,
     name_of_node,
@@ -88,6 +89,8 @@ def volume_problems(state: State, now: float) -> Iterator[VolumeProblem]:
     """Volumes that are lost, cannot move, are missing or outdated, or were left behind by their service."""
     inventory = Inventory(state)
     for copy in state.copies.values():
+        if is_of_rehearsal(state, copy):
+            continue
         if lost := _lost(state, inventory, copy, now):
             yield lost
             continue

@@ -24,11 +24,13 @@ from manager.cluster.quorum import why_no_quorum
 from manager.store.state import State
 from manager.volumes.anonymous import deploy_warnings
 from manager.volumes.claims import (
+    clone_of,
     has_data,
     has_options,
     host_of,
     is_abandoned,
     is_node_lost,
+    is_of_rehearsal,
     is_replaced_while_down,
     pinned_volume,
     same_directory,
@@ -102,7 +104,7 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
     found, inventory, empty = [], Inventory(state), empty_starts(state, node.id)
     for copy in state.volumes.on_node(node.id):
         services = sorted({user.service.spec.name for user in waiting_users(state, copy)})
-        if same_directory(state, copy) is not None:
+        if same_directory(state, copy) is not None or is_of_rehearsal(state, copy):
             continue
         loss = loss_of(state, inventory, copy) if records_histories(state) else None
         advice = f"; {recovery_advice(state, loss, now)}" if loss else ""
@@ -200,6 +202,7 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
 
 def _about_lease(state: State, service: Service, volume: NamedVolume) -> Iterator[str]:
     leaves = DISCONNECT_STOP_AFTER.name in service.spec.labels and is_replaced_while_down(service)
+    leaves = leaves and clone_of(state, service) is None
     is_writer = volume.writes and service.job_status is None and not _is_tied_to_one_node(service)
     waits = any(needs_recovery(state, copy) for copy in state.volumes.named(volume.name))
     if leaves and is_writer and not waits and is_enabled(state.cluster(), STANDBY):

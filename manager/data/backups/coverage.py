@@ -1,14 +1,16 @@
 """Which volumes a backup includes. Pure."""
 
+from collections.abc import Mapping
 from typing import Final
 
+from common.labels.table import BACKUP
 from common.model.backup import VolumeBackup
 from common.model.service import Service
 from common.restic.layout import series_name
-from common.services.backup_labels import is_backed_up
+from common.services.backup_labels import dump_command, is_backed_up
 from common.services.service_volumes import NamedVolume
 from manager.store.state import State
-from manager.volumes.claims import has_options, host_of, name_of_node
+from manager.volumes.claims import clone_of, has_options, host_of, name_of_node
 from manager.volumes.inventory import Place, needed_volumes
 
 VOLUMES_MAX: Final = 2_000
@@ -19,10 +21,20 @@ def covered_volumes(state: State) -> list[VolumeBackup]:
     """The volumes that a backup started now has to save, without results."""
     services: dict[Place, set[str]] = {}
     for place, need in needed_volumes(state):
-        if _is_included(need.service, need.mount):
+        if _is_included(need.service, need.mount) and not is_left_out(
+            state, need.service, need.mount.labels
+        ):
             services.setdefault(place, set()).add(need.service.spec.name)
     found = (_volume(state, *place, names) for place, names in sorted(services.items()))
     return [volume for volume in found if volume is not None]
+
+
+def is_left_out(state: State, service: Service, mount_labels: Mapping[str, str]) -> bool:
+    """Whether the service is in a clone, and neither a label nor the protection of its stack asks for backups."""
+    clone = clone_of(state, service)
+    is_labelled = any(BACKUP.name in labels for labels in (service.spec.labels, mount_labels))
+    is_asked = is_labelled or service.protection is not None or dump_command(service.spec.labels)
+    return clone is not None and (clone.rehearsal is not None or not is_asked)
 
 
 def _is_included(service: Service, volume: NamedVolume) -> bool:

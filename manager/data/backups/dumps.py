@@ -11,7 +11,7 @@ from common.model.task import Task, TaskState, restarts_after_success, slot_name
 from common.restic.layout import series_name
 from common.services.backup_labels import dump_command
 from common.services.scaling import is_asleep, wanted_replicas
-from manager.data.backups.coverage import covered_volumes
+from manager.data.backups.coverage import covered_volumes, is_left_out
 from manager.data.backups.records import newest_first
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost
@@ -35,6 +35,7 @@ def planned_dumps(state: State) -> list[DumpBackup]:
         service
         for service in state.services.values()
         if dump_command(service.spec.labels) and service.job_status is None
+        if not is_left_out(state, service, {})
     ]
     errors = dict.fromkeys(_unsaved_sleeping_services(state, services), _UNSAVED)
     wanted = sorted(

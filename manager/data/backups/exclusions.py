@@ -10,7 +10,7 @@ from common.model.service import Service
 from common.services.backup_labels import is_backed_up
 from common.services.service_volumes import depends_on_task
 from common.text.plain_text import one_line
-from manager.data.backups.coverage import covered_volumes
+from manager.data.backups.coverage import covered_volumes, is_left_out
 from manager.data.backups.dumps import why_not_dumped
 from manager.store.state import State
 from manager.volumes.anonymous import current_anonymous_volumes
@@ -24,7 +24,8 @@ PATH_CHARS_MAX: Final = 256
 def excluded_mounts(state: State) -> list[Excluded]:
     """What backups leave out of each service."""
     services = sorted(state.services.values(), key=lambda one: one.spec.name)
-    return [one for service in services for one in _of_service(state, service)]
+    expected = (service for service in services if not is_left_out(state, service, {}))
+    return [one for service in expected for one in _of_service(state, service)]
 
 
 def recorded_exclusions(state: State) -> tuple[Excluded, ...]:
@@ -59,7 +60,8 @@ def _other_copies(state: State, named: set[str]) -> Iterator[Excluded]:
     """Every copy with data that is neither saved nor ``named`` as a mount, whatever the rules of coverage are."""
     covered = {(volume.name, volume.node_id) for volume in covered_volumes(state)}
     for copy in sorted(state.copies.values(), key=lambda one: (one.name, one.node_id)):
-        if has_data(copy) and copy.name not in named and (copy.name, copy.node_id) not in covered:
+        is_known = copy.name in named or (copy.name, copy.node_id) in covered
+        if has_data(copy) and not (is_known or copy.clone_id):
             yield Excluded(
                 service="",
                 source=f"{copy.name} on {host_of(state, copy)}",

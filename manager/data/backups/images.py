@@ -7,7 +7,9 @@ from typing import Final
 from common.errors import InvalidInputError
 from common.images.reference import id_prefix, is_image_reference, parse_reference
 from common.model.backup import ImageBackup
+from common.model.service import Service
 from common.services.revisions import current_revision
+from manager.data.backups.coverage import is_left_out
 from manager.images.catalog import Catalog
 from manager.images.needs import SHORT_ID_LENGTH, Needs
 from manager.orchestrator.spec_changes import image_of
@@ -55,7 +57,7 @@ def _by_id(
     saved: Collection[ImageBackup],
 ) -> Iterator[ImageBackup]:
     """The images that services name by ID. No registry can supply an image by its ID."""
-    current = {image_of(service.spec) for service in state.services.values()}
+    current = {image_of(service.spec) for service in _saved_services(state)}
     digests = {image.digest for image in found}
     for text in sorted(needs.ids):
         if is_image_reference(text) and parse_reference(text).tagged().key in catalog:
@@ -77,8 +79,13 @@ def _is_unmistakable_id(text: str) -> bool:
     return len(text) >= SHORT_ID_LENGTH
 
 
+def _saved_services(state: State) -> Iterator[Service]:
+    """Those whose missing image makes a backup incomplete."""
+    return (one for one in state.services.values() if not is_left_out(state, one, {}))
+
+
 def _current_images(state: State) -> Iterator[str]:
-    for service in state.services.values():
+    for service in _saved_services(state):
         try:
             name = parse_reference(image_of(service.spec))
         except InvalidInputError:  # an image id

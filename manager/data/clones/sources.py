@@ -2,23 +2,23 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
 
 from common.errors import ConflictError, NotFoundError
 from common.features import PROTECTION, supports
 from common.model.backup import Backup, VolumeBackup
 from common.model.clone import Clone
-from common.model.container_spec import Mount, MountType
 from common.model.node import Availability, Node, is_shutting_down, node_name
 from common.model.restore import LocalSource, RestoreSource
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.standby import Standby
 from common.model.volume import VolumeCopy, VolumeUser
+from common.services.clones import Naming
 from common.services.jobs import pending_run
 from common.services.revisions import current_revision
-from common.services.service_volumes import NamedVolume, follows_volumes, volumes_of_service
+from common.services.service_volumes import NamedVolume, node_volumes_of_service, volumes_of_service
 from common.text.wording import and_more
 from manager.data.restores.placement import can_restore
 from manager.data.restores.requests import source_of
@@ -31,6 +31,7 @@ from manager.volumes.claims import (
     is_missing,
     is_node_lost,
     is_node_ready,
+    pinned_volume,
     was_never_created,
 )
 from manager.volumes.groups import suits_all
@@ -69,7 +70,6 @@ class _Wanted:
     """One copy of the source, and its slots under the clone's names."""
 
     name: str
-    labels: Mapping[str, str]
     users: list[VolumeUser] = field(default_factory=list)
     services: list[Service] = field(default_factory=list)
 
@@ -79,7 +79,7 @@ _Group = dict[str, _Wanted]
 
 
 def plan(
-    state: State, clone: Clone, renamed: Mapping[str, str], backup: FromBackup | None, now: float
+    state: State, clone: Clone, backup: FromBackup | None, now: float
 ) -> tuple[list[Planned], list[str]]:
     """The volumes to copy, and warnings about the data that the clone does not get.
 
@@ -92,20 +92,18 @@ def plan(
     if backup is not None and not backup.backup.is_restorable:
         outcome = backup.backup.outcome.value
         raise ConflictError(f"backup {backup.backup.id} is {outcome}, and cannot be restored")
-    groups = defaultdict[str, _Group](dict)
+    naming, groups = Naming(clone.source, clone.name), defaultdict[str, _Group](dict)
     for service in services:
         found = _saved(state, service, backup.backup) if backup else _claimed(state, service)
-        name = f"{clone.name}_{service.spec.name.removeprefix(f'{clone.source}_')}"
-        for node_id, volume, slot in found:
-            if new := _renamed(service, name, renamed, slot).get(volume):
-                wanted = groups[node_id].setdefault(volume, _Wanted(new.name, new.labels))
-                wanted.users.append(VolumeUser(service=name, slot=slot))
+        for node_id, name, slot in found:
+            if _is_copied(service, pinned_volume(service, slot, name)):
+                wanted = groups[node_id].setdefault(name, _Wanted(naming.of(name)))
+                wanted.users.append(VolumeUser(service=naming.of(service.spec.name), slot=slot))
                 wanted.services.append(service)
     copied = {name for group in groups.values() for name in group}
+    naming.of_all("volume", copied)
     warnings = [
-        text
-        for service in services
-        for text in _not_copied(state, service, renamed, copied, is_live=backup is None)
+        text for one in services for text in _not_copied(state, one, copied, is_live=not backup)
     ]
     planned: list[Planned] = []
     for node_id, group in sorted(groups.items()):
@@ -125,34 +123,15 @@ def plan(
     return planned, list(dict.fromkeys(warnings))
 
 
-def _mounts(service: Service) -> Iterator[Mount]:
+def _is_copied(service: Service, volume: NamedVolume | None) -> bool:
+    """A volume that is named after the id of its service gets a name that is not known yet."""
+    return volume is not None and not volume.options_digest and not _has_id(service, volume)
+
+
+def _has_id(service: Service, volume: NamedVolume) -> bool:
     container = service.spec.task_template.container_spec
-    return (one for one in (container.mounts if container else ()) if one.type is MountType.VOLUME)
-
-
-def _volume_of(service: Service, name: str, mount: Mount, slot: int) -> NamedVolume | None:
-    """The volume that a slot would follow if the service had that name, and only that mount."""
-    template = service.spec.task_template
-    container = template.container_spec and replace(template.container_spec, mounts=(mount,))
-    spec = replace(
-        service.spec, name=name, task_template=replace(template, container_spec=container)
-    )
-    volumes = volumes_of_service(replace(service, spec=spec), slot)
-    return next((one for one in volumes if one.is_pinned and follows_volumes(service)), None)
-
-
-def _renamed(
-    service: Service, name: str, renamed: Mapping[str, str], slot: int
-) -> dict[str, NamedVolume]:
-    """A slot's volumes in the clone, where the service has that name, by their names in the source."""
-    found = {}
-    for mount in _mounts(service):
-        if mount.source in renamed and ".Service.ID" not in mount.source:
-            old = _volume_of(service, service.spec.name, mount, slot)
-            new = _volume_of(service, name, replace(mount, source=renamed[mount.source]), slot)
-            if old is not None and new is not None and not old.options_digest:
-                found[old.name] = new
-    return found
+    sources = (mount.source for mount in (container.mounts if container else ()))
+    return service.id in volume.name and any(".Service.ID" in source for source in sources)
 
 
 def _claimed(state: State, service: Service) -> Iterator[tuple[str, str, int]]:
@@ -179,28 +158,22 @@ def _saved(state: State, service: Service, backup: Backup) -> Iterator[tuple[str
 
 
 def _not_copied(
-    state: State,
-    service: Service,
-    renamed: Mapping[str, str],
-    copied: Collection[str],
-    *,
-    is_live: bool,
+    state: State, service: Service, copied: Collection[str], *, is_live: bool
 ) -> Iterator[str]:
+    """Warns of the data that the service has and its clone lacks. Data that it waits for is an error."""
     name = service.spec.name
     for anonymous in current_anonymous_volumes(state, service):
         yield f"the anonymous volume at {anonymous.path} of service {name} is not copied: it starts empty"
-    for mount in (one for one in _mounts(service) if one.source in renamed):
-        volume = _volume_of(service, name, mount, 1)
-        copies = state.volumes.named(volume.name) if volume else ()
-        for copy in copies if is_live else ():
+    left = [volume.name for volume in node_volumes_of_service(service)]
+    for volume in volumes_of_service(service, 1):
+        copies = [one for one in state.volumes.named(volume.name) if not has_options(one)]
+        for copy in copies if is_live and _is_copied(service, volume) else ():
             if is_awaited(state, copy) or (is_missing(copy) and copy.name not in copied):
                 _check_is_readable(state, copy)
-        is_unclaimed = any(has_data(one) and one.name not in copied for one in copies)
-        if volume is None or is_unclaimed:
-            yield (
-                f"volume {mount.source} is not copied, since no replica of service {name} has claimed it: "
-                "it starts empty"
-            )
+        if volume.name not in copied and any(map(has_data, copies)):
+            left.append(volume.name)
+    for one in left:
+        yield f"volume {one} is not copied, since no replica of service {name} has claimed it: it starts empty"
 
 
 def _why_unsuitable(state: State, node: Node, group: _Group) -> str:

@@ -1,14 +1,14 @@
 """The volumes of a clone: the restore that copies them, its progress, and their removal. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
 from common.errors import ConflictError
 from common.model.clone import Clone
 from common.model.node import Availability, node_name
-from common.model.restore import CloneTarget, Restore, VolumeRestore
+from common.model.restore import CloneTarget, Restore, RestoreSource, VolumeRestore
 from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.text.wording import and_more
@@ -26,7 +26,7 @@ from manager.volumes.claims import (
     name_of_node,
     tasks_mounting,
 )
-from manager.volumes.cloned import discarded, is_discarded, why_kept
+from manager.volumes.cloned import copies_of, discarded, is_discarded, why_kept
 from manager.volumes.deletion import judge
 from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.warnings import WARNINGS_MAX
@@ -50,6 +50,7 @@ class Started:
     warnings: Sequence[str] = ()
     data_at: float = 0.0
     """The copy has every write that was acknowledged before this time."""
+    copied_from: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,32 +68,20 @@ class Progress:
 
 
 def start(
-    state: State,
-    clone: Clone,
-    renamed: Mapping[str, str],
-    backup: FromBackup | None,
-    now: float,
-    new_id: NewId,
+    state: State, clone: Clone, backup: FromBackup | None, now: float, new_id: NewId
 ) -> Started:
-    """Copies the volumes whose mounts have their sources, which may be templates, in ``renamed``.
-
-    If ``state`` has a clone of that name, its data is replaced, and its volumes pass to ``clone``.
+    """Copies the volumes of the source, under the names of ``Naming``. Those of ``clone.replaced_ids`` are replaced.
 
     Raises:
         ConflictError: the data is unavailable, no node can take it, or a name is taken.
         NotFoundError: the backup lacks a volume.
     """
-    earlier = state.clone_named(clone.name)
-    planned, warnings = plan(state, clone, renamed, backup, now)
-    _check_names(state, clone, earlier, {*renamed.values(), *(one.name for one in planned)})
-    own = _copies(state, earlier) if earlier else []
-    if max(len(planned), len(own)) > requests.VOLUMES_MAX:
+    planned, warnings = plan(state, clone, backup, now)
+    _check_names(state, clone, {one.name for one in planned})
+    if max(len(planned), len(copies_of(state, clone))) > requests.VOLUMES_MAX:
         raise ConflictError(f"a clone can have at most {requests.VOLUMES_MAX} copies of volumes")
-    changes: list[Change] = [
-        Update(object=replace(copy, clone_id=clone.id)) for copy in own if copy.clone_id != clone.id
-    ]
     if not planned:
-        return Started(changes=changes, warnings=warnings[:WARNINGS_MAX])
+        return Started(warnings=warnings[:WARNINGS_MAX])
     if sum(one.is_active for one in clone_restores(state)) >= ACTIVE_MAX:
         raise ConflictError(f"{ACTIVE_MAX} clones are being copied", hint="wait for one to end")
     restore = Restore(
@@ -101,24 +90,29 @@ def start(
         repository=backup.backup.repository if backup else "",
         environment=backup.environment if backup else {},
     )
-    labels = {copy.facts.clone_id for copy in own if copy.facts} - {"", clone.id}
-    target = CloneTarget(id=clone.id, stack=clone.name, replaced_ids=tuple(sorted(labels)))
+    target = CloneTarget(id=clone.id, stack=clone.name, replaced_ids=clone.replaced_ids)
     rows = [_row(state, one, target, restore, new_id()) for one in planned]
     return Started(
         restore_id=restore.id,
-        changes=[*changes, Create(object=restore), *(Create(object=row) for row in rows)],
+        changes=[Create(object=restore), *(Create(object=row) for row in rows)],
         warnings=warnings[:WARNINGS_MAX],
         data_at=min(one.source.data_at for one in planned),
+        copied_from=_copied_from(one.source for one in planned),
     )
 
 
-def _check_names(state: State, clone: Clone, earlier: Clone | None, names: set[str]) -> None:
-    for copy in state.copies.values():
-        is_of_stack = earlier is None and copy.facts and copy.facts.stack == clone.name
-        if copy.node_id not in state.nodes or not (copy.name in names or is_of_stack):
-            continue
+def _copied_from(sources: Iterable[RestoreSource]) -> str:
+    kinds = (
+        "backup" if one.local is None else "standby" if one.local.standby_id else "volumes"
+        for one in sources
+    )
+    return max(kinds, default="")
+
+
+def _check_names(state: State, clone: Clone, names: Collection[str]) -> None:
+    for copy in (one for name in sorted(names) for one in state.volumes.named(name)):
         host = host_of(state, copy)
-        if earlier is None or copy.clone_id != earlier.id:
+        if copy.node_id in state.nodes and copy.facts and copy.clone_id not in clone.replaced_ids:
             raise ConflictError(
                 f"volume {copy.name} already exists on {host}, and does not belong to the clone {clone.name}",
                 hint=f"choose another name, or remove it with `swarmctl volume rm --node {host} {copy.name}`",
@@ -144,7 +138,7 @@ def _row(
         restore_id=restore.id,
         name=planned.name,
         source=replace(planned.source, clone=target),
-        replaces=present is not None,
+        replaces=present is not None and present.facts is not None,
         node_id=planned.node_id,
         users=planned.users,
         services=tuple(sorted({*mounting, *(user.service for user in planned.users)})),
@@ -160,17 +154,13 @@ def progress(state: State, clone: Clone) -> Progress:
         return Progress(error="its restore was lost with the state of the swarm")
     rows = state.restore.volumes_of(restore.id)
     pairs = [(row.progress, row.source) for row in rows if row.source]
-    kinds = {
-        "backup" if one.local is None else "standby" if one.local.standby_id else "volumes"
-        for _, one in pairs
-    }
     error = restore.error
     if error and any(row.replaces and may_have_changed(row) for row in rows):
         error += "; some of its volumes may have the new data: run the command again"
     return Progress(
         is_done=not (restore.is_active or error),
         error=error,
-        copied_from=max(kinds, default=""),
+        copied_from=_copied_from(one for _, one in pairs),
         bytes_done=sum(done.bytes_done for done, _ in pairs),
         bytes_total=sum(done.bytes_total or one.size_bytes for done, one in pairs),
         data_at=min((done.data_at or one.data_at for done, one in pairs), default=0.0),
@@ -200,7 +190,7 @@ def removal(state: State, clone: Clone, now: float, new_id: NewId) -> Decision: 
     if restore is not None and restore.is_active:
         return Decision(changes=tuple(requests.cancel(state, restore, now)), look_again_at=again)
     changes = [
-        Update(object=discarded(copy, now))
+        Update(object=replace(discarded(copy, now), clone_id=clone.id))
         for copy in _copies(state, clone)
         if not (is_discarded(copy) or copy.move_id)
         and not any(map(may_run, tasks_mounting(state, copy.node_id, (copy.name,))))
@@ -237,8 +227,10 @@ def kept_text(state: State, clone: Clone) -> str:
 
 
 def _copies(state: State, clone: Clone) -> list[VolumeCopy]:
-    own = (copy for copy in state.copies.values() if copy.clone_id == clone.id)
-    return sorted(own, key=lambda copy: copy.id)
+    """A clone that has not taken the place of its predecessor has only those that it has installed."""
+    return [
+        one for one in copies_of(state, clone) if one.clone_id == clone.id or not clone.replaces_id
+    ]
 
 
 def _unreported(state: State, clone: Clone) -> Iterator[VolumeRestore]:

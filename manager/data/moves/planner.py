@@ -18,6 +18,7 @@ from manager.store.state import State
 from manager.volumes.claims import (
     has_data,
     is_evacuated,
+    is_left_behind,
     is_missing,
     name_of_node,
     single_writers,
@@ -70,7 +71,7 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Decision:
     blocked = 0
     for group in _movable_groups(state, node) if _may_need_moves(state, node) else ():
         cause = cause_of_move(group, node)
-        if cause is None or any(copy.move_id for copy in group.copies):
+        if cause is None or any(one.move_id or is_left_behind(state, one) for one in group.copies):
             continue
         needed.update(group.names)
         waits = not has_turn or _waits_for_other_move(state, group, now)

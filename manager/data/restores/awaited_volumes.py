@@ -87,8 +87,8 @@ def _volume(state: State, name: str, node_id: str, users: Sequence[VolumeUser]) 
 
 
 def _is_missed(state: State, copy: VolumeCopy) -> bool:
-    """Whether a service would start on an empty volume in place of this copy. Caches may."""
-    if copy.stale or not copy.is_created:
+    """Whether a service would start on an empty volume in place of this copy. Caches and clones may."""
+    if copy.stale or copy.clone_id or not copy.is_created:
         return False
     if any(live_users(state, copy)) or is_awaited(state, copy):
         return True
@@ -132,7 +132,13 @@ def _with_node_volumes(state: State, volumes: Iterable[VolumeRestore]) -> Iterab
 def _is_missed_node_volume(state: State, found: NodeVolume) -> bool:
     copy, mount = state.volumes.copy(found.name, found.node_id), found.mount
     is_needed = is_pinned(found.service.spec.labels) and mount.is_pinned
-    return is_needed and not mount.options_digest and copy is not None and has_data(copy)
+    return (
+        is_needed
+        and not mount.options_digest
+        and copy is not None
+        and has_data(copy)
+        and not copy.clone_id
+    )
 
 
 def _with_tasks(state: State, volume: VolumeRestore) -> VolumeRestore:

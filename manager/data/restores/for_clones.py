@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from common.model.clone import ClonePhase
+from common.model.clone import Clone, ClonePhase
 from common.model.node import Availability, node_name
 from common.model.restore import Restore, RestoreStage, VolumeRestore
 from manager.data.restores.queries import clone_target
@@ -12,7 +12,7 @@ from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision
 from manager.store.state import State
 from manager.volumes.claims import is_missing
-from manager.volumes.cloned import discarded, is_discarded
+from manager.volumes.cloned import copies_of, discarded, is_discarded
 from manager.volumes.locks import being_recovered, is_locked
 from manager.volumes.standbys import is_used_by_move, is_used_by_recovery
 
@@ -31,7 +31,7 @@ def decide(
         return Decision(changes=(fail(restore, "its clone was removed", now),))
     if all(one.is_finished for one in volumes):
         ended = Update(object=replace(restore, ended_at=now, environment={}))
-        return Decision(changes=(*_claims(state, clone.id, volumes, now), ended))
+        return Decision(changes=(*_claims(state, clone, volumes, now), ended))
     for volume in volumes:
         if not volume.is_finished and (why := _why_gives_way(state, volume)):
             return Decision(changes=(fail(restore, why, now),))
@@ -50,18 +50,23 @@ def _after_the_end(
 
 
 def _claims(
-    state: State, clone_id: str, volumes: Sequence[VolumeRestore], now: float
+    state: State, clone: Clone, volumes: Sequence[VolumeRestore], now: float
 ) -> Iterator[Change]:
-    """All slots change their copies in the entry that releases their tasks."""
+    """All slots change their copies in the entry that releases their tasks. Earlier copies elsewhere are deleted."""
     users = {(one.name, one.node_id): one.users for one in volumes}
-    for name in sorted({one.name for one in volumes}):
-        for copy in state.volumes.named(name):
-            if (own := users.get((name, copy.node_id))) is not None:
-                yield Update(object=replace(copy, users=own, stale=None, clone_id=clone_id))
-            elif copy.clone_id == clone_id and not is_discarded(copy):
-                yield Update(object=discarded(copy, now))
-            elif copy.users:  # it was never created, or its node was removed
-                yield Update(object=replace(copy, users=()))
+    names = {one.name for one in volumes}
+    own = {one.id: one for one in copies_of(state, clone)}
+    others = {one.id: one for name in sorted(names) for one in state.volumes.named(name)}
+    for copy in (own | others).values():
+        after = replace(copy, clone_id=clone.id)
+        if (slots := users.get((copy.name, copy.node_id))) is not None:
+            after = replace(after, users=slots, stale=None)
+        elif copy.id not in own:  # it was never created, or its node was removed
+            after = replace(copy, users=())
+        elif copy.name in names and not is_discarded(copy):
+            after = discarded(after, now)
+        if after != copy:
+            yield Update(object=after)
 
 
 def _why_gives_way(state: State, volume: VolumeRestore) -> str:

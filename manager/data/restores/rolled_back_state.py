@@ -1,15 +1,17 @@
 """The state after a rollback to a local snapshot. Disks and backups are not rolled back, nor are their records."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from common.features import is_enabled
 from common.model.backup import Backup, BackupPhase
+from common.model.clone import Clone
 from common.model.restore import Restore
 from common.model.secret import Secret
 from common.model.volume import VolumeCopy, VolumeFacts
 from manager.data.restores.dns_pause import paused
-from manager.data.restores.swarm_state import rescheduled
+from manager.data.restores.queries import clone_target
+from manager.data.restores.swarm_state import rescheduled, without_rehearsal
 from manager.store.kinds import KINDS, StoredObject, check_computed
 from manager.store.state import State
 from manager.store.tables import InRollback
@@ -25,8 +27,12 @@ def rolled_back_objects(
     if saved.routings:
         objects["routing"] = [*map(paused, saved.routings.values())]
     if present is None or present.cluster() is None:
+        if saved.clones:
+            objects["clone"] = [without_rehearsal(one, now) for one in saved.clones.values()]
         if saved.restores:
-            objects["restore"] = [_without_recovery(one, now) for one in saved.restores.values()]
+            objects["restore"] = [
+                _without_recovery(saved, one, now) for one in saved.restores.values()
+            ]
         return objects | {"volume": [*map(_unconfirmed, saved.copies.values())]}
     moves = {
         move.id: move
@@ -50,12 +56,21 @@ def rolled_back_objects(
         is_known = any(is_enabled(one.cluster(), kind.feature or "") for one in (saved, present))
         if kind.in_rollback is InRollback.KEEP and is_known:
             kept[kind.table] = [*present.table(kind.model).values()]
+    if saved.clones or present.clones:
+        kept["clone"] = [without_rehearsal(one, now) for one in _clones(saved, present)]
     if (repository := _repository(present)) and repository == _repository(saved):
         kept |= backups
     objects["secret"] = [*saved.secrets.values(), *_generated_since(saved, present)]
     return objects | {
         table: [replace(row, version=saved.index) for row in rows] for table, rows in kept.items()
     }
+
+
+def _clones(saved: State, present: State) -> Iterable[Clone]:
+    """The services of a clone that was removed since return, so its record does too: it keeps them confined."""
+    returning = (one for one in saved.clones.values() if one.stack_names)
+    found = {one.id: one for one in returning if present.clone_named(one.name) is None}
+    return {**present.clones, **found}.values()
 
 
 def _generated_since(saved: State, present: State) -> Iterator[Secret]:
@@ -65,9 +80,9 @@ def _generated_since(saved: State, present: State) -> Iterator[Secret]:
             yield replace(secret, version=saved.index)
 
 
-def _without_recovery(restore: Restore, now: float) -> Restore:
-    """A recovery may have completed since, and its restore would then overwrite the current data."""
-    if not (restore.recovery_id and restore.is_active):
+def _without_recovery(state: State, restore: Restore, now: float) -> Restore:
+    """A recovery or a clone may have completed since, and its restore would then overwrite the current data."""
+    if not (restore.is_active and (restore.recovery_id or clone_target(state, restore))):
         return restore
     return replace(restore, ended_at=now, error="the swarm was rolled back", environment={})
 

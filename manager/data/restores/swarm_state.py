@@ -8,10 +8,11 @@ from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
 from common.model.backup import Backup, ImageBackup
+from common.model.clone import Clone, ClonePhase
 from common.model.cluster import Cluster
 from common.model.node import node_name
 from common.model.restore import LostNode, Restore, VolumeRestore
-from common.model.service import Service
+from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState, TaskStatus
 from common.restic.manifest import Manifest
 from common.services.constraints import parse_constraints
@@ -79,6 +80,8 @@ def restored_objects(
     check_computed(InRestore.REBUILD, rebuilt)
     if state.routings:
         rebuilt["routing"] = [*map(paused, state.routings.values())]
+    if state.clones:
+        rebuilt["clone"] = [without_rehearsal(one, now) for one in state.clones.values()]
     return {
         table: rows
         for table, rows in (state.objects() | rebuilt).items()
@@ -90,6 +93,12 @@ def swarm_warnings(state: State) -> Iterator[str]:
     """What will not be as it was; ``state`` is that of the backup."""
     if any(one.dns.manages_records for one in state.routings.values()):
         yield f"{PAUSED}: once the original swarm is gone, resume them with `swarmctl {RESUME}`"
+    for clone in sorted(state.clones.values(), key=lambda one: one.name):
+        if clone.stack_names and not clone.rehearsal:
+            yield (
+                f"stack {clone.name} is a clone, so its volumes start empty unless they were backed up: "
+                f"`swarmctl stack clone --replace {clone.source} {clone.name}` copies them again"
+            )
     for service in sorted(state.services.values(), key=lambda one: one.spec.name):
         name, placement = service.spec.name, service.spec.task_template.placement
         for constraint in parse_constraints(placement.constraints if placement else ()):
@@ -101,6 +110,17 @@ def swarm_warnings(state: State) -> Iterator[str]:
         is_job = service.job_status is not None and kind_of(service) is not Kind.SCHEDULED
         if is_job and is_per_node(service.spec.mode):
             yield f"global job {name} will run on each new node, except where its volumes are restored"
+
+
+def without_rehearsal(clone: Clone, now: float) -> Clone:
+    """A rehearsal ends with the state on which it ran, and the leader removes what is left of it."""
+    rehearsal = clone.rehearsal
+    if rehearsal is None or clone.phase is ClonePhase.REMOVED:
+        return clone
+    if rehearsal.outcome is Outcome.PENDING:
+        reason = "the state of the swarm was restored"
+        rehearsal = replace(rehearsal, outcome=Outcome.FAILED, reason=reason, ended_at=now)
+    return replace(clone, phase=ClonePhase.REMOVING, rehearsal=rehearsal, capture=None)
 
 
 def _stamped(item: S, state: State, now: float) -> S:

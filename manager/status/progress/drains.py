@@ -19,7 +19,7 @@ from manager.status.progress.volume_moves import progress_row, volumes_text
 from manager.store.decision import soonest
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.claims import is_evacuated, live_users, name_of_node
+from manager.volumes.claims import is_evacuated, is_left_behind, live_users, name_of_node
 from manager.volumes.location import missing_text
 from manager.volumes.locks import is_being_recovered
 from manager.volumes.losses import disk_failure_of
@@ -107,6 +107,7 @@ def _copies_to_move(state: State, node: Node) -> list[VolumeCopy]:
         for copy in copies
         if copy_state(state, copy)[0] in (CopyState.CURRENT, CopyState.MOVING)
         and services_of(state, copy)
+        and not is_left_behind(state, copy)
     )
     return sorted(in_use, key=lambda copy: copy.name)
 
