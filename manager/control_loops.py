@@ -10,6 +10,7 @@ from manager.allocator.node_numbers import NodeNumberLoop
 from manager.autoscaling.measurements import Measurements
 from manager.cluster.control_loop import Loop
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
+from manager.data.clones.loop import CloneLoop
 from manager.data.moves.loops import ColocationLoop, EvacuationLoop, GatheringLoop, MoveLoop
 from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
@@ -70,6 +71,7 @@ def control_loops(
         StandbySyncLoop(),
         FailoverLoop(),
         ReleaseLoop(),
+        CloneLoop(),
         RebalanceLoop(),
         OneOffLoop(),
         ClaimLoop(),

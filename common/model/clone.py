@@ -55,6 +55,10 @@ class Rehearsal:
     """Counts the rehearsals of its source."""
     images: Mapping[str, str] = field(default_factory=dict)
     """After a success, the digest that each service of the clone ran, by name; "" if it is unknown."""
+    deployed_id: str = ""
+    """The id of the release ``deployed_as``."""
+    task_starts: Mapping[str, Timestamp] = field(default_factory=dict)
+    """While it is pending: when each migration and check was seen starting, by the id of its service."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,9 +95,11 @@ class Clone(Stored):
     source_digest: str = ""
     """Changes with each release, revision and migration of the source."""
     capture: Capture | None = None
-    """Only while it is COPYING."""
+    """Until its release starts."""
     release_id: str = ""
     """The release that starts the source's services."""
+    completed: tuple[str, ...] = ()
+    """The services that this release does not run: ``Capture.completed``."""
     copied_from: str = ""
     warnings: tuple[str, ...] = ()
     replaces_id: str = ""

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     import manager.api.access
     import manager.api.audit
     import manager.api.backups
+    import manager.api.clones
     import manager.api.drills
     import manager.api.dumps
     import manager.api.histories
@@ -120,6 +121,7 @@ def endpoint_table(
     access = lazily(lambda: manager.api.access.Access(node, clock, rng))
     trust = lazily(lambda: manager.api.trust.Trust(node, clock, rng))
     stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
+    clones = lazily(lambda: manager.api.clones.Clones(node, clock, rng))
     stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine, clock))
     protections = lazily(lambda: manager.api.protections.Protections(node, clock, rng))
     volumes = lazily(lambda: manager.api.volumes.Volumes(node, clock, rng))
@@ -319,6 +321,10 @@ def endpoint_table(
         Endpoint("GET /swarmd/releases/{id}", stacks.inspect_release, ANY_ROLE, quiet("release inspect"), CURRENT),
         Endpoint("POST /swarmd/releases/{id}/{action:renew|submit|fail}", stacks.act,
                  DEPLOY, change("release {action}"), CURRENT),
+        Endpoint("POST /swarmd/stacks/{name}/clone", clones.create, OWN_STACK, change("stack clone"), CURRENT),
+        Endpoint("GET /swarmd/clones", clones.list, ANY_ROLE, quiet("clone list"), CURRENT),
+        Endpoint("GET /swarmd/clones/{id}", clones.inspect, ANY_ROLE, quiet("clone inspect"), CURRENT),
+        Endpoint("POST /swarmd/clones/{id}/{action:renew|end}", clones.act, DEPLOY, change("clone {action}"), CURRENT),
         # tasks
         Endpoint("GET /tasks", tasks.list, ANY_ROLE, quiet("task list"), CURRENT),
         Endpoint("GET /tasks/{id}", tasks.inspect, ANY_ROLE, quiet("task inspect"), CURRENT),

@@ -81,7 +81,7 @@ from manager.api.service_updates import (
     written_warnings,
 )
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
-from manager.api.stacks import release_id_of
+from manager.api.stacks import recorded, release_id_of
 from manager.api.version_check import check_in_sequence, update_in_sequence
 from manager.api.volumes import removal_response
 from manager.orchestrator import transitions
@@ -203,7 +203,7 @@ class Services:
         service = replace(service, file_settings=file_settings_in(spec) or None)
         changes = [Create(object=service)]
         await update_in_sequence(
-            store, lambda: releases.recorded(store.state, release_id, changes, self._clock.now())
+            store, lambda: recorded(store.state, release_id, changes, self._clock.now())
         )
         return service, merge.warnings
 
@@ -294,7 +294,7 @@ class Services:
             answer.update(revision_field(store.state, after), Warnings=warnings)
             now = self._clock.now()
             changes = changes_of(state, service, after, now)
-            writes = releases.recorded(state, release_id, changes, now) if release_id else changes
+            writes = recorded(state, release_id, changes, now) if release_id else changes
             if has_spec:
                 is_named = flag(request, "removesRoutes")
                 writes = [*writes, *opened_paths(state, service, after, is_named=is_named)]

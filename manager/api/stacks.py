@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
 
@@ -20,6 +20,7 @@ from common.routes.labels import PROTECTED_NAMES_MAX, parse_name
 from common.services.revisions import current_revision
 from common.specs.raw import body_object
 from common.system.clock import Clock
+from common.system.lazy_import import LazyPackage
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.rollouts import require_feature
@@ -29,6 +30,12 @@ from manager.services.stacks import history, promotion, releases
 from manager.services.stacks.outcome import judge_member
 from manager.store.changes import Change, Update
 from manager.store.state import State
+
+if TYPE_CHECKING:
+    import manager.api.render.clones
+    import manager.data.clones.requests
+else:
+    manager = LazyPackage("manager")
 
 RELEASE_HEADER: Final = "X-Swarmd-Release"
 ATTEMPTS_MAX: Final = 200
@@ -59,6 +66,30 @@ async def _protected_routes(request: web.Request) -> tuple[str, ...]:
         raise InvalidInputError(f"ProtectedRoutes: {error}") from None
 
 
+def check_id(key: str, noun: str) -> None:
+    """Refuses an id that a client has chosen with ``InvalidInputError``, unless it is valid."""
+    if not _ID.fullmatch(key):
+        raise InvalidInputError(f"a {noun} ID must be 16 to 64 letters and digits")
+
+
+async def write(store: ClientStore, decide: Callable[[State], Sequence[Change]], what: str) -> None:
+    """Proposes a decision about all stacks, and repeats it after conflicting writes."""
+    for _ in range(ATTEMPTS_MAX):
+        changes = store.unfiltered(decide, what)
+        # Not found, or a conflict: another request has removed or created the record meanwhile.
+        with suppress(ConflictError, NotFoundError):
+            await store.propose(changes)
+            return
+    raise out_of_sequence()
+
+
+def recorded(state: State, release_id: str, changes: Sequence[Change], now: float) -> list[Change]:
+    """As ``releases.recorded``; a release that follows a rehearsal keeps to its images."""
+    if state.clones:
+        manager.data.clones.requests.check_images(state, release_id, changes)
+    return releases.recorded(state, release_id, changes, now)
+
+
 class Stacks:
     """The handlers of stacks and their releases."""
 
@@ -73,19 +104,32 @@ class Stacks:
         earlier = history.needed_ids(state, history.previous_good(found))
         earlier |= history.needed_by_services(history.services_of(state, name))
         earlier |= history.archive_ids(state, found)
+        clones: Json = {"Clone": None, "Rehearsals": []}
+        if state.clones:
+            clones = manager.api.render.clones.clones_of_stack(state, name)
         return json_response(
             {
                 "Name": name,
                 "Releases": [_rendered(state, one) | _as_target(state, one) for one in found],
                 "InUse": sorted(history.needed_ids(state, history.last_good(found))),
                 "KeptForRollback": sorted(earlier),
+                **clones,
             }
         )
 
     async def remove(self, request: web.Request) -> web.Response:
-        """``DELETE /swarmd/stacks/{name}``: the record only, and not its protection."""
+        """``DELETE /swarmd/stacks/{name}``: the record only, and not its protection. It also ends a rehearsal."""
         name = request.match_info["name"]
-        await self._write(request, lambda state: releases.removed(state, name))
+
+        def decide(state: State) -> list[Change]:
+            changes = releases.removed(state, name)
+            if clone := state.clone_named(name):
+                changes += manager.data.clones.requests.on_stack_removal(
+                    state, clone, self._clock.now()
+                )
+            return changes
+
+        await self._write(request, decide)
         if not state_of(self._node, request).protected_stacks.of(name):
             return web.Response(status=204)
         warning = (
@@ -136,19 +180,30 @@ class Stacks:
         )
         to = integer(request, "to", default=0)
         check_stack_name(draft.stack)
-        if not _ID.fullmatch(draft.id):
-            raise InvalidInputError("a release ID must be 16 to 64 letters and digits")
+        check_id(draft.id, "release")
+        rehearsal_id = "" if is_rollback else request.query.get("rehearsal", "")
 
         def decide(state: State) -> list[Change]:
             known = state.releases.get(draft.id)
             if known is None:
-                return releases.started(state, draft, self._clock.now(), self._new_id, to=to)
+                return self._started(state, draft, to, rehearsal_id)
             if known.stack != draft.stack:
                 raise InvalidInputError(f"release {draft.id} belongs to stack {known.stack}")
             return []
 
         await self._write(request, decide)
         return self._release_response(request, draft.id, status=201)
+
+    def _started(self, state: State, draft: Release, to: int, rehearsal_id: str) -> list[Change]:
+        marks: list[Change] = []
+        if clone := state.clone_named(draft.stack):
+            draft, marks = manager.data.clones.requests.on_release(state, clone, draft)
+        changes = releases.started(state, draft, self._clock.now(), self._new_id, to=to)
+        if rehearsal_id:
+            marks.append(
+                manager.data.clones.requests.deployed(state, rehearsal_id, draft.id, changes)
+            )
+        return [*changes, *marks]
 
     async def inspect_release(self, request: web.Request) -> web.Response:
         """``GET /swarmd/releases/{id}``."""
@@ -183,14 +238,7 @@ class Stacks:
     async def _write(
         self, request: web.Request, decide: Callable[[State], Sequence[Change]]
     ) -> None:
-        store = ClientStore(self._node, request)
-        for _ in range(ATTEMPTS_MAX):
-            changes = store.unfiltered(decide, "the release")
-            # Not found, or a conflict: another request has removed or created the record meanwhile.
-            with suppress(ConflictError, NotFoundError):
-                await store.propose(changes)
-                return
-        raise out_of_sequence()
+        await write(ClientStore(self._node, request), decide, "the release")
 
     def _release_response(
         self, request: web.Request, release_id: str, status: int = 200

@@ -94,6 +94,21 @@ def started(
     return _stored(state, [*history, new])
 
 
+def seeded(state: State, baseline: Release, release_id: str) -> list[Change]:
+    """Begins the history of a stack without services: a baseline with saved specs, and a rollback that starts them."""
+    rollback = Release(
+        id=release_id,
+        stack=baseline.stack,
+        number=baseline.number + 1,
+        message=f"start of {baseline.number}",
+        previous=baseline.number,
+        is_rollback=True,
+        author=baseline.author,
+        commit=baseline.commit,
+    )
+    return _stored(state, [baseline, rollback])
+
+
 def _as_rollback(state: State, draft: Release, history: History, to: int) -> Release:
     if not history:
         raise NotFoundError(f"nothing found in stack: {draft.stack}")

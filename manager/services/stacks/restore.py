@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from common.encoding.codec import encode
-from common.model.service import Outcome, Replicated, Service, ServiceSpec
+from common.model.service import JobStatus, Outcome, Replicated, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Member, Release, SavedSettings
 from common.model.task import with_registry_auth
 from common.routes.labels import plain_routes
@@ -184,7 +184,8 @@ def _restore_some(
             after = _attributed(before, after, member, release)
             changes.append(Update(object=after))
         else:
-            after = runs.restored(None, transitions.created(new_id(), spec, now, member.image), now)
+            after = transitions.created(new_id(), spec, now, member.image)
+            after = _recreated(state, release, after, now)
             after = _attributed(None, replace(after, file_settings=in_files), member, release)
             changes += [Delete(table="service", id=before.id)] if before else []
             changes.append(Create(object=after))
@@ -197,6 +198,16 @@ def _restore_some(
     if state.protected_stacks.keys():
         changes = with_protection(state, changes)
     return (*changes, Update(object=replace(release, members=tuple(members))))
+
+
+def _recreated(state: State, release: Release, service: Service, now: float) -> Service:
+    """A job does not run again. In the first release of a clone, that holds for what has completed in its source."""
+    clone = state.clone_named(release.stack)
+    if clone is not None and clone.release_id == release.id:
+        if service.spec.name not in clone.completed:
+            return service
+        service = replace(service, job_status=JobStatus())
+    return runs.restored(None, service, now)
 
 
 def _attributed(

@@ -1,0 +1,65 @@
+"""Clones and rehearsals as JSON."""
+
+from typing import Any
+
+from common.model.clone import Clone, ClonePhase, Rehearsal
+from common.model.engine_json import rfc3339
+from manager.data.clones import transitions, volumes
+from manager.store.filtered import unfiltered
+from manager.store.state import State
+
+Json = dict[str, Any]
+
+
+def render_clone(state: State, clone: Clone) -> Json:
+    """A copy that has failed keeps that phase while it is removed."""
+    progress = volumes.progress(unfiltered(state), clone)
+    has_failed = bool(clone.error) and clone.rehearsal is None
+    return {
+        "ID": clone.id,
+        "Name": clone.name,
+        "Source": clone.source,
+        "SourceRelease": clone.source_release,
+        "Phase": (ClonePhase.FAILED if has_failed else clone.phase).value,
+        "Error": clone.error,
+        "AllowOutbound": clone.allows_outbound,
+        "Backup": clone.backup_id,
+        "DataAt": _time(clone.data_at),
+        "CopiedFrom": clone.copied_from,
+        "BytesDone": progress.bytes_done,
+        "BytesTotal": progress.bytes_total,
+        "ReleaseID": clone.release_id,
+        "CreatedAt": rfc3339(clone.created_at),
+        "Author": clone.author,
+        "Commit": clone.commit,
+        "Rehearsal": clone.rehearsal and _rehearsal(clone, clone.rehearsal),
+    }
+
+
+def clones_of_stack(state: State, name: str) -> Json:
+    """The fields of a stack: the clone that it is, and its rehearsals, oldest first."""
+    clone = state.clone_named(name)
+    others = sorted(state.clones_by_source.of(name), key=lambda one: one.created_at)
+    return {
+        "Clone": clone and render_clone(state, clone),
+        "Rehearsals": [render_clone(state, one) for one in others if one.rehearsal],
+    }
+
+
+def _rehearsal(clone: Clone, rehearsal: Rehearsal) -> Json:
+    return {
+        "Outcome": rehearsal.outcome.value,
+        "Reason": rehearsal.reason,
+        "Message": rehearsal.message,
+        "Migrations": [
+            {"Service": one.service, "Seconds": round(one.seconds, 3), "Check": one.is_check}
+            for one in rehearsal.migrations
+        ],
+        "EndedAt": _time(rehearsal.ended_at),
+        "ExpiresAt": _time(transitions.expires_at(clone)),
+        "DeployedAs": rehearsal.deployed_as,
+    }
+
+
+def _time(moment: float) -> str | None:
+    return rfc3339(moment) if moment else None

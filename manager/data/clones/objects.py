@@ -1,0 +1,277 @@
+"""The release of a source as its clone gets it, and the networks, secrets and configs of a clone. Pure."""
+
+import hashlib
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from common.encoding.codec import encode
+from common.errors import ConflictError, InvalidInputError
+from common.model.clone import Capture, Clone
+from common.model.config import Config
+from common.model.network import Network
+from common.model.secret import Secret
+from common.model.service import Outcome, Service, ServiceSpec
+from common.model.stack import STACK_LABEL, Member
+from common.model.task import TaskState
+from common.services import clone_refusals
+from common.services.clones import (
+    Copies,
+    Naming,
+    cloned_network,
+    cloned_payload,
+    cloned_spec,
+    default_network,
+)
+from common.services.jobs import Kind, kind_of, last_run, slot_count
+from common.services.revisions import current_revision, revision_numbered
+from common.specs import annotations, secret_and_config_spec
+from manager.orchestrator.runs import have_all_completed
+from manager.services.stacks.history import history_of, objects_of, saved, services_of
+from manager.services.stacks.restore import ENTRY_BYTES
+from manager.store.apply import holds_network
+from manager.store.changes import Change, Create, Delete
+from manager.store.decision import NewId
+from manager.store.kinds import KIND_OF
+from manager.store.state import State
+from manager.volumes import migrations
+from manager.volumes.inventory import Inventory
+
+Object = Network | Secret | Config
+OBJECTS_PER_ENTRY_MAX: Final = 50
+_DEFAULT: Final = "default"
+"""In ``Capture.object_ids``: the default network, if the source has none to copy."""
+
+
+class Captured(NamedTuple):
+    """What a request learns of the source."""
+
+    capture: Capture
+    warnings: tuple[str, ...]
+
+
+def owner_of(item: Object) -> str:
+    """The stack of a network, secret or config; "" if it has none."""
+    if isinstance(item, Secret) and item.spec.generated is not None:
+        return item.spec.generated.stack
+    return item.spec.labels.get(STACK_LABEL, "")
+
+
+def all_objects(state: State) -> Iterator[Object]:
+    """The networks, secrets and configs of the swarm, in the order of their removal."""
+    for table in (state.networks, state.secrets, state.configs):
+        yield from table.values()
+
+
+def objects_of_stack(state: State, stack: str) -> list[Object]:
+    """Those of one stack."""
+    return [one for one in all_objects(state) if owner_of(one) == stack]
+
+
+def source_digest(state: State, source: str) -> str:
+    """It changes with each release of a stack, each revision of its services, and each run of a migration."""
+    marks = [one.id for one in history_of(state, source)[-1:]]
+    for service in sorted(services_of(state, source), key=lambda one: one.id):
+        run = last_run(service) if kind_of(service) is Kind.MIGRATION else None
+        marks.append(f"{service.id}.{current_revision(service).number}.{run and run.number}")
+    return hashlib.sha256(" ".join(marks).encode()).hexdigest()[:32]
+
+
+# ------------------------------------------------------------------------------------- the request
+
+
+def source_members(state: State, source: str) -> tuple[Member, ...]:
+    """What the source runs: of a service whose update has not succeeded, the last good revision.
+
+    Raises:
+        InvalidInputError: a copy of it would not be confined.
+    """
+    members = saved(state, services_of(state, source))
+    specs = [_spec_of(one) for one in members]
+    networks = (one.spec for one in _originals(state, source, specs) if isinstance(one, Network))
+    found = [text for spec in specs for text in clone_refusals.refusals(spec)]
+    found += (text for spec in networks for text in clone_refusals.network_refusals(spec))
+    clone_refusals.raise_refusals(source, found)
+    return members
+
+
+def captured(state: State, clone: Clone, members: tuple[Member, ...], new_id: NewId) -> Captured:
+    """The source's members with the specs of the clone, and ids for the objects that these need.
+
+    Raises:
+        InvalidInputError: a name gets too long, or two get the same.
+        ConflictError: a name is taken.
+    """
+    naming, specs = Naming(clone.source, clone.name), [_spec_of(one) for one in members]
+    originals = _originals(state, clone.source, specs)
+    ids = {one.id: new_id() for one in originals}
+    networks = {one.id: one.spec.name for one in originals if isinstance(one, Network)}
+    defaults = (
+        ids[key] for key, name in networks.items() if naming.of(name) == naming.default_network
+    )
+    copies = Copies(
+        default_network=next(defaults, "") or new_id(),
+        networks={key: ids[key] for key in networks},
+        secrets={one.spec.name: ids[one.id] for one in originals if isinstance(one, Secret)},
+        configs={one.spec.name: ids[one.id] for one in originals if isinstance(one, Config)},
+    )
+    cloned = [cloned_spec(spec, naming, copies, strips=True) for spec in specs]
+    used = {key for one in cloned for _, key, _ in objects_of(one.spec)}
+    names: dict[type[Service | Object], list[str]] = {
+        Service: [one.name for one in members],
+        Network: [*networks.values()],
+        Secret: [*copies.secrets],
+        Config: [*copies.configs],
+    }
+    if copies.default_network in used - set(ids.values()):
+        ids[_DEFAULT] = copies.default_network
+        names[Network].append(_DEFAULT)
+    for model, old in names.items():
+        for name in naming.of_all(model.__name__.lower(), old).values():
+            _check_name(state, clone, model, name)
+    capture = Capture(
+        members=tuple(
+            _member(clone, member, one.spec) for member, one in zip(members, cloned, strict=True)
+        ),
+        object_ids=ids,
+        completed=tuple(naming.of(one.name) for one in members if _is_complete(state, one)),
+    )
+    return Captured(capture, tuple(text for one in cloned for text in one.warnings))
+
+
+def _spec_of(member: Member) -> ServiceSpec:
+    if member.spec is None:
+        raise InvalidInputError(
+            f"service {member.name}: the specs of its stack are too large to copy"
+        )
+    return member.spec
+
+
+def _originals(state: State, source: str, specs: list[ServiceSpec]) -> list[Object]:
+    """The stack's objects that are in use, and its generated secrets, which belong to its data."""
+    used = {key for spec in specs for _, key, _ in objects_of(spec)}
+    own = objects_of_stack(state, source)
+    return [one for one in own if one.id in used or is_generated(one)]
+
+
+def is_generated(item: Object) -> bool:
+    """Whether it is a generated secret, which ``stack rm`` keeps."""
+    return isinstance(item, Secret) and item.spec.generated is not None
+
+
+def _check_name(state: State, clone: Clone, model: type[Service | Object], name: str) -> None:
+    noun = model.__name__.lower()
+    limit = (
+        secret_and_config_spec if model in (Secret, Config) else annotations
+    ).NAME_MAX_CHARACTERS
+    if len(name) > limit:
+        raise InvalidInputError(
+            f"the {noun} name {name} would be longer than {limit} characters",
+            hint=f"shorten the name of the {noun if clone.rehearsal else 'clone'}",
+        )
+    holder = state.name_holder(model, name)
+    if holder is None:
+        return
+    stack = holder.spec.labels.get(STACK_LABEL) if isinstance(holder, Service) else owner_of(holder)
+    if not (clone.replaces_id and stack == clone.name):
+        raise ConflictError(
+            f"{noun} {name} already exists", hint="remove it, or choose another name"
+        )
+
+
+def _member(clone: Clone, member: Member, spec: ServiceSpec) -> Member:
+    """It has no service yet: nothing may take the source's for it."""
+    guard = member.volume_guard
+    return replace(
+        member,
+        name=spec.name,
+        service_id="",
+        spec=spec,
+        image=replace(member.image, is_late=False),
+        volume_guard=guard and replace(guard, stacks=(clone.name,), granted=()),
+        file_settings=None,
+    )
+
+
+def _is_complete(state: State, member: Member) -> bool:
+    """Whether a service has run to its end, with the revision that the clone gets."""
+    service = state.services[member.service_id]
+    if service.job_status is None:
+        tasks = state.tasks_of_service(service.id)
+        is_over = all(task.status.state > TaskState.RUNNING for task in tasks)
+        return slot_count(service.spec.mode) != 0 and is_over and have_all_completed(service, tasks)
+    revision = revision_numbered(service, member.revision)
+    has_succeeded = revision is not None and revision.outcome is Outcome.SUCCEEDED
+    return has_succeeded and not migrations.is_undone(service)
+
+
+# ------------------------------------------------------------------------------------- the leader
+
+
+def lacking_migrations(state: State, clone: Clone) -> set[str]:
+    """The clone's names of the source's migrations that are newer than the data of a backup or a standby."""
+    inventory, naming, found = Inventory(state), Naming(clone.source, clone.name), set()
+    for volume in state.restore.volumes_of(clone.restore_id):
+        source = volume.source
+        if source is None or (source.local and not source.local.standby_id):
+            continue
+        data, data_at = inventory.of(source.volume), source.data_at
+        users = [one.spec.name for one in state.volumes.services_mounting(source.volume)]
+        for service in migrations.migrations_of(state, users):
+            if migrations.lacks_migration(data, source.history_id, data_at, service):
+                found.add(naming.of(service.spec.name))
+    return found
+
+
+def creations(state: State, clone: Clone, ids: Mapping[str, str]) -> list[Change]:
+    """One entry of the copies that do not exist yet.
+
+    Raises:
+        ConflictError: an original is gone, or another object has taken the name of its copy.
+    """
+    present = {one.id: one for one in all_objects(state)}
+    missing = [(old, new) for old, new in ids.items() if new not in present]
+    changes: list[Change] = []
+    size = 0
+    for old, new in missing[:OBJECTS_PER_ENTRY_MAX]:
+        if old != _DEFAULT and old not in present:
+            raise ConflictError(f"a network, secret or config of stack {clone.source} was removed")
+        copy = _copy(clone, present.get(old), new)
+        _check_name(state, clone, type(copy), copy.spec.name)
+        changes.append(Create(object=copy))
+        if (size := size + len(encode(copy))) >= ENTRY_BYTES:
+            break
+    return changes
+
+
+def _copy(clone: Clone, original: Object | None, key: str) -> Object:
+    naming, is_open = Naming(clone.source, clone.name), clone.allows_outbound
+    match original:
+        case None:
+            return Network(id=key, spec=default_network(naming, allows_outbound=is_open))
+        case Network(spec=spec):
+            return Network(id=key, spec=cloned_network(spec, naming, allows_outbound=is_open))
+        case Secret():
+            return Secret(id=key, spec=cloned_payload(original.spec, naming))
+        case Config():
+            return Config(id=key, spec=cloned_payload(original.spec, naming))
+
+
+def deletions(found: list[Service] | list[Object]) -> tuple[Change, ...]:
+    """One entry. The store refuses it if one of them has changed, and so perhaps its stack."""
+    return tuple(
+        Delete(table=KIND_OF[type(one)].table, id=one.id, basis=one.version)
+        for one in found[:OBJECTS_PER_ENTRY_MAX]
+    )
+
+
+def is_in_use(state: State, item: Object) -> bool:
+    """Whether the store would refuse its deletion."""
+    match item:
+        case Network():
+            attached = any(map(holds_network, state.attachment_tasks_on(item.id)))
+            return attached or bool(state.services_using_network(item.id))
+        case Secret():
+            return bool(state.services_using_secret(item.id))
+        case Config():
+            return bool(state.services_using_config(item.id))
