@@ -222,11 +222,16 @@ def _judged(state: State, clone: Clone, now: float) -> Clone:
         return clone
     if release is None or release.outcome is not Outcome.SUCCEEDED:
         return _ended(state, clone, release.reason if release else STACK_REMOVED, now)
-    for check in filter(_is_check, _members(state, rehearsal)):
-        if (run := last_run(check)) is None or run.outcome is not Outcome.SUCCEEDED:
-            return _ended(state, clone, f"the check {check.spec.name} has not run", now)
-    images = {one.spec.name: image_of_service(one) for one in _members(state, rehearsal)}
-    return _ended(state, replace(clone, rehearsal=replace(rehearsal, images=images)), "", now)
+    members = _members(state, rehearsal)
+    idle = (one.spec.name for one in members if _is_check(one) and not _has_completed_a_task(state, one))
+    failure = next((f"the check {name} has not run" for name in idle), "")
+    images = {one.spec.name: image_of_service(one) for one in members}
+    return _ended(state, replace(clone, rehearsal=replace(rehearsal, images=images)), failure, now)
+
+
+def _has_completed_a_task(state: State, job: Service) -> bool:
+    """A job without replicas succeeds, too."""
+    return any(one.status.state is TaskState.COMPLETE for one in tasks_of_last_run(state, job))
 
 
 def failed(state: State, clone: Clone, reason: str, now: float) -> Clone:
