@@ -52,6 +52,8 @@ class CopyingAgents(RestoringAgents):
         running = filter(is_running, self.world.state.tasks_of_node(node_id))
         if not assigned.may_install or any(assigned.name in names_of(one) for one in running):
             return RestoreProgress(stage=RestoreStage.STAGED)
+        if error := self.install_errors.get(assigned.name):
+            return RestoreProgress(error=error)
         volume = ClonedVolume(
             created_at=now,
             rows=list(self.rows[key]),

@@ -131,9 +131,7 @@ def _write_stack(
 
 
 def _is_installing(state: State, clone: Clone) -> bool:
-    restore = state.restores.get(clone.restore_id)
-    restored = state.restore.volumes_of(clone.restore_id)
-    return bool(restore and restore.stopped_at) or any(one.may_be_installed for one in restored)
+    return any(one.may_be_installed for one in state.restore.volumes_of(clone.restore_id))
 
 
 def _take_over(state: State, clone: Clone, capture: Capture) -> Decision:
@@ -223,7 +221,9 @@ def _judged(state: State, clone: Clone, now: float) -> Clone:
     if release is None or release.outcome is not Outcome.SUCCEEDED:
         return _ended(state, clone, release.reason if release else STACK_REMOVED, now)
     members = _members(state, rehearsal)
-    idle = (one.spec.name for one in members if _is_check(one) and not _has_completed_a_task(state, one))
+    idle = (
+        one.spec.name for one in members if _is_check(one) and not _has_completed_a_task(state, one)
+    )
     failure = next((f"the check {name} has not run" for name in idle), "")
     images = {one.spec.name: image_of_service(one) for one in members}
     return _ended(state, replace(clone, rehearsal=replace(rehearsal, images=images)), failure, now)
@@ -314,8 +314,17 @@ def _end_if_empty(state: State, clone: Clone) -> Decision:
         one.replaces_id == clone.id and one.phase is ClonePhase.COPYING
         for one in state.clones_by_source.of(clone.source)
     )
-    has_parts = _services(state, clone) or volumes.remaining(state, clone)
-    if is_replaced or has_parts or pending_release(state, clone.name):
+    services = _services(state, clone)
+    if (
+        services and clone.phase is ClonePhase.FAILED
+    ):  # its predecessor's, which the data may not fit
+        return Decision(changes=objects.deletions(services))
+    if (
+        is_replaced
+        or services
+        or volumes.remaining(state, clone)
+        or pending_release(state, clone.name)
+    ):
         return Decision()
     generated = filter(objects.is_generated, objects.objects_of_stack(state, clone.name))
     if unused := [one for one in generated if not objects.is_in_use(state, one)]:

@@ -240,7 +240,7 @@ async def test_a_replace_refreshes_data_and_release_and_forgets_outbound(shop):
     await shop.deploy("shop", web("shop", "v2"))
     await shop.wait(40)
     await shop.write("second")
-    with pytest.raises(RefusedError, match="409 .* is a clone of shop already"):
+    with pytest.raises(RefusedError, match=r"409 .* is a clone of shop already"):
         await shop.clone(Name="staging")
     with pytest.raises(RefusedError, match="409 stack staging is a clone of shop"):
         await shop.clone((await cloned(shop, Name="other"))["Name"], Name="staging", Replace=True)
@@ -269,6 +269,24 @@ async def test_a_failed_replace_leaves_the_old_clone_whole(shop, cause):
     assert (list(services_of(shop.state, "staging")), shop.rows("staging_data")) == before
     assert (await shop.call("GET", "/swarmd/clones"), running(shop, "staging")) == (
         [old],
+        {"db", "web"},
+    )
+
+
+async def test_a_replace_that_fails_to_install_stays_confined_and_can_be_repeated(shop):
+    await cloned(shop, AllowOutbound=True)
+    await shop.write("second")
+    shop.agents.install_errors = {"staging_data": "Input/output error"}
+    assert (await cloned(shop, Replace=True))["Phase"] == "failed"
+    assert (running(shop, "staging"), shop.state.clone_named("staging").allows_outbound) == (
+        set(),
+        False,
+    )
+    assert shop.rows("staging_data")
+    shop.agents.install_errors = {}
+    assert (await cloned(shop, Replace=True))["Phase"] == "ready"
+    assert (shop.rows("staging_data"), running(shop, "staging")) == (
+        shop.rows("shop_data"),
         {"db", "web"},
     )
 
@@ -308,7 +326,7 @@ async def test_a_rehearsal_fails_with_its_release_and_nothing_is_rolled_back(sho
     assert (clone["Phase"], clone["Rehearsal"]["Outcome"]) == ("ready", "failed")
     assert reason in clone["Rehearsal"]["Reason"]
     assert history_of(shop.state, R)[-1].number == 3
-    with pytest.raises(RefusedError, match="409 .* has not succeeded"):
+    with pytest.raises(RefusedError, match=r"409 .* has not succeeded"):
         await shop.deploy("shop", rehearsal=clone["ID"])
     await end(shop, clone)
     await shop.wait(60)
@@ -346,7 +364,7 @@ async def test_the_real_release_cannot_use_another_image(shop):
 async def test_a_client_cannot_end_a_rehearsal_as_a_success_or_try_twice(shop):
     clone = await rehearsing(shop)
     await shop.deploy(R, migrate(R, "exit:100"))
-    with pytest.raises(RefusedError, match="409 .* tries one deploy"):
+    with pytest.raises(RefusedError, match=r"409 .* tries one deploy"):
         await shop.deploy(R, web(R))
     assert (await end(shop, clone))["Rehearsal"]["Outcome"] == "failed"
 
