@@ -80,7 +80,11 @@ def restore_updates(
     def assigned(current: State) -> dict[str, VolumeRestore]:
         return {one.attempt_id: one for one in current.restore.assigned_to(node_id)}
 
-    return checked_updates(state, reports, assigned, lambda _, reported: reported)
+    def check(volume: VolumeRestore, reported: RestoreProgress) -> RestoreProgress:
+        is_local = volume.source is not None and volume.source.local is not None
+        return reported if is_local else changed(reported, data_at=0.0, bytes_total=0)
+
+    return checked_updates(state, reports, assigned, check)
 
 
 def standby_updates(

@@ -72,11 +72,11 @@ def affinity_of_claim(
     state: State, service: Service, task: Task, volume: NamedVolume, claimed: VolumeCopy
 ) -> Affinity | None:
     """The affinity of a slot that has a claim; None if the claim no longer binds it."""
-    if claimed.clone_id and (waits := _why_clone_waits(state, claimed)):
-        return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=waits)
     must_wait = is_node_lost(state, claimed.node_id) and needs_recovery(state, claimed)
-    if must_wait and is_abandoned(state, claimed):
-        return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=awaited_text(state, claimed))
+    waits = _why_clone_waits(state, claimed) if claimed.clone_id else ""
+    if waits or (must_wait and is_abandoned(state, claimed)):
+        waits = waits or awaited_text(state, claimed)
+        return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=waits)
     if has_options(claimed) or is_abandoned(state, claimed) or was_never_created(state, claimed):
         return None
     unusable = why_unusable(state.nodes[claimed.node_id])

@@ -187,7 +187,9 @@ def _why_unsuitable(state: State, node: Node, group: _Group) -> str:
         "has a full or failed disk": bool(node.description.disk_fault),
         f"does not satisfy the constraints of {and_more(unsuited)}": bool(unsuited),
     }
-    return next((f"node {node_name(node)} {why}" for why, holds in reasons.items() if holds), "")
+    return next(
+        (f"node {node_name(node)} {why}" for why, applies in reasons.items() if applies), ""
+    )
 
 
 def _planned(wanted: _Wanted, node_id: str, source: RestoreSource) -> Planned:
@@ -246,7 +248,7 @@ def _check_is_readable(state: State, copy: VolumeCopy) -> None:
         "is being restored": any(is_locked(state, one) for one in state.restore.named(copy.name)),
         "is being created": copy.facts is None,
     }
-    if why := next((why for why, holds in reasons.items() if holds), ""):
+    if why := next((why for why, applies in reasons.items() if applies), ""):
         raise ConflictError(f"{where} {why}", hint="try again afterwards")
 
 

@@ -31,7 +31,17 @@ from manager.volumes.deletion import judge
 from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.warnings import WARNINGS_MAX
 
-__all__ = ["FromBackup", "Progress", "Started", "progress", "remaining", "removal", "start"]
+__all__ = [
+    "FromBackup",
+    "Progress",
+    "Started",
+    "kept_text",
+    "progress",
+    "remaining",
+    "removal",
+    "start",
+    "why_unavailable",
+]
 
 ACTIVE_MAX: Final = 8
 """Clones whose volumes are copied at the same time. They do not count among the users' restores."""
@@ -208,10 +218,13 @@ def remaining(state: State, clone: Clone) -> list[str]:
     """The volumes that the clone has or may still get, as "NAME on NODE". A removed node has none."""
     restore = state.restores.get(clone.restore_id)
     rows = state.restore.volumes_of(restore.id) if restore and restore.is_active else ()
+    found: list[VolumeCopy | VolumeRestore] = [
+        *_copies(state, clone),
+        *rows,
+        *_unreported(state, clone),
+    ]
     places = {
-        (one.name, name_of_node(state, one.node_id))
-        for one in (*_copies(state, clone), *rows, *_unreported(state, clone))
-        if one.node_id in state.nodes
+        (one.name, name_of_node(state, one.node_id)) for one in found if one.node_id in state.nodes
     }
     return [f"{name} on {host}" for name, host in sorted(places)]
 

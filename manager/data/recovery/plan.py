@@ -380,6 +380,7 @@ def _left_behind(state: State, node_id: str, losses: Sequence[Loss]) -> Iterator
         copy.name
         for copy in state.volumes.on_node(node_id)
         if copy.name not in recovered and has_data(copy) and needs_of_copy(state, copy)
+        if not copy.clone_id
     )
     if names and is_node_lost(state, node_id):
         yield f"the data of {named('volume', names)} is not recovered, because no service waits for it"

@@ -17,11 +17,9 @@ from manager.volumes.locks import being_recovered, is_locked
 from manager.volumes.standbys import is_used_by_move, is_used_by_recovery
 
 
-def decide(
-    state: State, restore: Restore, volumes: Sequence[VolumeRestore], now: float
-) -> Decision | None:
+def decide(state: State, restore: Restore, now: float) -> Decision | None:
     """The next step; None if it is that of any restore."""
-    target = clone_target(state, restore)
+    target, volumes = clone_target(state, restore), list(state.restore.volumes_of(restore.id))
     clone = state.clones.get(target.id) if target else None
     is_wanted = clone is not None and clone.restore_id == restore.id
     if not restore.is_active:

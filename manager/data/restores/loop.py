@@ -70,10 +70,17 @@ class RestoreLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Decides about one restore."""
-        from manager.data.restores.transitions import advance  # noqa: PLC0415 - most swarms never restore
+        from manager.data.restores import queries, transitions  # noqa: PLC0415 - most swarms never restore
 
         restore = state.restores.get(key)
-        return Decision() if restore is None else advance(state, restore, now)
+        if restore is None:
+            return Decision()
+        if queries.clone_target(state, restore):
+            from manager.data.restores import for_clones  # noqa: PLC0415 - only with clones
+
+            if (decision := for_clones.decide(state, restore, now)) is not None:
+                return decision
+        return transitions.advance(state, restore, now)
 
 
 def _only_counts_bytes(changed: Changed) -> bool:

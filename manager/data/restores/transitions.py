@@ -58,16 +58,11 @@ KEPT_MAX: Final = 32
 CANCELLED: Final = "it was cancelled"
 
 
-def advance(state: State, restore: Restore, now: float) -> Decision:  # noqa: PLR0911 - one for each step
+def advance(state: State, restore: Restore, now: float) -> Decision:
     """The next transitions of a restore and its volumes."""
     if changes := recognize_successors(state, restore):
         return Decision(changes=changes)
     volumes = sorted(state.restore.volumes_of(restore.id), key=lambda one: (one.name, one.id))
-    if clone_target(state, restore):
-        from manager.data.restores import for_clones  # noqa: PLC0415 - only with clones
-
-        if (found := for_clones.decide(state, restore, volumes, now)) is not None:
-            return found
     if not restore.is_active:
         return _after_the_end(state, restore, volumes, now)
     if all(volume.is_finished for volume in volumes):

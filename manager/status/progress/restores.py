@@ -8,7 +8,7 @@ from common.errors import NotFoundError
 from common.model.restore import Restore, RestorePhase, VolumeRestore
 from common.operation import OperationState, Row, Status
 from manager.data.restores.missing_images import missing_images
-from manager.data.restores.queries import may_have_changed, shown_phase
+from manager.data.restores.queries import clone_target, may_have_changed, shown_phase
 from manager.status.progress.kind import OperationKind, Query
 from manager.status.progress.volume_moves import with_bytes
 from manager.store.state import State
@@ -42,7 +42,7 @@ class _Named(NamedTuple):
 def restore_status(state: State, query: Query, now: float) -> Status:
     """The restore with the id ``query.id``; with the parameter ``volumes``, only those of its volumes."""
     restore = state.restores.get(query.id)
-    if restore is None:
+    if restore is None or clone_target(state, restore):
         raise NotFoundError(f"restore {query.id[:100]} not found")
     names = {*filter(None, query.parameters.get("volumes", "").split(","))}
     everything = sorted(_named(state, restore), key=lambda one: (one.label, one.volume.id))
