@@ -10,6 +10,7 @@ from common.model.node import Node, NodeState
 from common.model.read_check import ReadCheck, ReadResult
 from common.model.restore import VolumeRestore
 from common.model.service import Service
+from common.model.stack import STACK_LABEL
 from common.model.task import Task, TaskState
 from common.model.volume import (
     MovePhase,
@@ -51,6 +52,8 @@ class FakeVolume:
     is_damaged: bool = False
     is_unreadable: bool = False
     failure: str = ""
+    stack: str = ""
+    clone_id: str = ""
 
 
 class FakeDisks:
@@ -83,7 +86,7 @@ class FakeDisks:
         volumes = volumes_on_node(task, self._nodes.get(task.node_id))
         for volume in volumes:
             new = FakeVolume(created_at=now, options_digest=volume.options_digest)
-            disk.setdefault(volume.name, new)
+            disk.setdefault(volume.name, replace(new, stack=volume.labels.get(STACK_LABEL, "")))
         return [(volume.name, disk[volume.name]) for volume in volumes]
 
     def install(self, node_id: str, name: str, volume: FakeVolume, keeps_as: str = "") -> None:
@@ -177,6 +180,8 @@ class FakeDisks:
                     restore_id=volume.restore_id,
                     is_damaged=volume.is_damaged,
                     failure=volume.failure,
+                    stack=volume.stack,
+                    clone_id=volume.clone_id,
                     history_note=assigned.history_note(name, volume.created_at),
                 )
                 for name, volume in (self.of(node_id) | missing).items()

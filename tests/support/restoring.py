@@ -1,6 +1,7 @@
 """Backups of a simulated swarm, and simulated agents that restore them through the manager's real messages."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
@@ -15,6 +16,7 @@ from common.model.restore import (
     AssignedRestore,
     Restore,
     RestoreProgress,
+    RestoreSource,
     RestoreStage,
     VolumeRestore,
 )
@@ -72,6 +74,8 @@ class RestoringAgents:
     """By the name of a volume or the id of a node: fetching fails."""
     install_errors: dict[str, str] = field(default_factory=dict)
     installs: list[tuple[str, str]] = field(default_factory=list)
+    standbys: Mapping[str, dict] = field(default_factory=lambda: defaultdict(dict))
+    """The rows of the simulated standbys, by node, standby and volume."""
     _since: dict[str, float] = field(default_factory=dict)
     name = "simulated restores"
     kinds = (Node, Task, Restore, VolumeRestore)
@@ -97,11 +101,12 @@ class RestoringAgents:
 
     def _step(self, node_id: str, assigned: AssignedRestore, now: float) -> RestoreProgress:
         name, disk = assigned.name, self.world.disks.of(node_id)
-        assert assigned.source.key == f"key of {assigned.source.series}"
+        source = assigned.source
+        assert source.local or source.key == f"key of {source.series}"
         if (assigned.volume_restore_id, node_id) in self.installs:
             return RestoreProgress(stage=RestoreStage.INSTALLED)
         assert assigned.replaces or assigned.keeps_as or not (name in disk and disk[name].rows)
-        gone = "" if assigned.source.snapshot_id in self.rows else "no such snapshot"
+        gone = "" if self._source_rows(node_id, source) is not None else "no such snapshot"
         if error := self.errors.get(name) or self.errors.get(node_id) or gone:
             return RestoreProgress(error=error)
         seconds = now - self._since.setdefault(assigned.id, now)
@@ -113,11 +118,21 @@ class RestoringAgents:
             return RestoreProgress(stage=RestoreStage.STAGED)
         if error := self.install_errors.get(name):
             return RestoreProgress(error=error)
-        rows = list(self.rows[assigned.source.snapshot_id])
+        rows = list(self._source_rows(node_id, source))
         volume = FakeVolume(created_at=now, rows=rows, restore_id=assigned.volume_restore_id)
+        if source.clone:
+            volume = replace(volume, stack=source.clone.stack, clone_id=source.clone.id)
         self.world.disks.install(node_id, name, volume, assigned.keeps_as)
         self.installs.append((assigned.volume_restore_id, node_id))
         return RestoreProgress(stage=RestoreStage.INSTALLED)
+
+    def _source_rows(self, node_id: str, source: RestoreSource) -> list[str] | None:
+        if source.local is None:
+            return self.rows.get(source.snapshot_id)
+        if source.local.standby_id:
+            return self.standbys[node_id].get(source.local.standby_id, {}).get(source.volume)
+        volume = self.world.disks.of(node_id).get(source.volume)
+        return volume and volume.rows
 
 
 def is_running(task: Task) -> bool:
