@@ -85,7 +85,9 @@ groups:
   - name: resources
     rules:
       - alert: ContainerNearMemoryLimit
-        expr: container_memory_working_set_bytes{name!=""} / (container_spec_memory_limit_bytes > 0) > 0.9
+        expr: >-
+          container_memory_working_set_bytes{name!="", container_label_com_docker_stack_namespace!~".+-rehearsal-[0-9]+"}
+          / (container_spec_memory_limit_bytes > 0) > 0.9
         for: 10m
         labels: {severity: warning}
         annotations:

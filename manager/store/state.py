@@ -149,6 +149,10 @@ class State(SwarmTables):
         """The clone that a stack is, if it is one."""
         return next(iter(self.clones_by_name.of(stack)), None)
 
+    def is_rehearsal(self, stack: str) -> bool:
+        """Whether a stack is the temporary clone of a rehearsal."""
+        return any(one.rehearsal for one in self.clones_by_name.of(stack))
+
     def route_count(self) -> int:
         """The number of routes of all services."""
         return len(self.services_by_route.keys())

@@ -152,7 +152,7 @@ class SwarmSeries:
 
     def _add_service(self, service: Service) -> None:
         labels = {"service": service.spec.name, "stack": service.spec.labels.get(STACK_LABEL, "")}
-        if is_one_off(service):
+        if is_one_off(service) or self._state.is_rehearsal(labels["stack"]):
             return
         if is_enabled(self._state.cluster(), OUTCOMES):
             history = self._state.failure_histories.get(service.id)

@@ -68,6 +68,7 @@ class Survey:
         self.incidents: list[Incident] = []
         """The lost nodes, each with the listed problems and notes that follow from it. None for some services only."""
         self._restarts: dict[str, dict[str, set[str]]] = {}
+        self._is_of_some = False
         self.nodes = self.services = self.running_tasks = 0
         """What was checked."""
         self.replicas: dict[str, tuple[int, int]] = {}
@@ -78,7 +79,7 @@ class Survey:
 
         With ``only``, it checks these services, their stacks and volumes, and whether the quorum is lost.
         """
-        state = self._state
+        state, self._is_of_some = self._state, only is not None
         if only is None or not self._has_quorum:
             self._add(quorum_problems(state.cluster(), self._managers, has_quorum=self._has_quorum))
         if only is None:
@@ -88,6 +89,7 @@ class Survey:
                 self._add(webhook_problems(webhook))
             yield from self._check_backups()
             self._check_dns()
+            self._check_rehearsals()
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
@@ -163,6 +165,12 @@ class Survey:
             from manager.status.problems.dns import dns_problems  # noqa: PLC0415 - only with a DNS provider
 
             self._add(dns_problems(self._state, self._now))
+
+    def _check_rehearsals(self) -> None:
+        if unfiltered(self._state).clones:
+            from manager.status.problems.clones import leftover_problems  # noqa: PLC0415 - only with clones
+
+            self._add(leftover_problems(self._state, self._now))
 
     def _check_sleeping(self, only: Sequence[Service] | None) -> Iterator[None]:
         services = self._state.services.values() if only is None else only
@@ -245,6 +253,10 @@ class Survey:
             self._add(last_copy_problems(self._state, self._now))
 
     def _add(self, problems: Iterable[Problem]) -> None:
+        if unfiltered(self._state).clones:
+            from manager.status.problems.clones import reported  # noqa: PLC0415 - only with clones
+
+            problems = reported(self._state, problems, is_asked=self._is_of_some)
         for problem in problems:
             listed = self.notes if problem.is_note else self._listed[problem.type]
             if not problem.is_note:

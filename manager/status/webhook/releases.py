@@ -5,6 +5,7 @@ The cursor is stored with the notification that announces them, so each is annou
 
 from collections.abc import Iterator
 from functools import cache, partial
+from itertools import filterfalse
 from typing import Final
 
 from common.model.service import Outcome
@@ -40,7 +41,7 @@ def ended_since(state: State, cursor: ReleaseCursor) -> list[ReleaseSummary]:
 
 
 def _of_stacks(state: State, cursor: ReleaseCursor) -> Iterator[ReleaseSummary]:
-    for name in state.stacks:
+    for name in filterfalse(state.is_rehearsal, state.stacks):
         history, last_id = history_of(state, name), cursor.last_ended.get(name)
         # The version alone is not enough: a good release is written again when the next one starts.
         known = next((one.number for one in history if one.id == last_id), 0)
@@ -53,10 +54,10 @@ def _of_stacks(state: State, cursor: ReleaseCursor) -> Iterator[ReleaseSummary]:
 def _of_services(state: State, cursor: ReleaseCursor) -> Iterator[ReleaseSummary]:
     released = cache(partial(summary.released_revisions, state))
     for service in state.services.values():
-        if service.version <= cursor.index or is_one_off(service):
+        stack = service.spec.labels.get(STACK_LABEL, "")
+        if service.version <= cursor.index or is_one_off(service) or state.is_rehearsal(stack):
             continue
         pending = cursor.pending_revisions.get(service.id)
-        stack = service.spec.labels.get(STACK_LABEL, "")
         for revision in revisions_of(service):
             is_new = revision.version > cursor.index or revision.number == pending
             has_ended = is_new and revision.outcome in _ANNOUNCED

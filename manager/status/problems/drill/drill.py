@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from common.model.node import Node, NodeState, Role, is_down, node_name
 from common.model.task import is_serving
+from common.services.jobs import stack_of
 from manager.autoscaling.measurements import Measurements
 from manager.cluster.control_loop import Loop
 from manager.control_loops import control_loops
@@ -104,7 +105,8 @@ class Drill:
         found |= _dependents(state, found)
         fates = list(Fate)
         services = sorted(
-            found.values(), key=lambda one: (fates.index(one.fate), natural(one.name))
+            (one for one in found.values() if not _is_expendable(state, one)),
+            key=lambda one: (fates.index(one.fate), natural(one.name)),
         )
         self.results.append(
             NodeResult(
@@ -196,6 +198,13 @@ def _bounded(steps: Iterator[None]) -> Generator[None, None, bool]:
 def _write(simulation: Simulation, update: StatusUpdate) -> None:
     if change := update.change(simulation.state):
         simulation.commit((change,))
+
+
+def _is_expendable(state: State, result: ServiceResult) -> bool:
+    """A clone can be made again. It counts only if it lasts and has asked for protection."""
+    service = state.services.get(result.id)
+    clone = state.clone_named(stack_of(service)) if service else None
+    return clone is not None and (clone.rehearsal is not None or not result.is_protected)
 
 
 def _other_routers(state: State, node: Node) -> int | None:
