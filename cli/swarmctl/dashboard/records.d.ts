@@ -46,6 +46,7 @@ interface SwarmStatus {
   Incidents?: Problem[];
   NodeEvents?: NodeEvent[];
   ProtectedStacks?: { Name: string; MaxLossSeconds: number }[];
+  Clones?: { Name: string; Source: string; DataAt: number; IsRehearsal: boolean }[];
 }
 
 interface SwarmNode {
@@ -156,6 +157,23 @@ interface Release {
   Rollback: boolean;
   Previous: number;
   Services: { Name: string; ID: string; Revision: number }[];
+}
+
+/** The clone on which a release was tried. */
+interface Rehearsed {
+  ID: string;
+  Name: string;
+  Phase: string;
+  CreatedAt: string;
+  Author: string;
+  Commit: string;
+  Rehearsal: {
+    Outcome: string;
+    Reason: string;
+    Message: string;
+    Migrations: { Service: string; Seconds: number; Check: boolean }[] | null;
+    DeployedAs: number;
+  };
 }
 
 interface Volume {

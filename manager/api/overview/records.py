@@ -4,6 +4,7 @@ from collections.abc import Container, Iterator, Sequence
 from typing import Any, Final
 
 from common.labels.table import SCHEDULE
+from common.model.clone import Clone
 from common.model.engine_json import render
 from common.model.node import (
     Availability,
@@ -161,6 +162,16 @@ def service_record(
             "Canaries": service.rollout.canaries if revisions.awaits_promotion(service) else 0,
         }
     return record
+
+
+def clone_record(clone: Clone) -> Json:
+    """What marks a stack as a clone."""
+    return {
+        "Name": clone.name,
+        "Source": clone.source,
+        "DataAt": clone.data_at,
+        "IsRehearsal": clone.rehearsal is not None,
+    }
 
 
 def release_record(release: ReleaseSummary) -> Json:

@@ -86,6 +86,9 @@ class Summarizer:
                 for name, stack in state.stacks.items()
                 if stack.protection is not None
             ],
+            "Clones": [
+                records.clone_record(one) for one in state.clones.values() if one.stack_names
+            ],
         }
         tasks: dict[str, str] = {}
         for one in self._rendered.values():
@@ -129,7 +132,8 @@ class Summarizer:
 
 
 def _recent_releases(state: State) -> list[records.Json]:
-    deployed = filter(summary.is_deployed, state.releases.values())
+    real = (one for one in state.releases.values() if not state.is_rehearsal(one.stack))
+    deployed = filter(summary.is_deployed, real)
     recent = heapq.nlargest(RELEASES_MAX, deployed, lambda one: one.created_at)
     return [records.release_record(summary.of_release(state, one)) for one in recent]
 

@@ -144,3 +144,6 @@ export const findService = (reference) =>
 
 /** @param {string[]} ids of services or nodes */
 export const problemsOf = (...ids) => (swarm.status?.Problems ?? []).filter((problem) => ids.includes(problem.ID));
+
+/** The clone that a stack is, if it is one. @param {string} stack */
+export const cloneOf = (stack) => swarm.status?.Clones?.find((one) => one.Name === stack);

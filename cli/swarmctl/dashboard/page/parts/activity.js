@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { secondsOf, sentence } from "../format.js";
-import { nodeName, swarm, taskName, tasksOf } from "../swarm.js";
+import { cloneOf, nodeName, swarm, taskName, tasksOf } from "../swarm.js";
 import { href, serviceHref } from "../urls.js";
 import { icon } from "./icons.js";
 import { dotted, empty, paged, toneOf, when } from "./ui.js";
@@ -35,6 +35,7 @@ function releaseEntry(release) {
 
 /** @param {Service} service @returns {Generator<Entry>} */
 function* entriesOf(service) {
+  if (cloneOf(service.Stack)?.IsRehearsal) return;
   const name = service.Name;
   const run = service.Job?.LastRun;
   for (const deploy of service.Revisions) {

@@ -3,9 +3,9 @@
 import { rollbackButton, stackRollbackButton } from "../actions.js";
 import { resource } from "../api.js";
 import { h } from "../dom.js";
-import { sentence } from "../format.js";
+import { latency, secondsOf, sentence } from "../format.js";
 import { swarm } from "../swarm.js";
-import { parameter, serviceHref, setParameter } from "../urls.js";
+import { href, parameter, serviceHref, setParameter } from "../urls.js";
 import { badge, dotted, empty, loaded, muted, when } from "./ui.js";
 
 const DIFFERENCES_MAX = 10;
@@ -45,11 +45,16 @@ function difference(before, after) {
   );
 }
 
-/** @param {string} title @param {Revision | Release} item @param {Child} action @param {Child} changes */
+/**
+ * @param {string} title
+ * @param {Pick<Release, "Outcome" | "Current" | "CreatedAt" | "Author" | "Commit" | "Message" | "Reason"> & {ID?: string}} item
+ * @param {Child} action
+ * @param {Child} changes
+ */
 const entry = (title, item, action, changes) =>
   h(
     "li.card",
-    { key: title, "aria-label": title },
+    { key: item.ID ?? title, "aria-label": title },
     h(
       "div.entry-head",
       {},
@@ -138,13 +143,27 @@ function releaseChanges(release, before) {
   ];
 }
 
+/** @param {Rehearsed} clone */
+function rehearsalEntry({ Rehearsal, ...clone }) {
+  const rows = (Rehearsal.Migrations ?? []).map(({ Service, Seconds, Check }) =>
+    h("li", {}, Service, muted(` ${Check ? "check" : "migration"} took ${latency(Seconds)}`)),
+  );
+  const details = [
+    h("ul.changes", {}, rows),
+    Rehearsal.DeployedAs > 0 && h("p", {}, muted(`Deployed as release ${Rehearsal.DeployedAs}`)),
+    clone.Phase === "ready" &&
+      h("p", {}, muted("Its copy is "), h("a", { href: href("stacks", clone.Name) }, clone.Name)),
+  ];
+  return entry("Rehearsal", { ...clone, ...Rehearsal, Current: false }, null, details);
+}
+
 /** @param {string} stack @param {Service[]} services */
 export function stackHistory(stack, services) {
   const version = Math.max(...services.map((service) => service.Version));
-  /** @type {import("../api.js").Resource<{Releases: Release[]}>} */
+  /** @type {import("../api.js").Resource<{Releases: Release[], Rehearsals?: Rehearsed[]}>} */
   const record = resource(`/swarmd/stacks/${encodeURIComponent(stack)}`, { version, seconds: 5 });
-  return loaded(record, "the history", ({ Releases }) => {
-    if (!Releases.length) {
+  return loaded(record, "the history", ({ Releases, Rehearsals = [] }) => {
+    if (!Releases.length && !Rehearsals.length) {
       return empty(
         "This stack has no releases",
         h("p", {}, "Only swarmctl stack deploy records them. Each service has its own history."),
@@ -153,8 +172,13 @@ export function stackHistory(stack, services) {
     const entries = Releases.map((release, index) => {
       const before = Releases.slice(0, index).findLast((one) => RESTORABLE.includes(one.Outcome));
       const action = release.Services.length > 0 && stackRollbackButton(stack, release.Release);
-      return entry(`Release ${release.Release}`, release, action, releaseChanges(release, before));
+      const card = entry(`Release ${release.Release}`, release, action, releaseChanges(release, before));
+      return { at: secondsOf(release.CreatedAt), card };
     });
-    return h("ol.history", {}, entries.reverse());
+    for (const clone of Rehearsals) {
+      const at = secondsOf(clone.CreatedAt);
+      entries.splice(entries.findLastIndex((one) => one.at < at) + 1, 0, { at, card: rehearsalEntry(clone) });
+    }
+    return h("ol.history", {}, entries.map(({ card }) => card).reverse());
   });
 }

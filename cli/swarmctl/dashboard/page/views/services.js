@@ -14,10 +14,10 @@ import { rollout, routesAndPorts, serviceBadge, serviceTable, stackLink } from "
 import { taskTable } from "../parts/tasks.js";
 import { command, empty, heading, loaded, matching, noMatch, notFound, search, section, tabs } from "../parts/ui.js";
 import { volumeList, volumeTable, withStandbys } from "../parts/volumes.js";
-import { allServices, currentTasksOf, findService, problemsOf, tasksOf } from "../swarm.js";
+import { allServices, cloneOf, currentTasksOf, findService, problemsOf, tasksOf } from "../swarm.js";
 import { href } from "../urls.js";
 import { jobFacts, runs } from "./jobs.js";
-import { stackBadge } from "./stack.js";
+import { cloneFacts, stackBadge } from "./stack.js";
 
 /** @param {Service[]} all */
 function stackCards(all) {
@@ -36,6 +36,7 @@ function stackCards(all) {
           "running task",
         )}`,
       ),
+      cloneOf(name) && h("p.facts", {}, cloneFacts(name)),
     );
   });
   return cards.length > 0 && section("Stacks", h("div.stacks", {}, cards));

@@ -9,16 +9,26 @@ import { serviceLogs } from "../parts/logs.js";
 import { problemCard } from "../parts/problems.js";
 import { requestsTab, serviceRequests } from "../parts/requests.js";
 import { rollout, serviceTable } from "../parts/services.js";
-import { badge, heading, notFound, section, tabs } from "../parts/ui.js";
-import { allServices, problemsOf, swarm } from "../swarm.js";
+import { badge, dotted, heading, notFound, section, tabs, when } from "../parts/ui.js";
+import { allServices, cloneOf, problemsOf, swarm } from "../swarm.js";
 import { href } from "../urls.js";
 
 /** The manager's conditions of services, most urgent first. */
 const URGENT = "degraded failing paused rolling-back canary updating starting healthy sleeping".split(" ");
 
 /** @param {Service[]} services */
-export const stackBadge = (services) =>
-  badge(URGENT.find((condition) => services.some((one) => one.Condition === condition)) ?? "idle");
+export function stackBadge(services) {
+  if (services.some((one) => cloneOf(one.Stack)?.IsRehearsal)) return badge("rehearsal");
+  return badge(URGENT.find((condition) => services.some((one) => one.Condition === condition)) ?? "idle");
+}
+
+/** Its source and the age of its data. @param {string} name @returns {Child} */
+export function cloneFacts(name) {
+  const clone = cloneOf(name);
+  if (!clone) return null;
+  const kind = clone.IsRehearsal ? "Rehearsal" : "Clone";
+  return dotted(`${kind} of ${clone.Source}`, clone.DataAt > 0 && ["data from ", when(clone.DataAt)]);
+}
 
 /** @param {Place} place @param {Service[]} services */
 function tab({ name, tab }, services) {
@@ -40,7 +50,9 @@ function tab({ name, tab }, services) {
 function protection(name, services) {
   const found = swarm.status?.ProtectedStacks?.find((one) => one.Name === name);
   if (found) return `protected: a failover may lose up to ${duration(found.MaxLossSeconds)} of writes`;
-  return services.some((one) => one.HasVolumes) && ["not protected by ", h("code", {}, "stack protect")];
+  return (
+    !cloneOf(name) && services.some((one) => one.HasVolumes) && ["not protected by ", h("code", {}, "stack protect")]
+  );
 }
 
 /** @param {Place} place @returns {View} */
@@ -54,7 +66,7 @@ export function stack(place) {
       parent: h("a", { href: href("services") }, "Services"),
       state: stackBadge(services),
       facts: [
-        "Stack",
+        cloneFacts(place.name) ?? "Stack",
         count(services.length, "service"),
         count(running, "running task"),
         protection(place.name, services),
