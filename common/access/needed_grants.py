@@ -1,5 +1,6 @@
 """Grants that a request needs: the refusal that names them, and the command that adds them. Pure."""
 
+import re
 import shlex
 from collections.abc import Iterable
 from itertools import islice
@@ -14,7 +15,6 @@ from common.access.grants import (
     is_port_granted,
     port_range,
 )
-from common.access.ownership import looks_like_rehearsal
 from common.errors import ForbiddenError, InvalidInputError
 from common.model.access import Rights
 from common.model.stack import check_stack_name
@@ -68,6 +68,11 @@ def update_command(credential: str, grants: Iterable[Needed]) -> str:
     ]
     command = " ".join(("swarmctl access update", shlex.quote(credential), *flags))
     return command if flags else ""
+
+
+def looks_like_rehearsal(stack: str) -> bool:
+    """Whether a rehearsal could get this name. It has no underscore, so its objects' names are no other stack's."""
+    return re.fullmatch(r"[^_]+-rehearsal-[0-9]+", stack) is not None
 
 
 def stack_advice(credential: str, stack: str) -> str:

@@ -1,6 +1,5 @@
 """Which names of services, volumes and images belong to the stacks of a caller. Pure."""
 
-import re
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Final
@@ -10,14 +9,8 @@ from common.images.reference import Reference
 
 _STACK_CHARACTERS_MAX: Final = 63
 _REPOSITORIES_REMEMBERED: Final = 256
-_REHEARSAL: Final = re.compile(r".+-rehearsal-[0-9]+", re.IGNORECASE)
 IsStack = Callable[[str], bool]
 """Whether another stack has a name. A manager answers from its state; a node has only the caller's scope."""
-
-
-def looks_like_rehearsal(stack: str) -> bool:
-    """Whether a rehearsal could get this name."""
-    return _REHEARSAL.fullmatch(stack) is not None
 
 
 def own_stack_of(
@@ -25,12 +18,10 @@ def own_stack_of(
 ) -> str:
     """The caller's stack that a name begins with; "" if there is none, or another stack's name is longer.
 
-    A stack's name is followed by ``_`` or by ``separator``. The names of rehearsals are reserved before they exist.
+    A stack's name is followed by ``_`` or by ``separator``.
     """
     stack, longer = _stack_prefixes(caller.rights.stacks, name, separator)
-    if longer and (any(map(looks_like_rehearsal, longer)) or _is_taken(caller, longer, is_stack)):
-        return ""
-    return stack
+    return "" if longer and _is_taken(caller, longer, is_stack) else stack
 
 
 def is_own_repository(caller: Caller, name: Reference, is_stack: IsStack | None = None) -> bool:

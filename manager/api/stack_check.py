@@ -95,7 +95,8 @@ class _PlannedState(State):
         self.stacks, self.credentials = actual.stacks, actual.credentials
         self.copies_by_name, self.image_tags = actual.copies_by_name, actual.image_tags
         self.route_hosts, self.routings = actual.route_hosts, actual.routings
-        self.releases = actual.releases
+        self.releases, self.clones = actual.releases, actual.clones
+        self.clones_by_name, self.clones_by_source = actual.clones_by_name, actual.clones_by_source
 
     def add(self, item: StoredObject) -> None:
         self.put(0, [Changed(old=None, new=item)])

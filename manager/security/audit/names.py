@@ -9,6 +9,7 @@ from typing import Final
 from common.cache import BoundedCache
 from common.errors import SwarmdError
 from common.model.access import Credential
+from common.model.clone import Clone
 from common.model.node import Node, node_name
 from common.model.stack import Release
 from common.model.task import Task, task_name
@@ -29,6 +30,7 @@ _FINDERS: Final[dict[str, Callable[[State, str], StoredObject | None]]] = {
     "node": State.find_node,
     "task": State.find_task,
     "release": lambda state, key: state.releases.get(key),
+    "clone": lambda state, key: state.clones.get(key),
     "volume-move": lambda state, key: state.moves.get(key),
     "credential": lambda state, key: state.credentials.get(key),
 }
@@ -86,6 +88,13 @@ def name_of(item: StoredObject) -> str:
             return item.name
         case _:
             return str(getattr(getattr(item, "spec", item), "name", ""))
+
+
+def clone_detail(clone: Clone) -> str:
+    """Where the data of a stack has gone."""
+    backup = f" backup={clone.backup_id}" if clone.backup_id else ""
+    outbound = " allow-outbound" if clone.allows_outbound else ""
+    return f"{'rehearsal' if clone.rehearsal else 'name'}={clone.name}{backup}{outbound}"
 
 
 def without_user_info(image: str) -> str:

@@ -12,6 +12,7 @@ from common.access.permissions import CALLER, caller_of
 from common.engine_api.application import status_of
 from common.engine_api.streaming import is_connected
 from common.errors import OutcomeUnknownError, SwarmdError, UnavailableError
+from common.model.clone import Clone
 from common.system.clock import Clock
 from manager.security.audit import names
 from manager.security.audit.clients import ANONYMOUS, client_of
@@ -115,6 +116,8 @@ class Trail:
                     self._id = change.id
             elif isinstance(change, (Create, Update)):
                 item = change.object
+                if isinstance(change, Create) and isinstance(item, Clone):
+                    self.set_detail(names.clone_detail(item))
                 is_named = noun != "stack" and self._id in ("", item.id)
                 if type(item).__name__.lower() == kind and (is_named or isinstance(change, Create)):
                     self.set_object("" if kind == "cluster" else names.name_of(item), item.id)

@@ -5,23 +5,25 @@ A credential may clone a stack whose volumes and secrets it could mount itself, 
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import Final
 
 from common.access.caller import needs_admin, needs_grant, needs_stack
 from common.access.grants import Grant
-from common.access.ownership import looks_like_rehearsal
+from common.access.needed_grants import looks_like_rehearsal
 from common.access.refusals import collected, raise_combined
 from common.errors import ForbiddenError, NotFoundError
 from common.model.clone import Clone, ClonePhase, Rehearsal
 from common.model.restore import Restore, VolumeRestore
-from common.model.service import Outcome, ServiceSpec
+from common.model.service import Outcome
 from common.model.stack import STACK_LABEL
 from common.privileges import Privilege
 from manager.security.policy.ownership import Ownership, owner_of
 from manager.security.policy.rules import Subject
 from manager.security.policy.specs import check_spec
-from manager.services.stacks.history import history_of, numbered, saved_spec, services_of
-from manager.store.changes import Change, Create, Delete, Update
-from manager.store.kinds import KINDS
+from manager.services.stacks.history import saved, services_of
+from manager.store.changes import Change, Create, Update
+
+_ENDS: Final = (ClonePhase.FAILED, ClonePhase.REMOVING)
 
 
 def check_stacks(ownership: Ownership, source: str, name: str) -> None:
@@ -39,6 +41,7 @@ def admit_start(ownership: Ownership, changes: Sequence[Change]) -> Ownership:
         check_stacks(ownership, clone.source, "" if clone.rehearsal else clone.name)
         if clone.rehearsal and not _is_new_rehearsal(ownership, clone, clone.rehearsal):
             raise needs_admin(ownership.caller, f"the rehearsal {clone.name}")
+        _check_replaced(ownership, clone)
         if clone.allows_outbound:
             _check_outbound(ownership, clone)
         _check_services(ownership, clone)
@@ -55,12 +58,6 @@ def admits(ownership: Ownership, change: Change, changes: Sequence[Change]) -> b
             pass
         case Update(object=Clone() as new):
             _check_update(ownership, _stored(ownership, new.id), new)
-        case Delete(table=table, id=key) if table in KINDS and KINDS[table].model is Clone:
-            old = _stored(ownership, key)
-            _check_source(ownership, old)
-            is_replaced = any(one.name == old.name for one in _created(changes))
-            if old.stack_names and not is_replaced:
-                raise needs_admin(ownership.caller, f"the data of {old.name} outside of a clone")
         case Create(object=Restore(is_swarm=False, recovery_id="") as restore):
             return any(one.restore_id == restore.id for one in _created(changes))
         case Create(object=VolumeRestore() as volume):
@@ -94,10 +91,18 @@ def _check_source(ownership: Ownership, clone: Clone) -> None:
         raise needs_stack(ownership.caller, clone.source)
 
 
+def _check_replaced(ownership: Ownership, clone: Clone) -> None:
+    """It takes over only the clone of its name, and that one's volumes."""
+    old = ownership.state.clone_named(clone.name)
+    known = (old.id, *old.replaced_ids) if old else ()
+    if clone.replaces_id != (old.id if old else "") or not set(clone.replaced_ids).issubset(known):
+        raise needs_admin(ownership.caller, f"the place of another clone for {clone.name}")
+
+
 def _check_outbound(ownership: Ownership, clone: Clone) -> None:
     """The clone of a clone is no way out of its confinement."""
     state = ownership.state
-    for _ in state.clones:  # replaced clones can be each other's sources
+    for _ in state.clones:  # a removed source's name can be taken by a clone of its clone
         source = state.clone_named(clone.source)
         if source is None or source.allows_outbound:
             return
@@ -114,12 +119,9 @@ def _is_new_rehearsal(ownership: Ownership, clone: Clone, rehearsal: Rehearsal) 
 
 def _check_services(ownership: Ownership, clone: Clone) -> None:
     """The leader writes them later. A clone has no ports or routes, so only the tasks' specs count."""
-    state = ownership.state
-    release = numbered(history_of(state, clone.source), clone.source_release)
-    saved = (saved_spec(state, one) for one in (release.members if release else ()))
-    specs: list[ServiceSpec] = [one.spec for one in services_of(state, clone.source)]
+    members = saved(ownership.state, services_of(ownership.state, clone.source))
     refusals: list[ForbiddenError] = []
-    for spec in (*specs, *filter(None, saved)):
+    for spec in filter(None, (one.spec for one in members)):
         with collected(refusals):
             check_spec(Subject(ownership, spec.name, clone.source), spec.task_template)
     raise_combined(refusals)
@@ -166,8 +168,10 @@ def _check_update(ownership: Ownership, old: Clone, new: Clone) -> None:
     if 0 < new.version < old.version:
         return  # the store refuses an outdated change, and the handler decides again
     allowed = old
-    if new.phase is ClonePhase.REMOVING and old.stack_names:
-        allowed = replace(old, phase=new.phase)
+    if new.phase in _ENDS and old.phase is not ClonePhase.REMOVED:
+        allowed = replace(
+            old, phase=new.phase, error=new.error, capture=new.capture and old.capture
+        )
     if old.rehearsal and new.rehearsal:
         release = ownership.state.releases.get(old.rehearsal.release_id)
         outcomes = (old.rehearsal.outcome, Outcome.FAILED, release and release.outcome)

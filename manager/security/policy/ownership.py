@@ -10,7 +10,7 @@ from common.access.grants import Grant, is_granted
 from common.access.ownership import is_own_repository, own_stack_of
 from common.images.reference import Reference, parse_reference
 from common.model.access import Credential
-from common.model.clone import Clone
+from common.model.clone import Clone, ClonePhase
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.failure import FailureHistory
@@ -95,7 +95,8 @@ class Ownership:
             case VolumeCopy():
                 return self._owns_copy(item.name, item.node_id)
             case Clone():  # ``clones`` decides what it may change
-                return any(one in self.stacks for one in (item.source, *item.stack_names))
+                is_named = item.name in self.stacks and item.phase is not ClonePhase.REMOVED
+                return is_named or item.source in self.stacks
             case VolumeMove():
                 return all(self._owns_copy(name, item.source_id) for name in item.volumes)
             case _:

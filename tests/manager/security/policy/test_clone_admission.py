@@ -1,5 +1,6 @@
 """What a credential may do with clones and rehearsals, whatever a handler proposes."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -55,6 +56,9 @@ STARTS = {
     "the source": (["staging"], start(STAGING), "--stack-add shop"),
     "another stack's rehearsal": (["billing"], start(REHEARSAL), "the stack shop"),
     "a rehearsal under another name": (["shop"], start(replace(REHEARSAL, name="new")), "rehearsal new"),
+    "a rehearsal among another stack's names": (
+        ["shop"], start(replace(REHEARSAL, name="billing_x-rehearsal-1")), "the rehearsal"
+    ),
     "a rehearsal that has succeeded": (
         ["shop"],
         start(replace(REHEARSAL, rehearsal=Rehearsal(outcome=Outcome.SUCCEEDED))),
@@ -123,10 +127,19 @@ async def test_a_rehearsal_is_a_stack_of_its_sources_credentials_while_it_exists
     assert on_node(state, at_node, NODE_ID).rights.stacks == ("shop",)
 
 
-@pytest.mark.parametrize("name", ["shop_eu-rehearsal-1", "shop_eu-Rehearsal-20"])
-async def test_the_names_of_future_rehearsals_are_reserved(swarm, name):
-    assert (await swarm.create(spec(f"{name}_db")))[0] == 403
+async def test_the_check_before_a_deploy_knows_the_rehearsal(swarm):
+    await swarm.root.add(replace(REHEARSAL, phase=ClonePhase.READY))
+    line = f"service {json.dumps(spec(f'{TRIAL}_api', container=volume(f'{TRIAL}_data')))}"
+    status, answer = await swarm.call("POST", f"/swarmd/stacks/{TRIAL}/check", data=line)
+    assert (status, answer["Errors"]) == (200, [])
+
+
+@pytest.mark.parametrize("name", [TRIAL, "billing-rehearsal-1"])
+async def test_the_names_of_a_future_rehearsal_cannot_be_taken(swarm, name):
+    assert (await swarm.create(spec(f"{name}_db", Labels={STACK_LABEL: "shop"})))[0] == 403
     assert (await swarm.create(spec(container=volume(f"{name}_data"))))[0] == 403
+    status, message = await swarm.call("POST", f"/swarmd/stacks/{name}/deploy")
+    assert (status, "--stack-add" in message) == (403, False)
     assert own_stack_of(deployer(), f"{name}_data") == ""
 
 
@@ -139,12 +152,13 @@ async def test_a_credential_for_only_the_clone_cannot_refresh_or_free_it(swarm):
     await swarm.root.add(STAGING)
     stored, caller = swarm.root.store.state.clones["s"], having("staging", "other")
     delete = Delete(table="clone", id="s")
-    from_other = replace(STAGING, id="t", source="other")
+    successor = replace(STAGING, id="t", replaces_id="s", replaced_ids=("s",))
     of_clone = Clone(id="u", name="other", source="staging")
     for changes in (
         [delete],
-        [delete, *start(replace(STAGING, id="t"))],
-        [delete, Create(object=from_other)],
+        start(successor),
+        [Create(object=replace(successor, source="other"))],
+        [Create(object=replace(of_clone, replaced_ids=("s",)))],
         [Create(object=replace(of_clone, allows_outbound=True))],
         [Update(object=replace(stored, allows_outbound=True))],
         [Update(object=replace(stored, source="other"))],
@@ -156,8 +170,8 @@ async def test_a_credential_for_only_the_clone_cannot_refresh_or_free_it(swarm):
     assert refusal(swarm, caller, ended) == ""
     assert refusal(swarm, having("billing"), ended) == "clone s not found"
     owner = having("shop", "staging")
-    assert "outside of a clone" in refusal(swarm, owner, [delete])
-    assert refusal(swarm, owner, [delete, *start(replace(STAGING, id="t"))]) == ""
+    assert "this kind of change" in refusal(swarm, owner, [delete])
+    assert refusal(swarm, owner, start(successor)) == ""
 
 
 async def test_a_client_can_fail_a_rehearsal_but_not_make_it_succeed(swarm):
