@@ -25,6 +25,7 @@ from tests.support.fake_swarm import standing
 from tests.support.local_node import until
 from tests.support.privileges import needs_root
 from tests.support.stream_pairs import stream_pair
+from tests.support.two_stacks import spec
 
 SECRET = "hunter2"
 CHUNKED = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -363,3 +364,13 @@ async def test_the_new_location_of_backups_is_recorded_without_its_password(audi
         "backup configure",
         "repository=rest:https://ann:***@backups.example/",
     )
+
+
+async def test_a_clone_is_recorded_with_its_name(audited):
+    cluster = audited.swarm.store.state.cluster()
+    await audited.swarm.store.propose([Update(object=replace(cluster, features=SUPPORTED))])
+    await audited.send("POST /services/create", spec("shop_web"))
+    body = {"Name": "staging", "AllowOutbound": True}
+    assert (await audited.send("POST /swarmd/stacks/shop/clone", body))[0] == 201
+    records = await audited.summary("Action", "Object", "Detail", count=2)
+    assert records[-1] == ("stack clone", "shop", "name=staging allow-outbound")

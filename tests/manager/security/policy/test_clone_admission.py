@@ -41,6 +41,11 @@ def start(clone, original="shop_data", name="", backup_id=""):
     return [Create(object=one) for one in (clone, restore, copy)]
 
 
+def isolated(name, **container):
+    """A service without a network, which a clone may run."""
+    return spec(name, container=container, TaskTemplate={"Networks": [{"Target": "none"}]})
+
+
 def refusal(swarm, caller, changes):
     try:
         admit(swarm.root.store.state, caller, changes)
@@ -109,7 +114,7 @@ async def test_a_secret_of_the_backups_is_not_copied(swarm):
 
 
 async def test_a_rehearsal_is_a_stack_of_its_sources_credentials_while_it_exists(swarm):
-    state, body = swarm.root.store.state, spec(f"{TRIAL}_api", container=volume(f"{TRIAL}_data"))
+    state, body = swarm.root.store.state, isolated(f"{TRIAL}_api", **volume(f"{TRIAL}_data"))
     assert (await swarm.create(body))[0] == 403
     await swarm.root.add(replace(REHEARSAL, phase=ClonePhase.READY))
     assert (await swarm.create(body))[0] == 201
@@ -129,7 +134,7 @@ async def test_a_rehearsal_is_a_stack_of_its_sources_credentials_while_it_exists
 
 async def test_the_check_before_a_deploy_knows_the_rehearsal(swarm):
     await swarm.root.add(replace(REHEARSAL, phase=ClonePhase.READY))
-    line = f"service {json.dumps(spec(f'{TRIAL}_api', container=volume(f'{TRIAL}_data')))}"
+    line = f"service {json.dumps(isolated(f'{TRIAL}_api', **volume(f'{TRIAL}_data')))}"
     status, answer = await swarm.call("POST", f"/swarmd/stacks/{TRIAL}/check", data=line)
     assert (status, answer["Errors"]) == (200, [])
 
@@ -189,12 +194,12 @@ async def test_a_client_can_fail_a_rehearsal_but_not_make_it_succeed(swarm):
 async def test_a_clone_runs_its_sources_images_and_does_not_stop_their_builds(swarm):
     image = {"Image": "shop-app:1"}
     await swarm.root.add(STAGING)
-    await swarm.as_root("/services/create", spec("staging_web", container=image))
+    await swarm.as_root("/services/create", isolated("staging_web", **image))
     assert on_node(swarm.root.store.state, deployer(), NODE_ID).scope.other_images == ()
     swarm.caller = having("staging")
-    assert (await swarm.create(spec("staging_job", container=image)))[0] == 201
-    assert (await swarm.create(spec("staging_new", container={"Image": "shop-app:2"})))[0] == 403
+    assert (await swarm.create(isolated("staging_job", **image)))[0] == 201
+    assert (await swarm.create(isolated("staging_new", Image="shop-app:2")))[0] == 403
     assert (await swarm.call("GET", "/services/shop_web"))[0] == 404
-    raw = {**image, "CapabilityAdd": ["SYS_ADMIN"]}
-    await swarm.as_root("/services/create", spec("staging_raw", container=raw))
+    raw = {**image, "OomScoreAdj": -1}
+    await swarm.as_root("/services/create", isolated("staging_raw", **raw))
     assert on_node(swarm.root.store.state, deployer(), NODE_ID).scope.other_images == ("shop-app",)

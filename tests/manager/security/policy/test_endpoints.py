@@ -8,6 +8,7 @@ from itertools import product
 import pytest
 
 from common.access.permissions import ADMIN_ONLY
+from common.model.clone import Clone, Rehearsal
 from common.model.routes import ROUTING_ID, Routing
 from common.protocol.image_messages import HeldImage, HeldImages
 from manager.routes.tls.local_ca import new_ca
@@ -39,6 +40,7 @@ OBJECTS = {
     "networks": ("network",),
     "releases": ("release",),
     "volume-moves": ("move",),
+    "clones": ("clone",),
 }
 
 
@@ -78,6 +80,11 @@ async def swarm(swarm):
     swarm.root.manager.known_images.catalog.take(NODE_ID, HeldImages(images=images))
     acme = replace(PRIVATE, account_key=LOCAL_CA.key, eab_key_id="kid", eab_hmac=HMAC)
     await swarm.root.add(Routing(id=ROUTING_ID, acme=acme, local_ca=LOCAL_CA))
+    for stack in ("shop", "billing"):
+        key = swarm.ids[f"{stack}_clone"] = stack[::-1]
+        await swarm.root.add(
+            Clone(id=key, name=f"{stack}-rehearsal-1", source=stack, rehearsal=Rehearsal())
+        )
     return swarm
 
 
