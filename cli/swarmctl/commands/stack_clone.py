@@ -1,5 +1,6 @@
 """swarmctl stack clone."""
 
+from functools import partial
 from typing import Any
 
 from cli.swarmctl.client import current_client
@@ -64,6 +65,7 @@ def clone(  # noqa: PLR0913 - the flags
     client, screen = current_client(), Screen(is_quiet=quiet)
     source_record(client, source, "stack clone")
     body = {"Name": name, "Backup": backup, "Replace": replace, "AllowOutbound": allow_outbound}
+    deploy_files = None
     if project:
         wanted = Options(
             sends_credentials=with_registry_auth,
@@ -72,20 +74,16 @@ def clone(  # noqa: PLR0913 - the flags
             wait_seconds=None if detach else wait_seconds,
         )
         planner = Planner(client, project, wanted, {**body, "Source": source})
-        checked = planner.checked_plan()
+        waiting = Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds)
+        deploy_files = partial(deploy, client, planner, waiting, planner.checked_plan())
     copy = Clone(client, source)
     copy.start(body, screen)
     if detach and not project:
         return
     reason = _wait(copy, screen, wait_seconds, has_files=bool(project))
-    if project:
+    if deploy_files:
         screen.warn([f"the current release does not run on the copy: {reason}"] if reason else ())
-        deploy(
-            client,
-            planner,
-            Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds),
-            checked,
-        )
+        deploy_files()
     elif reason:
         lines = [f"stack {name} has the data, but does not run: {reason}"]
         raise failure("\n".join(lines + [OUTBOUND_HINT] * (not allow_outbound)))

@@ -70,8 +70,8 @@ class RehearsalPlanner(Planner):
             tags = (service["image"], *service["build"].get("tags", ()))
             self._builds |= dict.fromkeys(map(with_tag, tags), image_id)
         for image in {one["image"] for one in project.services.values()}:
-            image_id = self._builds.get(with_tag(image))
-            if image_id and (facts := self.cluster.built_facts(image, image_id)):
+            built = self._builds.get(with_tag(image))
+            if built and (facts := self.cluster.built_facts(image, built)):
                 self.cluster.assume(image, facts)
         return ids
 
