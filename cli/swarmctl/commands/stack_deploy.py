@@ -9,12 +9,14 @@ from cli.swarmctl.compose.files import load_project, named_files, request_of, sh
 from cli.swarmctl.compose.load import STANDARD_INPUT, merged
 from cli.swarmctl.compose.logs import Asked, show_logs
 from cli.swarmctl.compose.project import Project, dns_label
+from cli.swarmctl.compose.release import stack_record
 from cli.swarmctl.compose.remove import note_kept_secrets, remove_stacks
 from cli.swarmctl.compose.run import Options, Planner, Waiting, roll_back
 from cli.swarmctl.compose.run import deploy as deploy_plan
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import model_text, plan_json, plan_text, project_text
 from cli.swarmctl.errors import CommandError, failure, wrong_usage
+from cli.swarmctl.failover import Failover
 from cli.swarmctl.flags.declaration import (
     argument,
     boolean,
@@ -31,6 +33,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.protection import plan_lines
 from cli.swarmctl.source_commit import send_commit
+from common.system.stopwatch import Stopwatch
 
 CHANGES = 2
 """Exit code of ``stack plan --exit-code`` where something would change."""
@@ -224,10 +227,19 @@ def config(
 )
 def rm(stacks: tuple[str, ...], *, detach: bool) -> None:
     """Remove one or more stacks."""
-    client = current_client()
-    remove_stacks(client, stacks, Screen(), waits=not detach, reports_empty=True)
-    for name in dict.fromkeys(stacks):
+    client, screen, failover = current_client(), Screen(), Failover(Stopwatch())
+    clones = {name: (stack_record(client, name, failover) or {}).get("Clone") for name in stacks}
+    names = [name for name, one in clones.items() if not (one and one["Rehearsal"])]
+    remove_stacks(client, names, screen, waits=not detach, reports_empty=True)
+    for name in names:
         note_kept_secrets(client, name)
+    for state in filter(None, clones.values()):
+        from cli.swarmctl.compose import clone  # noqa: PLC0415 - rarely needed
+
+        if state["Rehearsal"]:
+            clone.remove_rehearsal(client, state, screen, waits=not detach)
+        elif text := clone.kept_volumes_text(client, state):
+            echo(text, err=True)
 
 
 @command(argument("stack"), SERVICE_NAMES, *LOG_FLAGS)

@@ -15,6 +15,7 @@ from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
 from cli.swarmctl.follow import POLL_SECONDS, RESPONSE_SECONDS
 from cli.swarmctl.output import formatting
+from cli.swarmctl.volume_copies import volume_copies
 from common.operation import BYTES, OperationState, Row, Status, refresh_seconds
 from common.system.stopwatch import Stopwatch, now
 
@@ -23,6 +24,7 @@ OUTBOUND_HINT: Final = (
     "the copy has production's passwords, so it can then send mail, charge cards or write to external databases."
 )
 _ID_BYTES: Final = 13
+_REMOVAL_SECONDS: Final = 120.0
 _ORIGINS: Final = {
     "standby": "the standbys of stack {Source}",
     "volumes": "the volumes of stack {Source}",
@@ -48,11 +50,11 @@ def source_record(client: Client, stack: str, needed_for: str) -> Json:
 class Clone:
     """One clone. Its requests are repeated during a leader election."""
 
-    def __init__(self, client: Client, source: str) -> None:
+    def __init__(self, client: Client, source: str, clone_id: str = "") -> None:
         self._client, self._source, self._stopwatch = client, source, Stopwatch()
         self._failover = Failover(self._stopwatch, has_reached_manager=True)
         self._stop_renewing = threading.Event()
-        self.id = os.urandom(_ID_BYTES).hex()
+        self.id = clone_id or os.urandom(_ID_BYTES).hex()
         self._path = f"/swarmd/clones/{self.id}"
         self.state: Json = {}
         """As it was last read; empty until the request is answered."""
@@ -120,6 +122,33 @@ class Clone:
         self._stop_renewing.set()
         client, path = self._client.with_timeout(RESPONSE_SECONDS), f"{self._path}/end"
         self.state = self._failover.call(lambda: client.post(path, reason=reason[:500]), seconds)
+
+
+def remove_rehearsal(client: Client, state: Json, screen: Screen, *, waits: bool) -> None:
+    """For ``stack rm``. The managers remove its services and volumes.
+
+    Raises:
+        FailureError: they are still there after a long time.
+    """
+    screen.say(f"Removing rehearsal {state['Name']} and its volumes")
+    failover = Failover(Stopwatch(), has_reached_manager=True)
+    failover.call(lambda: client.delete(f"/swarmd/stacks/{state['Name']}"))
+    clone = Clone(client, state["Source"], state["ID"])
+    if waits and not clone.read_until(lambda one: one["Phase"] == "removed", _REMOVAL_SECONDS):
+        raise failure(f"rehearsal {clone.name} is still being removed: see `swarmctl status`")
+
+
+def kept_volumes_text(client: Client, state: Json) -> str:
+    """For ``stack rm`` of a clone: what is left of its source's data; "" if nothing."""
+    by_node: dict[str, list[str]] = {}
+    for copy in Failover(Stopwatch(), has_reached_manager=True).call(lambda: volume_copies(client)):
+        if copy["Name"].startswith(f"{state['Name']}_") and copy["State"] != "missing":
+            by_node.setdefault(copy["NodeID"], []).append(copy["Name"])
+    commands = [
+        f"  swarmctl volume rm --node {node} {' '.join(names)}" for node, names in by_node.items()
+    ]
+    title = f"The volumes of stack {state['Name']} remain, with data of stack {state['Source']}. To delete them:"
+    return "\n".join([title, *commands]) if commands else ""
 
 
 def data_text(state: Json, moment: float) -> str:
