@@ -36,6 +36,8 @@ class Operation(NamedTuple):
     """Reads the status from the endpoints of an older manager."""
     wait_seconds: float = WAIT_SECONDS
     """The longest time between two calls of ``until``."""
+    is_stored: bool = False
+    """The managers store their judgement in an object, so that ``fallback`` only reads it and needs no warning."""
 
 
 def has_stopped(status: Status) -> bool:
@@ -95,7 +97,7 @@ class _Reader:
         self.is_polling = False
 
     def read(self, seconds: float) -> Status:
-        kind, name, parameters, _, fallback, _ = self._operation
+        kind, name, parameters, _, fallback, *_ = self._operation
         if fallback and (self.is_polling or not kind):
             return self._poll(fallback)
         client = self._client.with_timeout(seconds + RESPONSE_SECONDS)
@@ -111,5 +113,5 @@ class _Reader:
 
     def _poll(self, fallback: Callable[[], Status]) -> Status:
         self.is_polling = True
-        self._screen.warn([OLDER_MANAGER])
+        self._screen.warn([] if self._operation.is_stored else [OLDER_MANAGER])
         return fallback()

@@ -13,10 +13,10 @@ from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.compose.watch import follow_rollback
 from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
-from cli.swarmctl.follow import POLL_SECONDS, RESPONSE_SECONDS
+from cli.swarmctl.follow import RESPONSE_SECONDS, Operation, follow, has_stopped
 from cli.swarmctl.output import formatting
 from cli.swarmctl.volume_copies import volume_copies
-from common.operation import BYTES, OperationState, Row, Status, refresh_seconds
+from common.operation import BYTES, OperationState, Row, Status
 from common.system.stopwatch import Stopwatch, now
 
 OUTBOUND_HINT: Final = (
@@ -55,7 +55,6 @@ class Clone:
         self._failover = Failover(self._stopwatch, has_reached_manager=True)
         self._stop_renewing = threading.Event()
         self.id = clone_id or os.urandom(_ID_BYTES).hex()
-        self._path = f"/swarmd/clones/{self.id}"
         self.state: Json = {}
         """As it was last read; empty until the request is answered."""
 
@@ -63,6 +62,10 @@ class Clone:
     def name(self) -> str:
         """Of its stack."""
         return str(self.state["Name"])
+
+    @property
+    def _path(self) -> str:
+        return f"/swarmd/clones/{self.state.get('ID', self.id)}"
 
     def start(self, body: Json, screen: Screen) -> None:
         """Requests it. The lease of a rehearsal is renewed until ``end``."""
@@ -73,17 +76,20 @@ class Clone:
         screen.say(f"Cloning stack {self._source} as {self.name}")
         screen.warn(self.state.get("Warnings") or ())
 
-    def read_until(self, is_done: Callable[[Json], bool], seconds: float) -> bool:
-        """Polls it; returns False if ``seconds`` pass first. With 0, only the managers' deadlines apply."""
-        client, began = self._client.with_timeout(RESPONSE_SECONDS), self._stopwatch.read()
-        while True:
-            self.state = self._failover.call(lambda: client.get(self._path))
-            waited = self._stopwatch.read() - began
-            if is_done(self.state):
-                return True
-            if seconds and waited >= seconds:
-                return False
-            self._stopwatch.sleep(max(POLL_SECONDS, refresh_seconds(waited)))
+    def follow(self, is_done: Callable[[Json], bool], screen: Screen, seconds: float) -> bool:
+        """Returns False if ``seconds`` pass first. With 0, only the managers' deadlines apply."""
+
+        def read() -> Status:
+            previous = self.state.get("Phase")
+            state = self.state = self._client.with_timeout(RESPONSE_SECONDS).get(self._path)
+            is_copying = "copying" in (previous, state["Phase"])
+            done, total = state["BytesDone"], state["BytesTotal"]
+            rows = (Row("volumes", "copying", done=done, total=total, unit=BYTES),)
+            result = OperationState.SUCCEEDED if is_done(state) else OperationState.RUNNING
+            return Status("clone", self.id, result, rows=rows if is_copying and total else ())
+
+        operation = Operation("", self.id, fallback=read, is_stored=True)
+        return has_stopped(follow(self._client, operation, screen, timeout_seconds=seconds))
 
     def wait_for_data(self, screen: Screen, seconds: float) -> None:
         """Returns when its volumes are copied, and says where their data is from.
@@ -91,18 +97,8 @@ class Clone:
         Raises:
             FailureError: the copy failed, was removed or took longer than ``seconds``.
         """
-
-        def is_copied(state: Json) -> bool:
-            if total := state["BytesTotal"]:
-                row = Row("volumes", "copying", done=state["BytesDone"], total=total, unit=BYTES)
-                screen.show(Status("clone", self.id, OperationState.RUNNING, rows=(row,)))
-            return bool(state["Phase"] != "copying")
-
-        try:
-            if not self.read_until(is_copied, seconds):
-                raise failure(f"stack {self._source} is not copied after {seconds:g} seconds")
-        finally:
-            screen.close()
+        if not self.follow(lambda state: state["Phase"] != "copying", screen, seconds):
+            raise failure(f"stack {self._source} is not copied after {seconds:g} seconds")
         state = self.state
         if state["Phase"] != "ready":
             reason = state["Error"] or (state["Rehearsal"] or {}).get("Reason")
@@ -134,7 +130,7 @@ def remove_rehearsal(client: Client, state: Json, screen: Screen, *, waits: bool
     failover = Failover(Stopwatch(), has_reached_manager=True)
     failover.call(lambda: client.delete(f"/swarmd/stacks/{state['Name']}"))
     clone = Clone(client, state["Source"], state["ID"])
-    if waits and not clone.read_until(lambda one: one["Phase"] == "removed", _REMOVAL_SECONDS):
+    if waits and not clone.follow(lambda one: one["Phase"] == "removed", screen, _REMOVAL_SECONDS):
         raise failure(f"rehearsal {clone.name} is still being removed: see `swarmctl status`")
 
 

@@ -115,7 +115,9 @@ class _Rehearsal:
             self._current_has_failed = True
             screen.warn([f"the current release does not run on the copy: {reason}"])
         self._deploy_on_copy(self._cloned(clone.name))
-        clone.read_until(lambda state: state["Rehearsal"]["Outcome"] != "pending", FAILOVER_SECONDS)
+        clone.follow(
+            lambda state: state["Rehearsal"]["Outcome"] != "pending", self._screen, FAILOVER_SECONDS
+        )
         if clone.state["Rehearsal"]["Outcome"] != "succeeded":
             raise failure(clone.state["Rehearsal"]["Reason"] or "its release did not converge")
 

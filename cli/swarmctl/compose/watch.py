@@ -11,7 +11,7 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.docker_wait import ServiceWait, stored_state
 from cli.swarmctl.flags.list_flags import query
-from cli.swarmctl.follow import Operation, follow, has_stopped
+from cli.swarmctl.follow import WAIT_SECONDS, Operation, follow, has_stopped
 from cli.swarmctl.output.failure_report import why_waiting, with_log
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.volume_copies import NOT_FOUND
@@ -35,12 +35,12 @@ class ReleaseWait:
         screen: Screen,
         seconds: float,
         until: Callable[[Status], bool] = has_stopped,
-        **options: float,
+        wait_seconds: float = WAIT_SECONDS,
     ) -> Status:
-        """The last status; ``seconds`` is the timeout, and ``options`` are those of an ``Operation``."""
+        """The last status; ``seconds`` is the timeout, and ``wait_seconds`` is that of an ``Operation``."""
         kind, name = ("release", self._release.state["ID"]) if self._release else ("", "")
         parameters = {"deadline": "0" if seconds else "1"}
-        operation = Operation(kind, name, parameters, "", self._from_older_manager, **options)
+        operation = Operation(kind, name, parameters, "", self._from_older_manager, wait_seconds)
         deadline = self._stopwatch.read() + seconds
         try:
             status = follow(

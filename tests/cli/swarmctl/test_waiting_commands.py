@@ -36,6 +36,7 @@ WAITING = {
     "service scale": "web=2",
     "service trigger": "web",
     "service update": "--env-add A=b web",
+    "stack clone": "shop copy",
     "stack deploy": "--resolve-image never -c compose.yaml shop",
     "stack promote": "shop",
     "stack protect": "shop",
@@ -79,6 +80,10 @@ RELEASE = {
     "ID": "r1", "Stack": "shop", "Release": 2, "Previous": 1, "Outcome": "pending", "Reason": "", "Current": True,
     "Submitted": False, "Atomic": False, "RollbackID": "", "FailedService": "", "Services": [],
 }  # fmt: skip
+CLONE = {
+    "ID": "c1", "Name": "copy", "Source": "shop", "Phase": "ready", "CopiedFrom": "", "BytesDone": 0, "BytesTotal": 0,
+    "ReleaseID": "r1", "Rehearsal": None,
+}  # fmt: skip
 WRITTEN = {"ID": "s1", "SwarmdRevision": 2}
 MOVE = {"ID": "m1", "Volumes": ["db"], "From": "w1", "To": "w2", "Services": ["web"]}
 NODE = {"ID": "w1", "Version": {"Index": 1}, "Spec": {}, "Status": {"State": "ready"}}
@@ -92,9 +97,10 @@ ANSWERS: dict[str, Any] = {
     "GET /services/s1": SERVICE,
     "GET /services/web": SERVICE,
     "GET /swarm": SWARM,
+    "GET /swarmd/clones/c1": CLONE,
     "GET /swarmd/drill": {"Nodes": []},
     "GET /swarmd/releases/r1": RELEASE,
-    "GET /swarmd/stacks/shop": {"Releases": [], "InUse": [], "KeptForRollback": []},
+    "GET /swarmd/stacks/shop": {"Releases": [], "InUse": [], "KeptForRollback": [], "Clone": None},
     "POST /nodes/w1/update": {},
     "POST /services/create": WRITTEN,
     "POST /services/s1/update": WRITTEN,
@@ -114,6 +120,7 @@ ANSWERS: dict[str, Any] = {
         "Moves": [{"TaskID": "t1", "Slot": 1, "From": "w1", "To": "w2"}], "Reason": "",
     },
     "POST /swarmd/services/s1/trigger": {"SwarmdRun": 1},
+    "POST /swarmd/stacks/shop/clone": CLONE,
     "POST /swarmd/stacks/shop/deploy": RELEASE,
     "POST /swarmd/stacks/shop/promote": {"Services": [], "ReleaseID": "r1"},
     "POST /swarmd/stacks/shop/protect": {"Moves": [], "Warnings": []},

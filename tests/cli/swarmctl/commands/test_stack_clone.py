@@ -123,3 +123,26 @@ def test_the_list_has_a_column_for_clones_only_if_there_is_one(api, run):
     api.answer("GET /swarmd/clones", [CLONE], [CLONE | {"Phase": "removed"}])
     assert run("stack", "ls")[1].split()[3:] == ["CLONE", "OF", "copy", "1", "shop"]
     assert run("stack", "ls")[1].split() == ["NAME", "SERVICES", "PROTECTION", "copy", "1"]
+
+
+def test_rm_leaves_the_removal_of_a_rehearsal_to_the_managers(api, run, cloning):
+    api.answer(
+        "GET /swarmd/stacks/copy", {"Clone": CLONE | {"ID": ID, "Rehearsal": {"Outcome": "failed"}}}
+    )
+    api.answer("DELETE /swarmd/stacks/copy", None)
+    cloning({"Phase": "removing"}, {"Phase": "removed"})
+    assert run("stack", "rm", "copy")[0] == 0
+    assert [one.method for one in api.requests] == ["GET", "DELETE", "GET", "GET"]
+
+
+def test_rm_says_how_to_delete_the_volumes_of_a_clone(api, run):
+    api.answer("GET /swarmd/stacks/copy", {"Clone": CLONE})
+    for nouns in ("services", "secrets", "configs", "networks"):
+        api.answer(f"GET /{nouns}", [])
+    volumes = [
+        {"Name": name, "NodeID": "n1", "State": "current"} for name in ("copy_db", "shop_db")
+    ]
+    api.answer("GET /swarmd/volumes", {"Volumes": volumes})
+    assert run("stack", "rm", "copy")[2].endswith(
+        "with data of stack shop. To delete them:\n  swarmctl volume rm --node n1 copy_db\n"
+    )
