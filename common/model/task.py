@@ -213,6 +213,14 @@ class Replacement:
     """When the first successor was created; those that follow a failed one keep it."""
 
 
+class CloneMode(StrEnum):
+    """What a task of a clone may connect to."""
+
+    ISOLATED = "isolated"
+    """Only its internal overlay networks."""
+    OUTBOUND = "outbound"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Task(Stored):
     """One run in a slot."""
@@ -269,6 +277,8 @@ class Task(Stored):
     """The ids of other services' tasks on its node that are to stop and may write to its data. Only in assignments."""
     lease: TaskLease | None = field(default=None, metadata=NOT_IN_JSON)
     """None unless its service has been protected. Written by the orchestrator."""
+    clone_mode: CloneMode | None = field(default=None, metadata=NOT_IN_JSON)
+    """Set if its stack is a clone: it yields to all other tasks. Written by the store with NEW -> PENDING."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

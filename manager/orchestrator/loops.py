@@ -184,14 +184,18 @@ class ConstraintLoop:
         return list(state.nodes)
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """A node whose spec or description changed, also if a task was assigned to it before the change was known."""
+        """A node whose spec or description changed, also if a task was assigned to it before the change was known.
+
+        And one on which a new task may need the room of a clone.
+        """
         match changed.old, changed.new:
             case Node() as old, Node() as new:
                 is_other = old.spec != new.spec or old.description != new.description
                 return (new.id,) if is_other else ()
             case Task() as before, Task() as task if was_just_assigned(before, task):
                 node = state.nodes.get(task.node_id)
-                return (node.id,) if node is not None and node.version > before.version else ()
+                is_due = node is not None and node.version > before.version
+                return (task.node_id,) if is_due or _may_displace_clone(state, task) else ()
             case VolumeCopy() as earlier, VolumeCopy() as copy if len(copy.users) < len(
                 earlier.users
             ):
@@ -301,6 +305,10 @@ class LeaseLoop:
         seconds = self._silences.seconds(node, self._clock.monotonic())
         view = SilentNode(node=node, tasks=state.tasks_of_node(key), silent_seconds=seconds)
         return lease_expiry.decide(view, now)
+
+
+def _may_displace_clone(state: State, task: Task) -> bool:
+    return bool(state.clones) and any(one.clone_mode for one in state.tasks_of_node(task.node_id))
 
 
 def _limit(cluster: Cluster | None) -> int:

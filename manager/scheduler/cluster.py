@@ -217,7 +217,7 @@ class Cluster:
         self.stamp += 1
         self._pools.moves.append(load)
         if wanted:
-            load.tasks += 1
+            load.tasks += not requirement.is_clone
             counts = self._service_tasks.get(service_id)
             if counts is None:
                 counts = self._service_tasks[service_id] = {}
@@ -237,7 +237,7 @@ class Cluster:
         self.gains.append(load)
         self._pools.moves.append(load)
         if wanted:
-            load.tasks -= 1
+            load.tasks -= not requirement.is_clone
             counts = self._service_tasks[service_id]
             counts[load] -= 1
             if not counts[load]:

@@ -15,7 +15,7 @@ from common.model.resources import GenericResource
 from common.model.service import Service
 from common.model.standby import FailoverOutlook, Standby
 from common.model.task import Task, TaskState, may_run
-from common.services.jobs import pending_run
+from common.services.jobs import pending_run, stack_of
 from common.services.scaling import wanted_replicas
 from common.services.service_volumes import mounts_volumes
 from common.services.standby_labels import accepted_loss_of
@@ -181,6 +181,8 @@ class FailoverRoom:
         for node_id, group in (*((key, essential(one)) for key, one in groups), *groups):
             for user in group.users:
                 service, slot = user.service, (user.service.id, user.slot)
+                if self._state.clone_named(stack_of(service)):  # it takes no room from other tasks
+                    continue
                 is_due = pending_run(service) if service.job_status else wanted_replicas(service)
                 if is_due and not user.is_scaled_away and self._awaits_task(service, slot, node_id):
                     wanted.setdefault(slot, (node_id, service))

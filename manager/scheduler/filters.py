@@ -219,10 +219,33 @@ def _gib(count: int) -> str:
     return f"{count / 2**30:.3g} GiB" if count >= 2**30 else f"{count / 2**20:.3g} MiB"
 
 
-def resource_filter(requirement: Requirement) -> _Resources | None:
+class _BesideClones:
+    """A filter on the load, for a task of a clone."""
+
+    def __init__(self, inner: ExplainedFilter, requirement: Requirement) -> None:
+        self._inner, self._requirement = inner, requirement
+
+    def room(self, load: NodeLoad) -> int:
+        """What the other clones leave."""
+        return self._inner.room(load.seen_by(self._requirement))
+
+    def explain(self, nodes: int) -> str:
+        """As for any task."""
+        return self._inner.explain(nodes)
+
+    def details(self, refused: Sequence[NodeLoad]) -> str:
+        """As for any task."""
+        return self._inner.details([load.seen_by(self._requirement) for load in refused])
+
+
+def _on_load(inner: ExplainedFilter, requirement: Requirement) -> ExplainedFilter:
+    return _BesideClones(inner, requirement) if requirement.is_clone else inner
+
+
+def resource_filter(requirement: Requirement) -> ExplainedFilter | None:
     """The filter, if resources are reserved."""
     reserves = requirement.nano_cpus or requirement.memory_bytes or requirement.generic
-    return _Resources(requirement) if reserves else None
+    return _on_load(_Resources(requirement), requirement) if reserves else None
 
 
 class _Plugins:
@@ -363,9 +386,10 @@ def _is_taken(port: HostPortKey, load: NodeLoad) -> bool:
     return any(overlap(address, held) for held in load.host_ports.get((protocol, number), ()))
 
 
-def host_port_filter(requirement: Requirement) -> _HostPorts | None:
+def host_port_filter(requirement: Requirement) -> ExplainedFilter | None:
     """The filter, if there are host-mode ports."""
-    return _HostPorts(requirement.host_ports) if requirement.host_ports else None
+    ports = requirement.host_ports
+    return _on_load(_HostPorts(ports), requirement) if ports else None
 
 
 class MaxReplicas:

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 
 from common.model.endpoint import Protocol
 from common.model.node import Node, is_open, node_name
@@ -11,15 +12,17 @@ from common.model.resources import (
     NamedResource,
     Resources,
 )
-from manager.scheduler.requirements import Requirement
+from manager.scheduler.requirements import PLAIN, Requirement
 
 _NOTHING = Resources()
+_Reserved = tuple[Requirement, tuple[GenericResource, ...]]
 
 
 class NodeLoad:
     """A node with the sum of its tasks' reservations; compared by identity."""
 
     __slots__ = (
+        "clones",
         "free_memory_bytes",
         "free_nano_cpus",
         "host_ports",
@@ -37,7 +40,7 @@ class NodeLoad:
         """None before the node is known, and after it was removed while it still has tasks."""
         self.is_ready = False
         self.tasks = 0
-        """The number of tasks that are to run here, by which nodes are ranked."""
+        """The number of tasks that are to run here, except those of clones; nodes are ranked by it."""
         self.occupants = 0
         """The number of tasks that use resources here, including those being stopped."""
         self.free_nano_cpus = 0
@@ -45,6 +48,8 @@ class NodeLoad:
         self.host_ports: dict[tuple[Protocol, int], list[str]] = {}
         """The addresses at which tasks have them; "" is all."""
         self.taken_generic: list[GenericResource] = []
+        self.clones: tuple[_Reserved, ...] = ()
+        """What the tasks of clones reserve. The fields above leave that out, so that it delays no other task."""
 
     @property
     def name(self) -> str:
@@ -64,6 +69,12 @@ class NodeLoad:
         self.occupants += 1
         if requirement.takes_nothing:
             return
+        if requirement.is_clone:
+            self.clones += ((replace(requirement, site=PLAIN.site), tuple(generic)),)
+        else:
+            self._subtract(requirement, generic)
+
+    def _subtract(self, requirement: Requirement, generic: Sequence[GenericResource]) -> None:
         self.free_nano_cpus -= requirement.nano_cpus
         self.free_memory_bytes -= requirement.memory_bytes
         for protocol, port, address in requirement.host_ports:
@@ -74,6 +85,9 @@ class NodeLoad:
         """Removes the reservations of a task."""
         self.occupants -= 1
         if requirement.takes_nothing:
+            return
+        if requirement.is_clone:
+            self.clones = self._other_clones(requirement, generic)
             return
         self.free_nano_cpus += requirement.nano_cpus
         self.free_memory_bytes += requirement.memory_bytes
@@ -87,8 +101,12 @@ class NodeLoad:
 
     def without(self, requirement: Requirement, generic: Sequence[GenericResource]) -> "NodeLoad":
         """A copy without the reservations of one task, as far as they are counted here."""
+        if requirement.is_clone:
+            freed = self.without(PLAIN, ())
+            freed.clones = self._other_clones(requirement, generic)
+            return freed
         freed = NodeLoad(self.id)
-        freed.node, freed.is_ready = self.node, self.is_ready
+        freed.node, freed.is_ready, freed.clones = self.node, self.is_ready, self.clones
         freed.free_nano_cpus = self.free_nano_cpus + requirement.nano_cpus
         freed.free_memory_bytes = self.free_memory_bytes + requirement.memory_bytes
         for key, addresses in self.host_ports.items():
@@ -96,6 +114,26 @@ class NodeLoad:
                 freed.host_ports[key] = kept
         freed.taken_generic = list((Counter(self.taken_generic) - Counter(generic)).elements())
         return freed
+
+    def _other_clones(
+        self, requirement: Requirement, generic: Sequence[GenericResource]
+    ) -> tuple[_Reserved, ...]:
+        """The site is not compared: that of a task with volumes has their location only until it is assigned."""
+        wanted = replace(requirement, site=PLAIN.site), tuple(generic)
+        others = list(self.clones)
+        if wanted in others:
+            others.remove(wanted)
+        return tuple(others)
+
+    def seen_by(self, requirement: Requirement) -> "NodeLoad":
+        """The load that such a task must fit beside: for one of a clone, a copy that counts the other clones too."""
+        if not (requirement.is_clone and self.clones):
+            return self
+        whole = self.without(PLAIN, ())
+        whole.clones = ()
+        for reserved in self.clones:
+            whole._subtract(*reserved)  # noqa: SLF001 - the same class
+        return whole
 
     def free_generic(self, kind: str) -> int:
         """The free units of a generic resource."""
@@ -110,7 +148,8 @@ class NodeLoad:
         """
         units: list[GenericResource] = []
         for kind, count in requirement.generic:
-            named = [unit for unit in self._free_named(kind) if unit not in claimed][:count]
+            free = self.seen_by(requirement)._free_named(kind)  # noqa: SLF001 - the same class
+            named = [unit for unit in free if unit not in claimed][:count]
             units.extend(named)
             if rest := count - len(named):
                 discrete = DiscreteResource(kind=kind, value=rest)

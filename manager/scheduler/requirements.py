@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing_extensions import override
 
 from common.cache import BoundedCache
-from common.features import ACCESS, JOBS
+from common.features import ACCESS, JOBS, PROTECTION
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
 from common.model.placement import Placement, Platform
@@ -55,11 +55,15 @@ class Requirement:
     host_ports: tuple[HostPortKey, ...] = ()
     max_replicas: int = 0
     """The most tasks of the service per node; 0: unlimited."""
+    is_clone: bool = False
+    """It needs room beside all tasks, but takes room only from other tasks of clones."""
     _hash: int = field(init=False, repr=False, compare=False, default=0)
 
     def __post_init__(self) -> None:
         values = (self.nano_cpus, self.memory_bytes, self.generic, self.host_ports)
-        object.__setattr__(self, "_hash", hash((self.site, values, self.max_replicas)))
+        object.__setattr__(
+            self, "_hash", hash((self.site, values, self.max_replicas, self.is_clone))
+        )
 
     @override
     def __hash__(self) -> int:
@@ -88,6 +92,9 @@ class Requirements:
 
     def of(self, task: Task) -> Requirement:
         """The requirements of a task."""
+        if task.clone_mode is not None:  # older agents would not confine it
+            plain = self.of(replace(task, clone_mode=None))
+            return _needing(replace(plain, is_clone=True), PROTECTION)
         if task.volume_guard is not None:  # older agents would ignore it
             return _needing(self.of(replace(task, volume_guard=None)), ACCESS)
         if task.job_iteration is not None and task.slot:  # older agents would count it from 1

@@ -20,8 +20,9 @@ from common.model.node import Node, is_down_or_removed, node_name
 from common.model.routes import ROUTING_ID, Routing
 from common.model.secret import Secret
 from common.model.service import Revision, Service
-from common.model.task import Task, TaskState, TaskStatus
+from common.model.task import CloneMode, Task, TaskState, TaskStatus
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
+from common.services.jobs import stack_of
 from manager.store.changes import (
     AllocateTask,
     AssignTask,
@@ -164,6 +165,14 @@ class _Draft:
             if written is not None and item.id in keys_of(written):
                 found[service_id] = written
         return list(found.values())
+
+    def clone_mode(self, task: Task) -> CloneMode | None:
+        """Every task is allocated before it is placed, whatever has created it. Its clone is older than its service."""
+        service = self.services.get(task.service_id) if self.state.clones else None
+        clone = None if service is None else self.state.clone_named(stack_of(service))
+        if clone is None:
+            return None
+        return CloneMode.OUTBOUND if clone.allows_outbound else CloneMode.ISOLATED
 
     def status(self, state: TaskState, message: str) -> TaskStatus:
         """A status set by managers, shared by all tasks of this entry that get it."""
@@ -419,7 +428,8 @@ def _allocate(draft: _Draft, change: AllocateTask) -> None:
         if draft.get(Network, attachment.network_id) is None:
             raise StaleVersionError(f"network {attachment.network_id} is gone")
     status = draft.status(TaskState.PENDING, PENDING_MESSAGE)
-    _write(draft, old, ports=change.ports, networks=change.networks, status=status)
+    mode = draft.clone_mode(old)
+    _write(draft, old, ports=change.ports, networks=change.networks, status=status, clone_mode=mode)
 
 
 def _assign(draft: _Draft, change: AssignTask) -> None:

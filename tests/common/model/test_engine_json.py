@@ -127,6 +127,7 @@ def without_kept_back(value: Any) -> Any:
                 waits_for_writers=False,
                 stopping_writers=(),
                 lease=None,
+                clone_mode=None,
             )
         case Service():
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)
