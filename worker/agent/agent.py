@@ -96,6 +96,8 @@ class AgentDependencies:
     """For the write after each heartbeat: a busy or frozen disk must not hold up the next one."""
     task_logs: TaskLogs | None = None
     """None: the log of a task is removed with it."""
+    directories_of: Callable[[Task], Sequence[Path]] = lambda _: ()
+    """A directory on each file system that a task writes to."""
 
 
 class Agent:
@@ -148,6 +150,7 @@ class Agent:
             clock=deps.clock,
             rng=deps.rng,
             task_logs=deps.task_logs,
+            directories_of=deps.directories_of,
         )
         self._session_deps = SessionDependencies(
             node_id=node_id,

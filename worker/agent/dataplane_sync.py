@@ -7,6 +7,7 @@ from types import MappingProxyType
 from typing import Final, Never
 
 from common.errors import SwarmdError
+from common.model.network import NetworkSpec
 from common.protocol.channel import Channel
 from common.protocol.messages import Applied
 from common.protocol.network_records import NetworkRecord, Record
@@ -68,8 +69,13 @@ class DataplaneSync:
 
     def network_name(self, network_id: str) -> str:
         """The name of a network that this node knows, else ""."""
+        spec = self.network_spec(network_id)
+        return "" if spec is None else spec.name
+
+    def network_spec(self, network_id: str) -> NetworkSpec | None:
+        """The spec of a network that this node knows."""
         record = self._wanted.get(f"network/{network_id}")
-        return record.network.spec.name if isinstance(record, NetworkRecord) else ""
+        return record.network.spec if isinstance(record, NetworkRecord) else None
 
     async def run(self) -> Never:
         """Applies whenever something has changed; after a fault also a little later."""

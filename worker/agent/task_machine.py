@@ -169,6 +169,8 @@ class TaskView:
     """The end of the container's log; None before it was read."""
     closed_port: int = 0
     """A port of its routes at which the starting task accepts no connection yet; 0: none."""
+    disk_shortage: str = ""
+    """Why this task of a clone must not write any more; "" if it may."""
 
 
 def decide(view: TaskView) -> Decision:
@@ -185,7 +187,7 @@ def decide(view: TaskView) -> Decision:
         return _stop_if_running(view) or stopped
     if status.cut_off_in is not None or (view.is_cut_off and not is_failing(status)):
         return _cut_off(view)
-    return _advance(view, task)
+    return _out_of_room(view) or _advance(view, task)
 
 
 def _advance(view: TaskView, task: Task) -> Decision:
@@ -202,6 +204,17 @@ def _advance(view: TaskView, task: Task) -> Decision:
             return _ready(view, task)
         case _:
             return _run(view)
+
+
+def _out_of_room(view: TaskView) -> Decision | None:
+    """A job that has finished meanwhile keeps its own result."""
+    status, container = view.status, view.container
+    has_exited = container is not None and container.state is ContainerState.EXITED
+    if not view.disk_shortage or is_failing(status) or has_exited:
+        return None
+    if status.state < TaskState.STARTING:
+        return _fail(view, view.disk_shortage)
+    return _become(view, status.state, status.message, err=view.disk_shortage)
 
 
 def is_final(status: TaskStatus) -> bool:
@@ -412,7 +425,7 @@ def _stop_if_running(view: TaskView) -> Decision | None:
     container = view.container
     if container is None or not container.has_process:
         return None
-    grace = stop_grace_seconds(container.config.spec)
+    grace = 0.0 if view.disk_shortage else stop_grace_seconds(container.config.spec)
     if view.is_shutting_down:
         grace = min(grace, SHUTDOWN_GRACE_SECONDS_MAX)
     return _retry_until_done(view, Stop(container_id=container.id, grace_seconds=grace))

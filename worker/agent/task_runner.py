@@ -6,9 +6,11 @@ import math
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Final, Never
 
 from common.aio.backoff import doubling
+from common.aio.gather import run_alongside
 from common.errors import ConflictError, SwarmdError, UnavailableError
 from common.model import task_errors
 from common.model.container_spec import ContainerSpec
@@ -96,6 +98,8 @@ class TaskDependencies:
     clock: Clock
     rng: random.Random
     task_logs: TaskLogs | None = None
+    directories_of: Callable[[Task], Sequence[Path]] = lambda _: ()
+    """A directory on each file system that a task writes to."""
     work_slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(WORK_AT_ONCE))
 
 
@@ -123,6 +127,7 @@ class TaskRunner:
             self._set_container(container)
         self._ports = with_given_ports(ports_of(task) if task else (), status.port_status)
         self._is_stopping = self._is_cut_off = self._has_image = False
+        self._disk_shortage = ""
         self._fault: Fault | None = None
         self._conflict: Conflict | None = None
         self._conflict_since = 0.0
@@ -213,6 +218,25 @@ class TaskRunner:
 
     async def run(self) -> None:
         """Runs until nothing is left of the task on this node."""
+        if self.task is None or self.task.clone_mode is None or is_final(self.status):
+            await self._follow_machine()
+            return
+        from worker.agent import clone_tasks  # noqa: PLC0415 - only with clones
+
+        directories = self._deps.directories_of(self.task)
+
+        async def watch_disks() -> None:
+            while not self._disk_shortage and not is_final(self.status):
+                await self._deps.clock.sleep(clone_tasks.LOOK_SECONDS)
+                self._disk_shortage = await clone_tasks.disk_shortage(directories)
+            self.wake()
+
+        # Before the start too: restarts must not fill the disk bit by bit.
+        self._disk_shortage = await clone_tasks.disk_shortage(directories)
+        async with run_alongside(watch_disks()):
+            await self._follow_machine()
+
+    async def _follow_machine(self) -> None:
         while True:
             self._woken.clear()
             if self._container_id or is_final(self.status):
@@ -255,6 +279,7 @@ class TaskRunner:
             has_image=self._has_image,
             last_lines=self._last_lines,
             closed_port=closed_port,
+            disk_shortage=self._disk_shortage,
         )
 
     async def _find_closed_port(self) -> int:
@@ -521,7 +546,12 @@ class TaskRunner:
             config = replace(config, spec=replace(config.spec, image=self._pinned))
         config = with_slot_volumes(config, self.task, deps.containers.all)
         await self._reserve_ports()
-        container = await deps.containers.create(with_host_ports(config, self._ports))
+        config = with_host_ports(config, self._ports)
+        if (mode := self.task.clone_mode) is not None:
+            from worker.agent.clone_tasks import confined  # noqa: PLC0415 - only with clones
+
+            config = confined(config, mode, deps.dataplane_sync.network_spec)
+        container = await deps.containers.create(config)
         self._set_container(container)
         self._has_image = False  # a new container needs the image again
 

@@ -163,6 +163,8 @@ class ContainerConfig:
     slot_volumes: SlotVolumes | None = None
     """Set for a task that keeps the anonymous volumes of its slot."""
     volume_guard: VolumeGuard | None = None
+    isolated_to: tuple[str, ...] | None = None
+    """For a task of an isolated clone, the ids of the only networks on which it may open connections."""
 
 
 class ContainerState(StrEnum):

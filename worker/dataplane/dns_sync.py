@@ -16,11 +16,14 @@ class DnsHook:
     """Implements ``worker.network.drivers.SandboxHook``."""
 
     def __init__(
-        self, servers: NameServers, nameservers_of: Callable[[str], Sequence[str]]
+        self,
+        servers: NameServers,
+        nameservers_of: Callable[[str], Sequence[str]],
+        is_isolated: Callable[[str], bool] = lambda _: False,
     ) -> None:
         """Gives each sandbox a name server; ``nameservers_of`` returns the ``--dns`` servers of a container."""
         self._servers = servers
-        self._nameservers_of = nameservers_of
+        self._nameservers_of, self._is_isolated = nameservers_of, is_isolated
 
     async def prepare(self, container_id: str, sandbox: Sandbox) -> None:
         """The container has a name server where names are answered.
@@ -41,6 +44,7 @@ class DnsHook:
                     found.gateway or found.gateway6
                     for found in (sandbox.attachment, *sandbox.attachments)
                 ),
+                is_isolated=self._is_isolated(container_id),
             )
         )
 

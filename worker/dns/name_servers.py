@@ -55,6 +55,8 @@ class NameServerSpec:
     """The ``--dns`` servers: queries for unknown names are forwarded to them from the container's network."""
     has_way_out: bool = True
     """Whether the container may reach upstream servers. False: only if one of its cluster networks is not internal."""
+    is_isolated: bool = False
+    """It may reach none, whatever its networks."""
 
 
 class Standby(Protocol):
@@ -240,6 +242,7 @@ class NameServers:
             resolvers=Resolvers(servers=servers, namespace=spec.namespace),
             clusters=tuple(place.network_id for place in spec.places if place.is_clusters),
             has_way_out=spec.has_way_out,
+            is_isolated=spec.is_isolated,
             links=_links_of(spec.places),
         )
         self.names.set_local(spec.container_id, spec.places)

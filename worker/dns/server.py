@@ -69,6 +69,8 @@ class Scope:
     """Those of its networks that are the cluster's."""
     has_way_out: bool = False
     """Whether queries may be forwarded even if all networks are internal."""
+    is_isolated: bool = False
+    """No query is forwarded, whatever the networks."""
     links: Links = field(default_factory=dict)
 
 
@@ -341,7 +343,10 @@ class NameServer:
 
     def _has_way_out(self) -> bool:
         """Queries from internal networks are not forwarded: they could carry data out."""
-        return self._scope.has_way_out or self._deps.names.is_external(self._scope.networks)
+        scope = self._scope
+        return not scope.is_isolated and (
+            scope.has_way_out or self._deps.names.is_external(scope.networks)
+        )
 
     # ------------------------------------------------------------------------------ by TCP
 

@@ -29,6 +29,8 @@ class Join:
     """Further link-local addresses of the interface, such as 169.254.8.8."""
     without_ipv6: bool = False
     """IPv6 is disabled in the container: its interface gets no IPv6 address."""
+    needs_gateway: bool = False
+    """The container gets the gateway bridge even if the network is internal, so that the host can reach it."""
 
 
 DEFAULT_JOIN = Join(network_id=BRIDGE_ID, network_name=BRIDGE)

@@ -157,6 +157,8 @@ class NetworkConnector:
     def _needs_gateway(self, joins: Sequence[Join], made: Sequence[Attachment]) -> bool:
         if any(found.gateway for found in made):
             return False
+        if any(join.needs_gateway for join in joins):
+            return True
         drivers = ((join.network_id, self._driver(join.network_id)) for join in joins)
         return any(driver is not None and driver.needs_gateway(key) for key, driver in drivers)
 

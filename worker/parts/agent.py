@@ -4,11 +4,13 @@ import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Never
 
 from common.aio.gather import gather_all
 from common.errors import SwarmdError, SystemFailureError, os_errors
 from common.model.task import Task
+from common.services.service_volumes import volumes_of_task
 from common.system.clock import Clock
 from worker.agent.agent import Agent, AgentDependencies
 from worker.agent.container_config import SERVICE_ID_LABEL
@@ -67,6 +69,11 @@ class AgentParts:
         """The tasks that are to stop, and have not ended."""
         return self._agent.stopping_tasks() if self._agent else ()
 
+    def _directories_of(self, task: Task) -> Sequence[Path]:
+        volumes = self._engine.volumes
+        named = (Path(volumes.path(one.name)) for one in volumes_of_task(task) if one.writes)
+        return (self._engine.options.data_root, volumes.root, *named)
+
     def _has_service(self, service_id: str) -> bool:
         return (self._agent is not None and self._agent.has_service(service_id)) or any(
             found.config.labels.get(SERVICE_ID_LABEL) == service_id
@@ -102,6 +109,7 @@ class AgentParts:
                 lag=self._engine.lag,
                 run_blocking=in_own_thread,
                 task_logs=self._engine.task_logs,
+                directories_of=self._directories_of,
             )
             images.requests.expect_session()
             self._agent = agent = Agent(node_id, connect, deps)

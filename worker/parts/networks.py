@@ -20,11 +20,37 @@ from worker.dataplane.return_path import ReturnPaths
 from worker.dataplane.routes import Routes
 from worker.dns.name_servers import NameServers
 from worker.kernel.nft.nftables import Netfilter
+from worker.network.attachment import Sandbox
 from worker.network.encryption.encryption import Encryption
 from worker.network.ipam import DEFAULT_POOLS
 from worker.network.node_network import NodeNetwork
 from worker.network.options import NetworkOptions
 from worker.parts.options import WorkerOptions
+
+
+class _Isolation:
+    """A ``SandboxHook`` for the tasks of isolated clones, whose code is loaded with the first one."""
+
+    def __init__(self, container: Callable[[str], Container | None]) -> None:
+        self._container = container
+
+    def applies_to(self, container_id: str) -> bool:
+        """Whether the container is such a task."""
+        return self._networks_of(container_id) is not None
+
+    async def prepare(self, container_id: str, sandbox: Sandbox) -> None:
+        """Writes the rules before the container's first process starts."""
+        if (networks := self._networks_of(container_id)) is not None:
+            from worker.network.isolation import isolate  # noqa: PLC0415 - only with clones
+
+            await isolate(sandbox, networks)
+
+    async def release(self, container_id: str) -> None:
+        """The rules are removed with the sandbox."""
+
+    def _networks_of(self, container_id: str) -> Sequence[str] | None:
+        container = self._container(container_id)
+        return container.config.isolated_to if container else None
 
 
 class NetworkParts:
@@ -83,8 +109,10 @@ class NetworkParts:
         )
         self.local.add(self.cluster.driver)
         self.events = NetworkEvents(events, self.local.get)
+        isolation = _Isolation(container)
         for hook in (
-            DnsHook(self.names, self._nameservers_of),
+            isolation,
+            DnsHook(self.names, self._nameservers_of, isolation.applies_to),
             return_paths,
             self.routes,
             self.events,
