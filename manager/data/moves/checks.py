@@ -50,6 +50,8 @@ def _lack_of_room(state: State, group: VolumeGroup, target: Node, staying: Colle
     for task in filter(may_run, state.tasks_of_node(target.id)):
         if (task.service_id, task.slot) in own:
             continue  # it has started there without its data, and will be replaced
+        if task.clone_mode is not None:
+            continue  # it is stopped if its room is needed
         ports = (*task.ports, *ports_at_of(task.spec))
         load.take(requirement_from(task.spec, ports), task.generic_resources)
         if task.desired_state <= TaskState.RUNNING:

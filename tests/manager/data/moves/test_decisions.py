@@ -7,7 +7,7 @@ import pytest
 from common.errors import SwarmdError
 from common.model.node import Availability, NodeState
 from common.model.resources import ResourceRequirements, Resources
-from common.model.task import TaskState
+from common.model.task import CloneMode, TaskState
 from common.model.volume import (
     MoveCause,
     MovePhase,
@@ -59,6 +59,10 @@ TARGETS = {
     "is full": (
         [OTHER, task(of=OTHER, node_id="n2")],
         "service db does not fit (needs 2 GiB of memory, most free is 1 GiB (n2))",
+    ),
+    "is full of a clone's tasks": (
+        [OTHER, replace(task(of=OTHER, node_id="n2"), clone_mode=CloneMode.ISOLATED)],
+        "",
     ),
     "has a full disk": ([large("n2", disk_fault="almost full")], "almost full"),
     "is old": ([node("n2")], "it runs a release that cannot move volumes"),
