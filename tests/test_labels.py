@@ -32,6 +32,7 @@ LOGGER = re.compile(r'getLogger\("[^"]*"\)')
 NOT_LABELS = {
     "swarmd.sock", "swarmd.pid", "swarmd.log", "swarmd.yaml", "swarmd.service", "swarmd.socket", "swarmd.md",
     "swarmd.build.steps",  # a key of image configs
+    "swarmd.clone",  # reserved: a node sets it on a volume, and refuses it from clients
     "swarmd.run.FLAG", "swarmd.run.NAME", "swarmd.run", "swarmd.health", "swarmd.publish",  # prefixes
 }  # fmt: skip
 

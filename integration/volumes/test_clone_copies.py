@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from cli.lab.programs import run
-from tests.support.cloning import NAMES, clone, create_sources, restores
+from tests.support.clone_copies import NAMES, clone, create_sources, restores
 from tests.support.file_trees import describe, fill_with_every_kind, mutate
 from tests.support.volume_nodes import eventually, volume_nodes
 

@@ -170,7 +170,7 @@ def _rehearsal(state: State, draft: Clone, members: Sequence[Member]) -> Clone:
         )
     longest = max(len(Naming(source, "").of(one.name)) for one in members)
     last = max((one.rehearsal.number for one in others if one.rehearsal), default=0)
-    in_use = _names_in_use(state)
+    in_use, conflict = _names_in_use(state), ""
     for number in range(last + 1, last + 1 + CLONES_MAX):
         suffix = f"-rehearsal-{number}"
         room = NAME_MAX_CHARACTERS - longest - len(suffix)

@@ -1,6 +1,6 @@
 """The leader's decisions about a clone: from its copy to its release, a rehearsal's outcome, and the removal. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -148,7 +148,7 @@ def _without_predecessor(state: State, name: str, key: str) -> list[Change]:
     return [Delete(table="clone", id=key), *releases.removed(state, name)] if key else []
 
 
-def _of_predecessor(state: State, clone: Clone, capture: Capture) -> Sequence[Change]:
+def _of_predecessor(state: State, clone: Clone, capture: Capture) -> tuple[Change, ...]:
     """Its services go while the restore holds their tasks, so that they do not start on the new data."""
     if not clone.replaced_ids:
         return ()

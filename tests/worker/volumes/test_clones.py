@@ -19,7 +19,15 @@ from common.protocol.volume_messages import (
     AssignedStandby,
     AssignedVolume,
 )
-from tests.support.cloning import LABELS, NAMES, clone, create_sources, outcome, restores, staging
+from tests.support.clone_copies import (
+    LABELS,
+    NAMES,
+    clone,
+    create_sources,
+    outcome,
+    restores,
+    staging,
+)
 from tests.support.file_trees import describe, fill_with_every_kind, mutate
 from tests.support.volume_nodes import eventually, volume_nodes
 from tests.worker.volumes import test_restores

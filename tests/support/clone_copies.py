@@ -1,0 +1,63 @@
+"""Plays the leader's part in copying the volumes of the stack ``shop`` for its clone ``copy``."""
+
+from common.model.clone import CLONE_LABEL
+from common.model.restore import (
+    AssignedRestore,
+    CloneTarget,
+    LocalSource,
+    RestoreSource,
+    RestoreStage,
+)
+from common.model.stack import STACK_LABEL
+from tests.support.volume_nodes import eventually
+
+NAMES = ("shop_a", "shop_b")
+LABELS = {STACK_LABEL: "copy", CLONE_LABEL: "c1", "team": "x"}
+"""Of the clone's volumes."""
+
+
+async def create_sources(node) -> dict[str, float]:
+    labels = {STACK_LABEL: "shop", "com.docker.compose.project": "shop", "team": "x"}
+    return {one: (await node.volumes.create(one, labels=labels)).created_at for one in NAMES}
+
+
+def restores(created, *, clone="c1", replaced=(), standby="") -> list[AssignedRestore]:
+    return [
+        AssignedRestore(
+            id=f"{clone}-{name}.1",
+            volume_restore_id=f"{clone}-{name}",
+            name=name.replace("shop", "copy"),
+            source=RestoreSource(
+                backup_id="",
+                volume=name,
+                series="",
+                snapshot_id="",
+                local=LocalSource(volumes=created, standby_id=standby),
+                clone=CloneTarget(id=clone, stack="copy", replaced_ids=replaced),
+            ),
+            repository="",
+            replaces=bool(replaced),
+            may_install=True,
+        )
+        for name in created
+    ]
+
+
+async def outcome(node, assigned) -> set[str]:
+    """Waits for the end of each restore; returns their errors."""
+
+    def has_ended(one) -> bool:
+        progress = node.restore(one.id)
+        return bool(progress.error) or progress.stage is RestoreStage.INSTALLED
+
+    await eventually(lambda: all(map(has_ended, assigned)) and not staging(node))
+    return {node.restore(one.id).error for one in assigned} - {""}
+
+
+async def clone(node, assigned, *others) -> set[str]:
+    node.assign(*assigned, *others)
+    return await outcome(node, assigned)
+
+
+def staging(node) -> list[str]:
+    return [one for one in node.on_disk() if "restore-" in one]
