@@ -89,7 +89,7 @@ def migrations_before(service: Service, state: Stacks) -> Iterator[Service]:
 def _is_still_to_be_written(service: Service, stack: str, state: Stacks) -> bool:
     """Whether an open release may yet replace the revision that an earlier deploy has left waiting."""
     record = state.stacks.get(stack)
-    release = state.releases[record.release_ids[-1]] if record else None
+    release = state.releases[record.release_ids[-1]] if record and record.release_ids else None
     if release is None or release.outcome is not Outcome.PENDING or release.is_submitted:
         return False
     return all(one.service_id != service.id for one in release.members)
