@@ -12,6 +12,7 @@ from common.errors import InvalidInputError
 from common.model.clone import CLONE_LABEL
 from common.model.container_spec import Mount, MountType, VolumeOptions
 from common.model.restore import RestoreStage
+from common.model.stack import STACK_LABEL
 from common.model.volume import MovePhase
 from common.protocol.volume_messages import (
     AssignedActivation,
@@ -238,6 +239,21 @@ async def test_it_replaces_the_volumes_of_an_earlier_clone_even_with_empty_ones(
         assert await clone(a, restores(created, clone="c2", replaced=("c1",))) == set()
         assert (trees(a, COPIES), a.on_disk()) == (trees(a, NAMES), [*COPIES, *NAMES])
         assert a.volumes.get("copy_a").clone_id == "c2"
+
+
+@pytest.mark.parametrize(
+    ("stack", "replaced", "content"),
+    [("copy", ("c0",), "first"), ("copy", (), "own"), ("other", ("c0",), "own")],
+)
+async def test_it_replaces_a_volume_that_a_task_of_the_clone_has_created(
+    tmp_path, stack, replaced, content
+):
+    async with volume_nodes(tmp_path) as (a, *_):
+        created = await sources(a)
+        await a.volumes.create("copy_a", labels={STACK_LABEL: stack})
+        a.write("copy_a", "own")
+        errors = await clone(a, restores({"shop_a": created["shop_a"]}, replaced=replaced))
+        assert (a.read("copy_a"), bool(errors)) == (content, content == "own")
 
 
 @pytest.mark.parametrize("replaced", [("other",), ("",)])

@@ -58,7 +58,13 @@ class CloneRestore(RestoreTarget):
     @override
     def _check_owner(self) -> None:
         existing, clone = self._volumes.find(self.assigned.name), self._clone
-        if existing is not None and existing.clone_id not in {clone.id, *clone.replaced_ids} - {""}:
+        if existing is None:
+            return
+        if existing.clone_id:
+            is_own = existing.clone_id in (clone.id, *clone.replaced_ids)
+        else:  # a task of the earlier clone may have created it
+            is_own = self.assigned.replaces and existing.labels.get(STACK_LABEL) == clone.stack
+        if not is_own:
             raise ConflictError(
                 f"volume {existing.name} already exists, and was not copied for this clone",
                 hint="remove it, or choose another name for the clone",
