@@ -11,15 +11,17 @@ from common.model.container_spec import BindOptions, ContainerSpec, Mount, Mount
 from common.model.network import OVERLAY, NetworkSpec
 from common.model.service import ServiceSpec
 from common.model.stack import STACK_LABEL
+from common.privileges import DEFAULT_CAPABILITIES
 from common.services.generic_resources import is_device_kind
 from common.services.template import Facts, expand
 
 REFUSALS_SHOWN_MAX: Final = 20
-HARMLESS_CAPABILITIES: Final = frozenset({
-    "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW",
-    "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT", "IPC_LOCK", "SYS_NICE", "SYS_RESOURCE",
-})  # fmt: skip
-"""The default set, and three that databases ask for."""
+HARMLESS_CAPABILITIES: Final = DEFAULT_CAPABILITIES | {
+    "CAP_IPC_LOCK",
+    "CAP_SYS_NICE",
+    "CAP_SYS_RESOURCE",
+}
+"""Databases ask for these three."""
 _HOST_PATHS: Final = (
     *("/run", "/var/run", "/proc", "/sys", "/dev"),
     *("/var/lib/swarmd", "/var/lib/docker", "/var/lib/containerd"),
@@ -128,7 +130,7 @@ def _privileges(spec: ServiceSpec, container: ContainerSpec) -> Iterator[str]:
         if value and isinstance(needs, Needs) and value not in needs.harmless:
             yield f"{row.name.removeprefix(table.RUN_PREFIX)}={value}"
     for name in container.capability_add:
-        if name.upper().removeprefix("CAP_") not in HARMLESS_CAPABILITIES:
+        if "CAP_" + name.upper().removeprefix("CAP_") not in HARMLESS_CAPABILITIES:
             yield f"the capability {name}"
     privileges = container.privileges or Privileges()
     seccomp, app_armor = privileges.seccomp, privileges.app_armor

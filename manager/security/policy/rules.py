@@ -27,7 +27,7 @@ from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.network.driver_options import IFNAME_OPTION, IPV4_OPTION, IPV6_OPTION, SYSCTLS_OPTION
 from common.network.host_ports import ports_at
-from common.privileges import Privilege
+from common.privileges import DEFAULT_CAPABILITIES, Privilege
 from common.routes.forward_auth import parse_auth
 from common.routes.labels import known_routes, listed_routes
 from common.services import depends_on
@@ -37,14 +37,6 @@ from common.services.template import Facts, expand
 from manager.allocator.published_ports import DYNAMIC_PORT_MAX, DYNAMIC_PORT_MIN
 from manager.security.policy.ownership import Ownership
 
-DEFAULT_CAPABILITIES: Final = frozenset(
-    f"CAP_{name}"
-    for name in (
-        *("AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD"),
-        *("NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"),
-    )
-)
-"""Every container has them unless it drops them."""
 SAFE_SYSCTLS: Final = frozenset(
     {"kernel.shm_rmid_forced"}
     | {

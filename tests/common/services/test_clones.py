@@ -16,11 +16,11 @@ from common.model.secret import Generated, SecretSpec
 from common.model.service import Replicated, ServiceSpec
 from common.model.stack import STACK_LABEL
 from common.network.driver_options import VNI_OPTION
+from common.privileges import DEFAULT_CAPABILITIES
 from common.services import clones
 from common.services.clone_refusals import network_refusals, raise_refusals, refusals
 from common.services.clones import Copies, Naming, cloned_network, cloned_payload, cloned_spec
 from common.specs.label_needs import unmet_needs
-from manager.security.policy.rules import DEFAULT_CAPABILITIES
 
 NAMING = Naming("shop", "copy")
 COPIES = Copies(
