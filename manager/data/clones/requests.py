@@ -12,16 +12,20 @@ from common.services.clones import Naming
 from common.services.jobs import stack_of
 from common.services.revisions import current_revision
 from common.specs.annotations import NAME_MAX_CHARACTERS
+from common.text.wording import and_more
 from manager.data.clones import objects, transitions, volumes
 from manager.services.stacks.history import history_of, services_of
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import NewId
 from manager.store.state import State
+from manager.volumes.claims import is_node_lost, name_of_node
 
 CLONES_MAX: Final = 64
 """In a swarm, with rehearsals."""
 REHEARSALS_MAX: Final = 8
 """Of one stack at a time, with kept ones."""
+UNREMOVED_MAX: Final = 256
+"""Removed clones that wait for a node that is down. They count towards neither of the other limits."""
 WARNINGS_MAX: Final = 20
 _SPARE_CHARACTERS: Final = 12
 """The name of a rehearsal leaves this room for longer names in the new release, if it can."""
@@ -59,8 +63,8 @@ def started(
     _check_source(state, draft.source)
     members = objects.source_members(state, draft.source)
     clone = _rehearsal(state, draft, members) if draft.rehearsal else _named(state, draft, replaces)
-    if not clone.replaces_id and len(state.clones_by_name.keys()) >= CLONES_MAX:
-        raise ConflictError(f"a swarm can have at most {CLONES_MAX} clones", hint="remove one")
+    if not clone.replaces_id:
+        _check_limits(state, clone)
     capture, warnings = objects.captured(state, clone, members, new_id)
     data = volumes.start(state, clone, backup, now, new_id)
     history = history_of(state, clone.source)
@@ -102,21 +106,41 @@ def _check_no_release(state: State, stack: str) -> None:
 
 
 def _check_ready(state: State, clone: Clone) -> None:
-    if clone.phase is ClonePhase.COPYING or _successor(state, clone):
+    if clone.phase is ClonePhase.COPYING or transitions.successor(state, clone):
         raise ConflictError(
             f"stack {clone.name} is being copied", hint="try again when it is ready"
         )
-    if clone.phase is ClonePhase.REMOVING or transitions.is_discarded(clone):
+    if transitions.is_being_removed(clone):
         raise ConflictError(
             f"stack {clone.name} is being removed", hint="try again when it is gone"
         )
 
 
-def _successor(state: State, clone: Clone) -> Clone | None:
-    others = state.clones_by_source.of(clone.source)
-    return next(
-        (c for c in others if c.replaces_id == clone.id and c.phase is ClonePhase.COPYING), None
-    )
+def _check_limits(state: State, clone: Clone) -> None:
+    """A dead host must not block the rehearsals of CI, so clones that only wait for one have a limit of their own."""
+    present = [one for one in state.clones.values() if one.stack_names]
+    awaited = {one.id: nodes for one in present if (nodes := _awaited_nodes(state, one))}
+    counted = [one for one in present if one.id not in awaited]
+    if len(awaited) >= UNREMOVED_MAX:
+        hosts = sorted({name_of_node(state, key) for nodes in awaited.values() for key in nodes})
+        raise ConflictError(
+            f"{len(awaited)} removed clones have volumes on nodes that are down: {and_more(hosts)}",
+            hint="start the nodes, or remove them with `swarmctl node rm`",
+        )
+    rehearsals = [one for one in counted if one.rehearsal and one.source == clone.source]
+    if clone.rehearsal and len(rehearsals) >= REHEARSALS_MAX:
+        raise ConflictError(
+            f"stack {clone.source} has {REHEARSALS_MAX} rehearsals already",
+            hint="wait for one to end, or remove a kept one with `swarmctl stack rm`",
+        )
+    if len(counted) >= CLONES_MAX:
+        raise ConflictError(f"a swarm can have at most {CLONES_MAX} clones", hint="remove one")
+
+
+def _awaited_nodes(state: State, clone: Clone) -> set[str]:
+    """The nodes that have the volumes of a removed clone, if all of them are down."""
+    nodes = volumes.remaining(state, clone) if transitions.is_being_removed(clone) else set()
+    return nodes if all(is_node_lost(state, one) for one in nodes) else set()
 
 
 def _age_warnings(state: State, clone: Clone, data_at: float) -> Iterator[str]:
@@ -162,12 +186,7 @@ def _rehearsal(state: State, draft: Clone, members: Sequence[Member]) -> Clone:
     """The draft with the next number whose name is free."""
     assert draft.rehearsal  # noqa: S101 - the caller has checked it
     source = draft.source
-    others = [one for one in state.clones_by_source.of(source) if one.rehearsal]
-    if sum(bool(one.stack_names) for one in others) >= REHEARSALS_MAX:
-        raise ConflictError(
-            f"stack {source} has {REHEARSALS_MAX} rehearsals already",
-            hint="wait for one to end, or remove a kept one with `swarmctl stack rm`",
-        )
+    others = state.clones_by_source.of(source)
     longest = max(len(Naming(source, "").of(one.name)) for one in members)
     last = max((one.rehearsal.number for one in others if one.rehearsal), default=0)
     in_use, conflict = _names_in_use(state), ""
@@ -310,7 +329,7 @@ def on_stack_removal(state: State, clone: Clone, now: float) -> list[Change]:
         ConflictError: the clone is being replaced.
     """
     is_copying = clone.phase is ClonePhase.COPYING
-    if _successor(state, clone) or (is_copying and clone.replaced_ids):
+    if transitions.successor(state, clone) or (is_copying and clone.replaced_ids):
         _check_ready(state, clone)
     if not (is_copying or (clone.rehearsal and clone.phase is ClonePhase.READY)):
         return []

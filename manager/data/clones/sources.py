@@ -18,7 +18,13 @@ from common.model.volume import VolumeCopy, VolumeUser
 from common.services.clones import Naming
 from common.services.jobs import pending_run
 from common.services.revisions import current_revision
-from common.services.service_volumes import NamedVolume, node_volumes_of_service, volumes_of_service
+from common.services.service_volumes import (
+    NamedVolume,
+    name_on_node,
+    node_volumes_of_service,
+    volumes_of_service,
+)
+from common.services.volume_labels import PIN, is_pinned
 from common.text.wording import and_more
 from manager.data.restores.placement import can_restore
 from manager.data.restores.requests import source_of
@@ -96,7 +102,7 @@ def plan(
     for service in services:
         found = _saved(state, service, backup.backup) if backup else _claimed(state, service)
         for node_id, name, slot in found:
-            if _is_copied(service, pinned_volume(service, slot, name)):
+            if _is_copied(pinned_volume(service, slot, name)):
                 wanted = groups[node_id].setdefault(name, _Wanted(naming.of(name)))
                 wanted.users.append(VolumeUser(service=naming.of(service.spec.name), slot=slot))
                 wanted.services.append(service)
@@ -105,6 +111,8 @@ def plan(
     warnings = [
         text for one in services for text in _not_copied(state, one, copied, is_live=not backup)
     ]
+    for service in services if clone.rehearsal else ():
+        _check_has_its_data(state, service, copied)
     planned: list[Planned] = []
     for node_id, group in sorted(groups.items()):
         # The copies of several replicas have one name, so each needs a node of its own.
@@ -123,15 +131,8 @@ def plan(
     return planned, list(dict.fromkeys(warnings))
 
 
-def _is_copied(service: Service, volume: NamedVolume | None) -> bool:
-    """A volume that is named after the id of its service gets a name that is not known yet."""
-    return volume is not None and not volume.options_digest and not _has_id(service, volume)
-
-
-def _has_id(service: Service, volume: NamedVolume) -> bool:
-    container = service.spec.task_template.container_spec
-    sources = (mount.source for mount in (container.mounts if container else ()))
-    return service.id in volume.name and any(".Service.ID" in source for source in sources)
+def _is_copied(volume: NamedVolume | None) -> bool:
+    return volume is not None and not volume.options_digest
 
 
 def _claimed(state: State, service: Service) -> Iterator[tuple[str, str, int]]:
@@ -167,13 +168,35 @@ def _not_copied(
     left = [volume.name for volume in node_volumes_of_service(service)]
     for volume in volumes_of_service(service, 1):
         copies = [one for one in state.volumes.named(volume.name) if not has_options(one)]
-        for copy in copies if is_live and _is_copied(service, volume) else ():
+        for copy in copies if is_live and _is_copied(volume) else ():
             if is_awaited(state, copy) or (is_missing(copy) and copy.name not in copied):
                 _check_is_readable(state, copy)
         if volume.name not in copied and any(map(has_data, copies)):
             left.append(volume.name)
     for one in left:
         yield f"volume {one} is not copied, since no replica of service {name} has claimed it: it starts empty"
+
+
+def _check_has_its_data(state: State, service: Service, copied: Collection[str]) -> None:
+    """A migration would pass on an empty database. A cache, or data that several nodes have of their own, is none."""
+    volumes = [*volumes_of_service(service, 1), *node_volumes_of_service(service)]
+    for volume in volumes if is_pinned(service.spec.labels) else ():
+        if not (volume.writes and volume.is_pinned and _is_copied(volume)) or volume.name in copied:
+            continue
+        found = (
+            state.volumes.copy(name_on_node(volume.name, node), node.id)
+            for node in state.nodes.values()
+        )
+        copies = [
+            one for one in found if one and has_data(one) and not (one.stale or has_options(one))
+        ]
+        if len(copies) == 1:
+            raise ConflictError(
+                f"service {service.spec.name} would be rehearsed on an empty volume {copies[0].name}: only "
+                "the volumes that replicas have claimed are copied",
+                hint="run it as a replicated service with a plain volume name; if the volume is a cache, "
+                f"first deploy it with the label {PIN}=false",
+            )
 
 
 def _why_unsuitable(state: State, node: Node, group: _Group) -> str:

@@ -38,14 +38,14 @@ def advance(
     """The next step of a clone."""
     if clone.phase is ClonePhase.REMOVED:
         return _forget(state, clone, now)
-    if clone.phase is ClonePhase.REMOVING or is_discarded(clone):
-        return _remove(state, clone, now, new_id)
+    if is_being_removed(clone):
+        return _remove(state, clone, now)
     is_copying, deadline = clone.phase is ClonePhase.COPYING, clone.created_at + DEADLINE_SECONDS
     if is_leased(clone) and now >= min(lease_ends_at, deadline):
         reason = "its client stopped responding" if now < deadline else _overdue("the rehearsal")
         return _written(released(state, clone, reason, now))
     if is_copying and now >= deadline:
-        return _fail_copy(state, clone, _overdue("the copy"), now, new_id)
+        return _fail_copy(state, clone, _overdue("the copy"), now)
     if is_copying:
         decision = _copy(state, clone, now, new_id)
     elif clone.rehearsal is not None:
@@ -56,9 +56,18 @@ def advance(
     return replace(decision, look_again_at=soonest(decision.look_again_at, *limits))
 
 
-def is_discarded(clone: Clone) -> bool:
-    """Whether its copy has failed, and it has nothing of an earlier clone that is worth keeping."""
-    return clone.phase is ClonePhase.FAILED and not clone.replaced_ids
+def is_being_removed(clone: Clone) -> bool:
+    """That includes one whose copy has failed, unless it has something of an earlier clone that is worth keeping."""
+    is_discarded = clone.phase is ClonePhase.FAILED and not clone.replaced_ids
+    return is_discarded or clone.phase is ClonePhase.REMOVING
+
+
+def successor(state: State, clone: Clone) -> Clone | None:
+    """The clone that is being copied to replace it."""
+    others = state.clones_by_source.of(clone.source)
+    return next(
+        (c for c in others if c.replaces_id == clone.id and c.phase is ClonePhase.COPYING), None
+    )
 
 
 def expires_at(clone: Clone) -> float:
@@ -110,7 +119,7 @@ def _copy(state: State, clone: Clone, now: float, new_id: NewId) -> Decision:
     if not capture.has_data and objects.source_digest(state, clone.source) != clone.source_digest:
         error = f"stack {clone.source} was deployed or changed during the copy: try again"
     if error:
-        return _fail_copy(state, clone, error, now, new_id)
+        return _fail_copy(state, clone, error, now)
     if not capture.has_data:
         is_read = progress.is_done or (bool(clone.replaces_id) and _is_installing(state, clone))
         return _take_over(state, clone, capture) if is_read else Decision()
@@ -126,7 +135,7 @@ def _write_stack(
     try:
         changes = objects.creations(state, clone, capture.object_ids)
     except SwarmdError as refusal:
-        return _fail_copy(state, clone, refusal.message, now, new_id)
+        return _fail_copy(state, clone, refusal.message, now)
     return _written(clone, *changes) if changes else _start_release(state, clone, capture, new_id)
 
 
@@ -181,13 +190,13 @@ def _start_release(state: State, clone: Clone, capture: Capture, new_id: NewId) 
     return _written(clone, *releases.seeded(state, baseline, release_id))
 
 
-def _fail_copy(state: State, clone: Clone, error: str, now: float, new_id: NewId) -> Decision:
+def _fail_copy(state: State, clone: Clone, error: str, now: float) -> Decision:
     after = replace(failed(state, clone, error, now), phase=ClonePhase.FAILED, capture=None)
     after = replace(after, error=error[: releases.TEXT_LENGTH_MAX])
     if clone.replaces_id and not _is_installing(state, clone):
         # The same entry ends the restore: it must not begin to install over the old clone's volumes.
         after = replace(after, replaced_ids=())
-        return _written(after, *volumes.removal(state, after, now, new_id).changes)
+        return _written(after, *volumes.removal(state, after, now).changes)
     others = _without_predecessor(state, clone.name, clone.replaces_id)
     return _written(replace(after, replaces_id=""), *others)
 
@@ -310,17 +319,12 @@ def _migrations(state: State, rehearsal: Rehearsal) -> Iterator[Migration]:
 
 def _end_if_empty(state: State, clone: Clone) -> Decision:
     """Without services and data it is no clone any more. Its other objects are for ``stack rm`` to remove."""
-    is_replaced = any(
-        one.replaces_id == clone.id and one.phase is ClonePhase.COPYING
-        for one in state.clones_by_source.of(clone.source)
-    )
     services = _services(state, clone)
-    if (
-        services and clone.phase is ClonePhase.FAILED
-    ):  # its predecessor's, which the data may not fit
+    if services and clone.phase is ClonePhase.FAILED:
+        # They are its predecessor's, which the data may not fit.
         return Decision(changes=objects.deletions(services))
     if (
-        is_replaced
+        successor(state, clone)
         or services
         or volumes.remaining(state, clone)
         or pending_release(state, clone.name)
@@ -333,11 +337,11 @@ def _end_if_empty(state: State, clone: Clone) -> Decision:
     return _written(last, *releases.removed(state, clone.name))
 
 
-def _remove(state: State, clone: Clone, now: float, new_id: NewId) -> Decision:
+def _remove(state: State, clone: Clone, now: float) -> Decision:
     """Services, then their objects, then volumes. One that never had its name owns only its restore."""
     if clone.stack_names and (decision := _remove_stack(state, clone, now)) is not None:
         return decision
-    decision = volumes.removal(state, clone, now, new_id)
+    decision = volumes.removal(state, clone, now)
     if decision.changes or volumes.remaining(state, clone):
         note = "" if decision.changes else volumes.kept_text(state, clone)
         return _written(replace(clone, error=note)) if note and note != clone.error else decision

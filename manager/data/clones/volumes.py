@@ -23,7 +23,6 @@ from manager.volumes.claims import (
     is_missing,
     is_node_lost,
     is_node_ready,
-    name_of_node,
     tasks_mounting,
 )
 from manager.volumes.cloned import copies_of, discarded, is_discarded, why_kept
@@ -61,6 +60,7 @@ class Started:
     data_at: float = 0.0
     """The copy has every write that was acknowledged before this time."""
     copied_from: str = ""
+    """ "standby", "backup", or "volumes" if any is read from the source's node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,8 +70,6 @@ class Progress:
     is_done: bool = False
     """They are installed, and the clone's slots have claimed them."""
     error: str = ""
-    copied_from: str = ""
-    """ "standby", "backup", or "volumes" if any is read from the source's node."""
     bytes_done: int = 0
     bytes_total: int = 0
     data_at: float = 0.0
@@ -170,7 +168,6 @@ def progress(state: State, clone: Clone) -> Progress:
     return Progress(
         is_done=not (restore.is_active or error),
         error=error,
-        copied_from=_copied_from(one for _, one in pairs),
         bytes_done=sum(done.bytes_done for done, _ in pairs),
         bytes_total=sum(done.bytes_total or one.size_bytes for done, one in pairs),
         data_at=min((done.data_at or one.data_at for done, one in pairs), default=0.0),
@@ -193,7 +190,7 @@ def why_unavailable(state: State, clone: Clone) -> str:
 # ----------------------------------------------------------------------------------------- removal
 
 
-def removal(state: State, clone: Clone, now: float, new_id: NewId) -> Decision:  # noqa: ARG001 - as every decision
+def removal(state: State, clone: Clone, now: float) -> Decision:
     """Cancels the restore, and marks each copy once its tasks have ended. ``judge`` then permits the deletion."""
     again = now + RECHECK_SECONDS if remaining(state, clone) else None
     restore = state.restores.get(clone.restore_id)
@@ -214,8 +211,8 @@ def removal(state: State, clone: Clone, now: float, new_id: NewId) -> Decision: 
     return Decision(changes=tuple(changes[: transitions.CHANGES_PER_LOOK_MAX]), look_again_at=again)
 
 
-def remaining(state: State, clone: Clone) -> list[str]:
-    """The volumes that the clone has or may still get, as "NAME on NODE". A removed node has none."""
+def remaining(state: State, clone: Clone) -> set[str]:
+    """The ids of the nodes on which the clone has volumes, or may still get some. A removed node has none."""
     restore = state.restores.get(clone.restore_id)
     rows = state.restore.volumes_of(restore.id) if restore and restore.is_active else ()
     found: list[VolumeCopy | VolumeRestore] = [
@@ -223,10 +220,7 @@ def remaining(state: State, clone: Clone) -> list[str]:
         *rows,
         *_unreported(state, clone),
     ]
-    places = {
-        (one.name, name_of_node(state, one.node_id)) for one in found if one.node_id in state.nodes
-    }
-    return [f"{name} on {host}" for name, host in sorted(places)]
+    return {one.node_id for one in found if one.node_id in state.nodes}
 
 
 def kept_text(state: State, clone: Clone) -> str:

@@ -7,11 +7,11 @@ import pytest
 
 from common.model.clone import Clone, ClonePhase
 from common.model.node import NodeState
-from common.model.service import Outcome
+from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL
 from common.services.jobs import last_run
 from common.services.revisions import current_revision
-from manager.data.clones import objects, requests, transitions
+from manager.data.clones import confinement, objects, requests, transitions
 from manager.data.clones.volumes import FromBackup
 from manager.services.stacks.history import history_of, services_of
 from manager.store.changes import Create
@@ -19,6 +19,7 @@ from tests.support.cloning import RefusedError, service, site
 from tests.support.restoring import is_running
 
 REHEARSAL = "shop-rehearsal-1"
+NAMES = ("db", "migrate", "web")
 DIGESTS = {name: f"sha256:{name[-1] * 64}" for name in ("v1", "v2", "v3")}
 
 
@@ -303,6 +304,42 @@ async def test_a_clone_lasts_while_it_has_volumes_also_without_its_source(shop):
         shop.world.disks.remove(node_id, "staging_data")
     await shop.wait(200)
     assert (dict(shop.state.clones), shop.parts("staging")) == ({}, {"default", "conf"})
+
+
+async def test_a_rollback_of_a_clone_finds_no_release_of_an_earlier_stack_of_its_name(shop):
+    bind = service("staging", "a", "a:1", Mounts=[{"Type": "bind", "Source": "/s", "Target": "/s"}])
+    bind["TaskTemplate"].pop("Networks")
+    earlier = await shop.deploy("staging", bind)
+    await shop.wait(20)
+    await remove_services(shop, "staging")
+    assert shop.state.releases[earlier].outcome is Outcome.SUCCEEDED
+    with pytest.raises(RefusedError, match="409 stack staging already exists"):
+        await shop.clone(Name="staging")
+    await shop.wait(80)
+    await shop.clone(Name="staging")
+    with pytest.raises(RefusedError, match="409 stack staging is being copied"):
+        await shop.call("POST", "/swarmd/stacks/staging/rollback")
+    await shop.wait(60)
+    await shop.deploy("staging", web("staging", "v2"))
+    await shop.wait(40)
+    await shop.call("POST", "/swarmd/stacks/staging/rollback", to="1")
+    await shop.wait(40)
+    assert transitions.image_of_service(shop.state.service_named("staging_web")) == DIGESTS["v1"]
+    assert earlier not in shop.state.releases
+    for release in history_of(shop.state, "staging"):
+        assert [one.name for one in release.members] == [f"staging_{one}" for one in NAMES]
+        for member in release.members:
+            restored = Service(id="new", spec=member.spec)
+            confinement.check_write(shop.state, shop.state.networks, None, restored)
+
+
+async def test_a_replace_leaves_no_release_that_had_the_open_networks(shop):
+    await cloned(shop, AllowOutbound=True)
+    await shop.deploy("staging", web("staging", "v2"))
+    await shop.wait(40)
+    earlier = {one.id for one in history_of(shop.state, "staging")}
+    await cloned(shop, Replace=True)
+    assert (len(earlier), earlier & set(shop.state.releases)) == (3, set())
 
 
 # -------------------------------------------------------------------------------------- rehearsals

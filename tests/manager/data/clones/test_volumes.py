@@ -183,6 +183,30 @@ async def test_data_that_no_slot_has_claimed_is_named_in_a_warning():
         assert "volume shop_data is not copied" in one.clone.warnings[0]
 
 
+ON_W1 = {"on": "node.hostname==w1"}
+
+
+@pytest.mark.parametrize(
+    ("name", "service"), [("shop_data", {"mode": Global()}), ("shop_data-{{.Node.Hostname}}", {})]
+)
+async def test_a_rehearsal_does_not_start_without_the_only_copy_of_a_volume(name, service):
+    async with shop(names=(name,), **service, **ON_W1) as one:
+        with pytest.raises(ConflictError, match=r"service shop_db would .* empty volume shop_data"):
+            await one.request()
+        await one.copy("staging")
+        assert "it starts empty" in one.clone.warnings[0]
+
+
+@pytest.mark.parametrize(
+    "service", [{"labels": {"swarmd.volume.pin": "false"}, **ON_W1}, {}], ids=["cache", "each node"]
+)
+async def test_a_rehearsal_starts_without_a_cache_or_the_data_of_each_node(service):
+    async with shop(names=("shop_data",), mode=Global(), **service) as one:
+        await one.made.write("b")
+        await one.copy()
+        assert "volume shop_data is not copied" in one.clone.warnings[0]
+
+
 @pytest.mark.parametrize(
     ("fault", "message"),
     [
@@ -364,6 +388,25 @@ async def test_the_removal_waits_for_a_node_that_is_down(fate):
             await one.world.remove_node(one.ids.pop("w2"))
         await one.advance(30)
         assert (one.clone.phase, one.copied()) == (ClonePhase.REMOVED, {})
+
+
+@pytest.mark.parametrize("limit", ["REHEARSALS_MAX", "CLONES_MAX"])
+async def test_a_rehearsal_that_only_waits_for_its_node_blocks_no_other(monkeypatch, limit):
+    monkeypatch.setattr(requests, limit, 1)
+    async with shop(STANDBY) as one:
+        await one.copy()
+        await one.lose("w2")
+        with pytest.raises(ConflictError, match=r"1 rehearsals already|at most 1 clones"):
+            await one.request()
+        await one.end()
+        waiting = one.key
+        with monkeypatch.context() as patch:
+            patch.setattr(requests, "UNREMOVED_MAX", 1)
+            with pytest.raises(ConflictError, match="nodes that are down: w2"):
+                await one.request()
+        await one.copy()
+        assert one.state.clones[waiting].phase is ClonePhase.REMOVING
+        assert one.running() == {"1@w1": BOTH}
 
 
 async def test_a_volume_that_is_reported_after_the_removal_is_deleted():
