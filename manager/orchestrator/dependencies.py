@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable
 
 from common.labels.table import DEPENDS_ON
 from common.model.service import Outcome, Service
-from common.model.task import Task, TaskState, keeps_running, was_refused
+from common.model.task import Task, TaskState, is_known_to_run, keeps_running, was_refused
 from common.services.depends_on import Condition, Dependency, known_dependencies
 from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run
 from common.services.revisions import current_revision, is_paused, is_under_way, revisions_of
@@ -125,7 +125,7 @@ def unmet(
         if dependency.restart and is_under_way(other) and not is_restart:
             return f"waiting for the update of service {name}"
         takes_old = is_restart or (is_paused(other) and not is_deploy)
-        if not _is_met(condition, other, swarm, takes_old=takes_old):
+        if not _is_met(condition, other, swarm, takes_old=takes_old, is_restart=is_restart):
             run = last_run(other)
             has_failed = run is not None and run.outcome is Outcome.FAILED
             return _NOT_YET[condition].format(name) + (", which has failed" if has_failed else "")
@@ -165,7 +165,9 @@ def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ..
     return ()
 
 
-def _is_met(condition: Condition, service: Service, swarm: State, *, takes_old: bool) -> bool:
+def _is_met(
+    condition: Condition, service: Service, swarm: State, *, takes_old: bool, is_restart: bool
+) -> bool:
     if service.job_status is None and wants_no_tasks(service):
         return True
     tasks = swarm.tasks_of_service(service.id)
@@ -181,8 +183,11 @@ def _is_met(condition: Condition, service: Service, swarm: State, *, takes_old: 
         if not must_stop(task, volumes)
     )
     if condition is Condition.HEALTHY:  # a task with a healthcheck runs once that succeeds
-        # It need not serve now: the loss of its node must not keep other services from restarting.
-        return any(map(keeps_running, own))
+        # The loss of its node must not keep other services from restarting.
+        return any(
+            keeps_running(task) and (is_restart or is_known_to_run(task, swarm.nodes))
+            for task in own
+        )
     is_over = not any(map(is_wanted, tasks))
     return any(
         _has_started(task)

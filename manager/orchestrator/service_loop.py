@@ -259,7 +259,9 @@ class ServiceLoop:
             if task.slot:
                 self._changed.note(task.service_id, (task.slot,))
                 touched[task.service_id] = None
-        return touched
+        # Its tasks count as healthy dependencies again once it is back.
+        names = {task.service_name for task in state.tasks_of_node(node_id)} if is_other else ()
+        return self._and_waiting(touched, *sorted(names))
 
     def _note_users(self, state: State, users: Iterable[VolumeUser]) -> Iterable[str]:
         touched: dict[str, None] = {}

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from common.model.node import Node, NodeState, NodeStatus
 from common.model.service import Replicated, Service, ServiceSpec, UpdateState, UpdateStatus
 from common.model.task import Task, TaskState, TaskStatus
 from common.services.depends_on import LABEL
@@ -20,7 +21,14 @@ def service(name, needs="", replicas=1, **more):
 
 def task(state, slot=1, desired=RUNNING):
     status = TaskStatus(timestamp=0.0, state=state, message="")
-    return Task(id=f"{slot}", service_id="db-id", slot=slot, desired_state=desired, status=status)
+    return Task(
+        id=f"{slot}",
+        service_id="db-id",
+        node_id="n1",
+        slot=slot,
+        desired_state=desired,
+        status=status,
+    )
 
 
 UPDATING = UpdateStatus(state=UpdateState.UPDATING)
@@ -65,7 +73,9 @@ CASES = {
 @pytest.mark.parametrize(("needs", "other", "tasks", "expected"), CASES.values(), ids=CASES)
 def test_waits_for(needs, other, tasks, expected):
     swarm = SimpleNamespace(
-        nodes={}, service_named=lambda _: other, tasks_of_service=lambda _: tasks
+        nodes={"n1": Node(id="n1", status=NodeStatus(state=NodeState.READY))},
+        service_named=lambda _: other,
+        tasks_of_service=lambda _: tasks,
     )
     assert waits_for(service("web", needs), swarm) == expected
 
