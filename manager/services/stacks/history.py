@@ -54,6 +54,12 @@ def pending_release_id(state: State, name: str, revisions: Mapping[str, int]) ->
     return ""
 
 
+def goes_back(state: State, release: Release) -> bool:
+    """Whether it is a rollback to users. The release that starts a clone is only written like one."""
+    clone = state.clone_named(release.stack)
+    return release.is_rollback and (clone is None or clone.release_id != release.id)
+
+
 def is_good(release: Release) -> bool:
     """Whether a rollback can return to the release."""
     return release.has_recovered or release.outcome in (Outcome.SUCCEEDED, Outcome.UNTESTED)
@@ -287,7 +293,7 @@ def _chosen(state: State, name: str, history: History, to: int, hint: str | None
     elif is_same(latest.members, saved(state, services_of(state, name), latest.members)):
         # A rollback that is repeated must not undo the good release before it, too.
         changed = next((one for one in reversed(history) if not one.is_unchanged), latest)
-        if changed.is_rollback:
+        if goes_back(state, changed):
             raise InvalidInputError(
                 f"stack {name} was already rolled back to release {changed.previous}", hint=hint
             )

@@ -100,7 +100,7 @@ def seeded(state: State, baseline: Release, release_id: str) -> list[Change]:
         id=release_id,
         stack=baseline.stack,
         number=baseline.number + 1,
-        message=f"start of {baseline.number}",
+        message=f"start of the {baseline.message}",
         previous=baseline.number,
         is_rollback=True,
         author=baseline.author,

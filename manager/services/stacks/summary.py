@@ -8,7 +8,7 @@ from common.model.stack import Release
 from common.model.webhook import ReleaseSummary
 from common.services.revisions import spec_of
 from manager.orchestrator.spec_changes import image_of
-from manager.services.stacks.history import history_of, saved_spec
+from manager.services.stacks.history import goes_back, history_of, saved_spec
 from manager.store.state import State
 
 IMAGES_MAX: Final = 5
@@ -18,7 +18,7 @@ ROLLED_BACK: Final = "rolled-back"
 
 def is_deployed(release: Release) -> bool:
     """Whether a client or an automatic rollback started it. A baseline only records what was found."""
-    return bool(release.author or release.is_rollback)
+    return release.outcome is not Outcome.UNTESTED and bool(release.author or release.is_rollback)
 
 
 def released_revisions(state: State, stack: str) -> set[tuple[str, int]]:
@@ -40,7 +40,7 @@ def of_release(state: State, release: Release) -> ReleaseSummary:
         type="stack",
         name=release.stack,
         number=release.number,
-        outcome=_outcome(release.outcome, is_rollback=release.is_rollback),
+        outcome=_outcome(release.outcome, is_rollback=goes_back(state, release)),
         started_at=release.created_at,
         author=release.author,
         message=release.message[:TEXT_CHARACTERS_MAX],
