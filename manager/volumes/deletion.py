@@ -185,7 +185,9 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
         case Standby():
             until = written_until(state, subject)
             found = {
-                one.name: inventory.of(one.name).holders(one.history.id, until)
+                # The user has discarded the writes of a refreshed clone, so its new data confirms.
+                one.name: inventory.of(one.name).refreshes(one.history.id)
+                or inventory.of(one.name).holders(one.history.id, until)
                 for one in subject.volumes or subject.deleting
             }
         case VolumeCopy() if _is_discarded(subject):

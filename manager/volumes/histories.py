@@ -126,9 +126,19 @@ def restored(state: State, volume: VolumeRestore) -> History:
         id=derived_id(volume.id, volume.node_id),
         origin=Origin.RESTORE,
         node_name=name_of_node(state, volume.node_id),
-        parent_id=source.history_id if source else "",
+        parent_id=source.history_id if source else history_id(_refreshed(state, volume)),
         branched_at=source.data_at if source else 0.0,
     )
+
+
+def _refreshed(state: State, volume: VolumeRestore) -> VolumeCopy | None:
+    """The copy of an earlier clone whose slots get the restored volume."""
+    clone = volume.source.clone if volume.source else None
+    for copy in state.volumes.named(volume.name):
+        is_replaced = clone is not None and copy.clone_id in clone.replaced_ids
+        if is_replaced and not set(copy.users).isdisjoint(volume.users):
+            return copy
+    return None
 
 
 def activated(state: State, standby: Standby, name: str) -> History:

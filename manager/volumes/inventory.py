@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from common.model.backup import Backup, VolumeBackup
-from common.model.history import History
+from common.model.history import History, Origin
 from common.model.standby import Standby
 from common.model.task import may_run
 from common.model.volume import VolumeCopy
@@ -167,6 +167,17 @@ class VolumeData:
             one
             for one in self.holders(history_id(copy), since)
             if _is_vouched_for(one, since) and (not one.stale or one.stale.since > since)
+        ]
+
+    def refreshes(self, key: str) -> list[VolumeCopy]:
+        """The available copies that ``stack clone --replace`` has put in the place of a clone's history."""
+        return [
+            one.copy
+            for data in self.histories.values()
+            if data.history.parent_id == key and not data.history.branched_at
+            if data.history.origin is Origin.RESTORE
+            for one in data.copies
+            if one.is_available and one.copy.clone_id and one.copy.users and not one.copy.stale
         ]
 
     def is_continued_by(self, copy: VolumeCopy, current: VolumeCopy) -> bool:
