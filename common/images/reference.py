@@ -166,3 +166,10 @@ def reference_or_none(text: str) -> Reference | None:
         return parse_reference(text)
     except InvalidInputError:
         return None
+
+
+def is_rehearsal_tag(name: str) -> bool:
+    """Whether swarmctl has given a build this name for one rehearsal, as in "web:latest-rehearsal-0123456789abcdef"."""
+    return (
+        "-rehearsal-" in name and re.search(r":[\w.-]+-rehearsal-[0-9a-f]{16}$", name) is not None
+    )

@@ -58,7 +58,7 @@ from manager.images.keeping import ImageKeeping, Kept
 from manager.images.needs import Needs, needs_of
 from manager.images.prefetch import Prefetch
 from manager.images.resolver import AskRegistry, ImageResolver
-from manager.images.tags import check_changes, tag_writes
+from manager.images.tags import check_changes, rehearsed_digests, tag_writes
 from manager.images.take_over import TakeOver
 from manager.orchestrator.spec_changes import image_of
 
@@ -393,10 +393,12 @@ class ImageSharing:
                 if history.include(image) or history.is_last_copy(image, node_id, has)
             )
         current = await self.present_needs(with_history=False)
+        rehearsed = rehearsed_digests(self._store.state.image_tags, self._clock.now())
         return tuple(
             image.id
             for image in request.images
             if (history if image.is_local else current).include(image)
+            or image.manifest in rehearsed
         )
 
     async def present_needs(self, *, with_history: bool = False) -> Needs:

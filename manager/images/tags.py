@@ -10,7 +10,7 @@ from heapq import nsmallest
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.images.reference import DEFAULT_DOMAIN, is_digest, parse_reference
+from common.images.reference import DEFAULT_DOMAIN, is_digest, is_rehearsal_tag, parse_reference
 from common.model.image_tag import ImageTag
 from common.model.node import Node, Role
 from common.protocol.image_messages import TAG_CHANGES_PER_MESSAGE_MAX, TagChange
@@ -19,6 +19,8 @@ from manager.store.changes import Change, Create, Delete, Update
 TAGS_MAX: Final = 10_000
 TAGS_PER_WORKER_MAX: Final = 1_000
 """Beyond these limits the oldest tags are forgotten, those of workers first. A worker displaces none of a manager."""
+REHEARSAL_SECONDS: Final = 12 * 3600.0
+"""The longest rehearsal. After that, the tag that a killed client has left no longer protects its image."""
 _HUB: Final = f"{DEFAULT_DOMAIN}/"
 
 Tags = Mapping[str, ImageTag]
@@ -27,6 +29,12 @@ Tags = Mapping[str, ImageTag]
 def overrides_registry(tag: ImageTag) -> bool:
     """Whether no registry is asked for a tag: a manager has set it, and only Docker Hub could have that name."""
     return tag.is_from_manager and not tag.is_released and tag.id.startswith(_HUB)
+
+
+def rehearsed_digests(tags: Tags, now: float) -> set[str]:
+    """The builds of rehearsals in progress. No service has them while the data is copied, or just before the deploy."""
+    recent = (one for one in tags.values() if now - one.set_at < REHEARSAL_SECONDS)
+    return {one.digest for one in recent if is_rehearsal_tag(one.id) and not one.is_released}
 
 
 def check_changes(changes: Collection[TagChange]) -> None:
@@ -54,6 +62,13 @@ def tag_writes(tags: Tags, node: Node, changes: Collection[TagChange], now: floa
         after = _changed(before, node, change, now)
         if after is not None and before is None:
             new.append(after)
+        elif (
+            after is not None
+            and not change.digest
+            and after.is_released
+            and is_rehearsal_tag(after.id)
+        ):
+            writes.append(Delete(table="image_tag", id=after.id))  # its name is never used again
         elif after is not None and after != before:
             writes.append(Update(object=after))
     if not new:

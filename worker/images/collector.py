@@ -4,12 +4,14 @@ import logging
 import math
 import os
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Never
 
 from common.aio.doorbell import Doorbell
-from common.errors import SwarmdError, UnavailableError
+from common.errors import ConflictError, NotFoundError, SwarmdError, UnavailableError
+from common.images.reference import is_rehearsal_tag
 from common.system.clock import Clock
 from worker.images.gc_policy import (
     AGE_SECONDS_MIN,
@@ -31,6 +33,8 @@ PASS_SECONDS: Final = 30.0
 PASS_SECONDS_MIN: Final = 1.0
 NEW_SECONDS: Final = 600.0
 """For this long after an image was added, each pass asks the leader whether a service needs it."""
+REHEARSAL_TAG_SECONDS: Final = 36 * 3600.0
+"""The longest rehearsal, and the time for which its copy is kept."""
 _log = logging.getLogger("swarmd.images")
 
 
@@ -106,6 +110,7 @@ class ImageCollector:
             freed += await self._deps.expire_cache(policy.age_seconds_max, None)
         if is_full:
             freed += await self._make_room(set(unneeded).difference(expired))
+        await self._expire_rehearsal_tags()
         await self._use.save(catalog.index.images.keys())
         if freed:
             _log.info("image garbage collection freed %s", size_text(freed))
@@ -113,6 +118,14 @@ class ImageCollector:
             reason = error_text or "the remaining images are needed, new, or not from services"
             return f"image garbage collection cannot reduce disk usage to {policy.low_percent}%: {reason}"
         return ""
+
+    async def _expire_rehearsal_tags(self) -> None:
+        """Those that a killed client or a kept copy has left. Their images stay, without the tag."""
+        limit = self._clock.now() - REHEARSAL_TAG_SECONDS
+        for name in [*filter(is_rehearsal_tag, self._store.catalog.index.names)]:
+            with suppress(NotFoundError, ConflictError):  # it is gone, or a sleeping service has it
+                if _changed_at(self._store.catalog.listed(name)) <= limit:
+                    await self._store.pruner.remove(name, force=False, is_running=lambda _: True)
 
     async def _unneeded(self, *, is_full: bool) -> list[Candidate]:
         """The candidates that are old enough, and that the leader does not need.

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from common.images.reference import Reference, parse_reference, reference_or_none
+from common.images.reference import Reference, is_rehearsal_tag, parse_reference, reference_or_none
 
 _SHORT = 12
 
@@ -50,6 +50,8 @@ def removal_of(
     request = _Request(
         image_id=image_id, reference=reference, name=name, names=names, users=users, force=force
     )
+    if name in names and is_rehearsal_tag(name):  # a rollback may need the same image
+        return [Removed(untagged=parse_reference(name).familiar)]
     return _by_name(request) if name in names else _by_id(request)
 
 

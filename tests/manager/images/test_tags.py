@@ -7,7 +7,14 @@ import pytest
 from common.errors import InvalidInputError
 from common.model.image_tag import ImageTag
 from common.protocol.image_messages import TAG_CHANGES_PER_MESSAGE_MAX, TagChange
-from manager.images.tags import TAGS_MAX, TAGS_PER_WORKER_MAX, check_changes, tag_writes
+from manager.images.tags import (
+    REHEARSAL_SECONDS,
+    TAGS_MAX,
+    TAGS_PER_WORKER_MAX,
+    check_changes,
+    rehearsed_digests,
+    tag_writes,
+)
 from manager.store.changes import Create, Delete, Update
 from tests.support.image_agents import node_of
 from tests.support.known_images import blob_digest
@@ -86,3 +93,13 @@ def test_a_full_table_takes_new_tags_of_managers_only() -> None:
 def test_an_invalid_report_is_refused(changes: list[TagChange]) -> None:
     with pytest.raises(InvalidInputError):
         check_changes(changes)
+
+
+def test_the_tag_of_a_rehearsal_protects_its_image_for_a_time_and_leaves_no_record() -> None:
+    name = f"{NAME}-rehearsal-{'a' * 16}"
+    tags = {name: stored("m1", NOW, name), NAME: replace(stored("m1"), digest=NEW)}
+    assert rehearsed_digests(tags, NOW + REHEARSAL_SECONDS - 1) == {OLD}
+    assert rehearsed_digests(tags, NOW + REHEARSAL_SECONDS) == set()
+    removal = [TagChange(name=name, digest="")]
+    assert tag_writes(tags, node_of("m2"), removal, NOW) == []
+    assert tag_writes(tags, node_of("m1"), removal, NOW) == [Delete(table="image_tag", id=name)]

@@ -12,7 +12,7 @@ from common.protocol.image_messages import HeldImage
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_clock import FakeClock
 from tests.support.privileges import needs_root
-from worker.images.collector import CollectorDependencies, ImageCollector
+from worker.images.collector import REHEARSAL_TAG_SECONDS, CollectorDependencies, ImageCollector
 from worker.images.content_store import ContentStore
 from worker.images.gc_policy import AGE_SECONDS_MIN, DiskUsage, GcPolicy, has_local_tag
 from worker.images.service_use import ServiceUse
@@ -228,3 +228,13 @@ def test_an_unpushed_tag_is_local_even_in_the_repository_of_a_pull() -> None:
     tag, pulled, moved = map(parse_reference, ("app:2", f"app{DIGEST}", "app:3"))
     assert has_local_tag([tag, pulled], [tag.key], is_local=False)
     assert not has_local_tag([tag, pulled], [moved.key], is_local=False)
+
+
+async def test_the_tag_of_a_rehearsal_expires_and_its_image_stays(node: Node) -> None:
+    left = await node.add("left", f"app:1-rehearsal-{'a' * 16}")
+    other = await node.add("other", "app:1-rehearsal-2")
+    node.needed = {left}
+    await node.collect_after(REHEARSAL_TAG_SECONDS - 10)
+    assert node.store.catalog.inspect(left).tags
+    await node.collect_after(10)
+    assert [len(node.store.catalog.inspect(one).tags) for one in (left, other)] == [0, 1]
