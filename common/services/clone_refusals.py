@@ -32,7 +32,10 @@ _ELSEWHERE: Final = "remove that, or move the service to a stack of its own"
 
 
 def refusals(spec: ServiceSpec, stack: str = "") -> list[str]:
-    """Each cause, with the service's name and what to do instead. ``stack`` is for a spec without the label."""
+    """Each cause, with the service's name and what to do instead.
+
+    ``stack`` is the clone that the spec is written to. Its caller refuses all volumes of others, also read-only ones.
+    """
     container = spec.task_template.container_spec or ContainerSpec()
     found = [text for mount in container.mounts if (text := _of_mount(mount, spec, stack))]
     if any(one.target == "host" for one in spec.task_template.networks or spec.networks):
@@ -76,9 +79,9 @@ def volume_name(mount: Mount, spec: ServiceSpec) -> str:
     return expand(mount.source, facts)
 
 
-def is_external(mount: Mount, spec: ServiceSpec, stack: str = "") -> bool:
+def is_external(mount: Mount, spec: ServiceSpec) -> bool:
     """Whether a named volume has neither the label nor the prefix of the service's stack."""
-    stack = stack or spec.labels.get(STACK_LABEL, "")
+    stack = spec.labels.get(STACK_LABEL, "")
     labels = mount.volume_options.labels if mount.volume_options else {}
     return labels.get(STACK_LABEL) != stack and not volume_name(mount, spec).startswith(f"{stack}_")
 
@@ -103,7 +106,7 @@ def _of_mount(mount: Mount, spec: ServiceSpec, stack: str) -> str:
         return f"mounts the volume {name}, whose driver options lead to production's data: use a plain named volume"
     if _SERVICE_ID in volume_name(mount, spec):
         return f"mounts the volume {name}, which is named after its id: use {{{{.Service.Name}}}}"
-    if mount.source and not mount.read_only and is_external(mount, spec, stack):
+    if mount.source and not (stack or mount.read_only) and is_external(mount, spec):
         return (
             f"writes to the external volume {name}: declare it with `name:` instead of `external:`, "
             "or mount it read-only"

@@ -157,3 +157,10 @@ async def test_only_a_ready_clone_gets_services_and_a_removed_one_confines_nothi
         assert (await swarm.create(of_clone()))[0] == 409
     await change_clone(swarm, phase=ClonePhase.REMOVED)
     assert (await swarm.create(REFUSED["uses the host network"]))[0] == 201
+
+
+async def test_a_volume_of_production_gets_one_advice_that_works(swarm):
+    [message] = await check(swarm, "copy", ("service", of_clone(container=volume("shop_data"))))
+    assert message.splitlines()[1:] == [
+        "  service copy_api mounts the volume shop_data: use a plain volume of the clone, named copy_NAME"
+    ]
