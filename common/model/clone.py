@@ -59,6 +59,8 @@ class Rehearsal:
     """The id of the release ``deployed_as``."""
     task_starts: Mapping[str, Timestamp] = field(default_factory=dict)
     """While it is pending: when each migration and check was seen starting, by the id of its service."""
+    deploys: bool = False
+    """Its client is to deploy the release afterwards, so it fails as soon as its source changes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

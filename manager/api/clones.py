@@ -36,6 +36,7 @@ from manager.store.state import State
 class _RehearsalRequest:
     message: str = ""
     keep: bool = False
+    deploys: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,5 +136,7 @@ def _draft(request: web.Request, body: _CloneRequest, key: str, by: tuple[str, s
         commit=by[1],
         rehearsal=None
         if asked is None
-        else Rehearsal(message=asked.message[:TEXT_LENGTH_MAX], keeps_failed=asked.keep),
+        else Rehearsal(
+            message=asked.message[:TEXT_LENGTH_MAX], keeps_failed=asked.keep, deploys=asked.deploys
+        ),
     )

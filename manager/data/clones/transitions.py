@@ -213,6 +213,11 @@ def _rehearse(state: State, clone: Clone, rehearsal: Rehearsal, now: float) -> D
         )
     after = _judged(state, clone, now)
     if after is clone and rehearsal.outcome is Outcome.PENDING:
+        if rehearsal.deploys and objects.source_digest(state, clone.source) != clone.source_digest:
+            reason = (
+                f"stack {clone.source} has changed since it was copied: rehearse the release again"
+            )
+            return _written(replace(failed(state, clone, reason, now), phase=ClonePhase.REMOVING))
         if reason := volumes.why_unavailable(state, clone):
             return _written(failed(state, clone, reason, now))
         after = replace(clone, rehearsal=_with_starts(state, rehearsal))

@@ -387,6 +387,21 @@ async def test_a_success_times_its_jobs_and_admits_one_deploy_of_its_images(shop
         await shop.deploy("shop", rehearsal=clone["ID"])
 
 
+@pytest.mark.parametrize("removes", [False, True])
+async def test_a_change_of_the_source_fails_only_a_rehearsal_that_would_deploy(shop, removes):
+    only = await shop.clone(Rehearsal={})
+    await shop.wait(20, only)
+    doomed = await shop.clone(Rehearsal={"Deploys": True, "Keep": True})
+    await shop.wait(20, only, doomed)
+    await shop.deploy(doomed["Name"], migrate(doomed["Name"], "exit:4000"))
+    await (remove_services(shop, "shop") if removes else shop.deploy("shop", web("shop", "v2")))
+    await shop.wait(2, only, doomed)
+    assert (await shop.read(only))["Rehearsal"]["Outcome"] == "pending"
+    assert "stack shop has changed since" in (await shop.read(doomed))["Rehearsal"]["Reason"]
+    await shop.wait(60)
+    assert shop.parts(doomed["Name"]) == set()
+
+
 async def test_the_real_release_cannot_use_another_image(shop):
     clone = await rehearsed(shop, web(R, "v2"))
     release = (await shop.call("POST", "/swarmd/stacks/shop/deploy", rehearsal=clone["ID"]))["ID"]
