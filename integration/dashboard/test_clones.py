@@ -90,7 +90,7 @@ def test_the_history_has_rehearsals_and_clones_are_marked(tmp_path):
                 titles = ["Rehearsal", "Release 2", "Rehearsal", "Release 1"]
                 expect(entries.locator("h3")).to_have_text(titles)
                 expect(entries.nth(2)).to_contain_text("shop_migrate migration took 12 s")
-                expect(entries.nth(2)).to_contain_text("Deployed as release 2")
+                expect(entries.nth(2)).to_contain_text("Followed by release 2")
                 expect(entries.first).to_contain_text(HOSTILE)
                 assert page.locator("main img, main script").count() == 0
                 assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]

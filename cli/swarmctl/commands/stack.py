@@ -113,7 +113,11 @@ def history(stack: str, format_: str | None, *, quiet: bool) -> None:
         earlier |= {(one["Name"], one["Revision"]) for one in release["Services"]}
     if not quiet and format_ in (None, "table"):
         # The latest release stays the last line, for scripts.
-        older = [*rows[:-1], *map(_rehearsal_row, record.get("Rehearsals") or ())]
+        outcomes = {one["Release"]: one["Outcome"] for one in releases}
+        older = [
+            *rows[:-1],
+            *(_rehearsal_row(one, outcomes) for one in record.get("Rehearsals") or ()),
+        ]
         if len(older) >= len(rows):
             rows = [
                 *sorted(older, key=lambda row: formatting.seconds_of(row["CreatedAt"])),
@@ -146,10 +150,12 @@ def _release_row(release: dict[str, Any], earlier: set[tuple[str, int]]) -> dict
     }
 
 
-def _rehearsal_row(clone: dict[str, Any]) -> dict[str, Any]:
+def _rehearsal_row(clone: dict[str, Any], outcomes: dict[int, str]) -> dict[str, Any]:
     rehearsal = clone["Rehearsal"]
     text = ": ".join(filter(None, (rehearsal["Message"], rehearsal["Reason"])))
-    text += f" (deployed as release {rehearsal['DeployedAs']})" if rehearsal["DeployedAs"] else ""
+    if number := rehearsal["DeployedAs"]:
+        outcome = f": {outcomes[number]}" if number in outcomes else ""
+        text += f" (followed by release {number}{outcome})"
     text += f" (stack {clone['Name']})" if clone["Phase"] in ("copying", "ready") else ""
     return {
         **clone,

@@ -116,6 +116,11 @@ def test_the_latest_release_stays_the_last_line_of_the_history(api, run):
     for flag in ("-q", "--format={{.Release}}"):
         assert run("stack", "history", flag, "shop")[1] == "1\n2\n"
 
+    record["Releases"][1]["Outcome"] = "failed"
+    rehearsal |= {"Outcome": "succeeded", "Reason": "", "DeployedAs": 2}
+    api.answer("GET /swarmd/stacks/shop", record)
+    assert "(followed by release 2: failed)" in run("stack", "history", "shop")[1]
+
 
 def test_the_list_has_a_column_for_clones_only_if_there_is_one(api, run):
     api.answer("GET /services", [{"Spec": {"Labels": {"com.docker.stack.namespace": "copy"}}}])

@@ -150,7 +150,7 @@ function rehearsalEntry({ Rehearsal, ...clone }) {
   );
   const details = [
     h("ul.changes", {}, rows),
-    Rehearsal.DeployedAs > 0 && h("p", {}, muted(`Deployed as release ${Rehearsal.DeployedAs}`)),
+    Rehearsal.DeployedAs > 0 && h("p", {}, muted(`Followed by release ${Rehearsal.DeployedAs}`)),
     clone.Phase === "ready" &&
       h("p", {}, muted("Its copy is "), h("a", { href: href("stacks", clone.Name) }, clone.Name)),
   ];
