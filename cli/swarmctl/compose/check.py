@@ -31,6 +31,11 @@ HINTS: Final = {
     ErrorCode.MODE_CHANGE: "remove the service first",
 }
 """For errors that the manager sends without a hint."""
+_CLONE_HINTS: Final = HINTS | {
+    ErrorCode.PORT_IN_USE: "this stack is a copy: give it another port, or none",
+    ErrorCode.ROUTE_IN_USE: "this stack is a copy: give it another host name, or no route",
+}
+"""The owner is usually production, which the usual advice would take offline."""
 
 
 class Forecast(NamedTuple):
@@ -93,7 +98,7 @@ def forecast(
     effects = [(steps[one["Line"] - 1], one) for one in answer.get("Effects", ())]
     return Forecast(
         errors=[
-            _fault(project, steps[one["Line"] - 1], one["Message"], _hint(one))
+            _fault(project, steps[one["Line"] - 1], one["Message"], _hint(one, stack))
             for one in answer["Errors"]
         ],
         labels={step.name: one["Labels"] for step, one in effects if "Labels" in one},
@@ -167,8 +172,9 @@ def _line(step: Step, present: Present) -> str:
     return f"{step.noun} {json.dumps(spec)}\n"
 
 
-def _hint(error: Json) -> str:
-    return error["Hint"] or HINTS.get(received_code(error.get("Code"), error["Message"]), "")
+def _hint(error: Json, stack: Stack) -> str:
+    hints = _CLONE_HINTS if stack.is_clone else HINTS
+    return error["Hint"] or hints.get(received_code(error.get("Code"), error["Message"]), "")
 
 
 def _fault(project: Project, step: Step, message: str, hint: str) -> Fault:

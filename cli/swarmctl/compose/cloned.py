@@ -61,6 +61,7 @@ def cloned_stack(stack: Stack, naming: Naming, *, allows_outbound: bool, strips:
             spec.name: known_dependencies(spec.labels) for spec, _ in cloned if spec.name in ordered
         },
         warnings=tuple(Fault(Place(), "", text) for _, texts in cloned for text in texts),
+        is_clone=True,
     )
 
 

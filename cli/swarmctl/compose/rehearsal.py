@@ -13,7 +13,7 @@ from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.plan import plan
 from cli.swarmctl.compose.project import Project
-from cli.swarmctl.compose.rehearsal_plan import RehearsalPlanner
+from cli.swarmctl.compose.rehearsal_plan import RehearsalPlanner, RehearsalTags
 from cli.swarmctl.compose.release import Release
 from cli.swarmctl.compose.run import Options, Waiting, deploy
 from cli.swarmctl.compose.screen import Screen
@@ -50,10 +50,17 @@ def rehearse_and_deploy(
     Raises:
         FailureError: the rehearsal or the deploy failed.
     """
-    name = project.name
-    source_record(client, name, "--rehearse")
-    planner = RehearsalPlanner(client, project, options)
+    source_record(client, project.name, "--rehearse")
+    tags = RehearsalTags(client)
+    try:
+        _run(client, RehearsalPlanner(client, project, options, tags), waiting, asked)
+    finally:
+        tags.remove()
+
+
+def _run(client: Client, planner: RehearsalPlanner, waiting: Waiting, asked: Asked) -> None:
     stack, found = planner.checked_plan()
+    name = stack.name
     if not planner.failover.call(lambda: client.get("/services", **in_stack(name))):
         result = "deploying it without a rehearsal" if asked.deploys else "nothing was deployed"
         echo(f"Stack {name} does not exist yet, so there is nothing to copy: {result}.", err=True)
@@ -108,10 +115,17 @@ class _Rehearsal:
 
     def _try_release(self) -> None:
         clone, screen, seconds = self._clone, self._screen, self._waiting.seconds
-        rehearsal = {"Message": self._planner.options.message, "Keep": self._asked.keeps}
+        rehearsal = {
+            "Message": self._planner.options.message,
+            "Keep": self._asked.keeps,
+            "Deploys": self._asked.deploys,
+        }
         clone.start({"AllowOutbound": self._asked.allows_outbound, "Rehearsal": rehearsal}, screen)
         clone.wait_for_data(screen, seconds)
         if reason := clone.wait_for_services(screen, seconds):
+            clone.follow(lambda _: True, screen, seconds)
+            if clone.state["Rehearsal"]["Outcome"] == "failed":  # the managers have ended it
+                raise failure(clone.state["Rehearsal"]["Reason"])
             self._current_has_failed = True
             screen.warn([f"the current release does not run on the copy: {reason}"])
         self._deploy_on_copy(self._cloned(clone.name))
@@ -160,6 +174,7 @@ class _Rehearsal:
         except (ApiError, CannotConnectError) as error:
             if not (isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND):
                 self._screen.warn([f"the rehearsal ends when its lease expires: {error}"])
+        self._planner.own_tags.are_kept = self._is_kept
 
     def _failed(self, message: str) -> FailureError:
         """The message has the logs of the failed services, so the copy can go."""
@@ -175,11 +190,15 @@ class _Rehearsal:
 
     def _aftermath(self) -> Iterator[str]:
         state = self._clone.state
-        if self._asked.keeps and state.get("Phase") == "ready":
+        if self._is_kept:
             name = state["Name"]
             yield f"The copy is kept for 24 hours as stack {name}; `swarmctl stack rm {name}` removes it."
             yield how_to_reach(name)
         yield self._untouched
+
+    @property
+    def _is_kept(self) -> bool:
+        return self._asked.keeps and self._clone.state.get("Phase") == "ready"
 
     @property
     def _untouched(self) -> str:

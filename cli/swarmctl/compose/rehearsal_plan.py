@@ -3,14 +3,16 @@
 Builds get a tag of their own until the deploy starts: a later deploy must not find one whose rehearsal has failed.
 """
 
+import os
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from http import HTTPStatus
 from typing import Any, Final
 
 from typing_extensions import override
 
-from cli.swarmctl.client import Client
+from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.cluster import pinned
 from cli.swarmctl.compose.files import show_warnings
 from cli.swarmctl.compose.local_tags import LocalTags
@@ -20,11 +22,11 @@ from cli.swarmctl.compose.release import Release
 from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.credentials.store import authorized_if_possible
+from cli.swarmctl.follow import RESPONSE_SECONDS
 from cli.swarmctl.service_images import RegistryError, registry_facts, with_tag
 from common.images.reference import parse_reference
 from common.services.service_labels import PULL
 
-_TAG_SUFFIX: Final = "-rehearsal"
 _TAG_CHARACTERS_MAX: Final = 128
 _NOT_PINNED: Final = (
     "service {0} may get another image than the one that is rehearsed, because {1} is not pinned to a "
@@ -32,11 +34,33 @@ _NOT_PINNED: Final = (
 )
 
 
-def rehearsal_tag(image: str) -> str:
-    """The name of a build until it is deployed. It has the same repository, so the same grants apply."""
-    reference = parse_reference(image).tagged()
-    tag = reference.tag[: _TAG_CHARACTERS_MAX - len(_TAG_SUFFIX)] + _TAG_SUFFIX
-    return replace(reference, tag=tag).familiar
+class RehearsalTags:
+    """The names of one rehearsal's builds. A credential sees only named images, and a prune spares these."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._suffix = f"-rehearsal-{os.urandom(8).hex()}"  # see ``is_rehearsal_tag``
+        self._names: set[str] = set()
+        self.are_kept = False
+        """Whether a kept copy may follow them."""
+
+    def of(self, image: str) -> str:
+        """It has the same repository, so the same grants apply."""
+        reference = parse_reference(image).tagged()
+        tag = reference.tag[: _TAG_CHARACTERS_MAX - len(self._suffix)] + self._suffix
+        name = replace(reference, tag=tag).familiar
+        self._names.add(name)
+        return name
+
+    def remove(self) -> None:
+        """The images stay. The node removes the tags that are left here when they expire."""
+        for name in () if self.are_kept else sorted(self._names):
+            try:
+                self._client.with_timeout(RESPONSE_SECONDS).delete(f"/images/{name}")
+            except (ApiError, CannotConnectError) as error:
+                if not (isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND):
+                    show_warnings([f"the tag {name} stays until it expires: {error}"])
+                    return
 
 
 class RehearsalPlanner(Planner):
@@ -44,7 +68,10 @@ class RehearsalPlanner(Planner):
 
     keeps_checks = True
 
-    def __init__(self, client: Client, project: Project, options: Options) -> None:
+    def __init__(
+        self, client: Client, project: Project, options: Options, tags: RehearsalTags | None = None
+    ) -> None:
+        self.own_tags = tags or RehearsalTags(client)
         self._builds: dict[str, str] = {}
         """The id of each build, by each tag that it gets with the deploy."""
         self._whole = Stack(name="", services={})
@@ -62,7 +89,7 @@ class RehearsalPlanner(Planner):
     def _build_images(self, project: Project, names: Sequence[str], when: str) -> dict[str, str]:
         services = dict(project.services)
         for name in names:
-            image, build = rehearsal_tag(services[name]["image"]), services[name]["build"]
+            image, build = self.own_tags.of(services[name]["image"]), services[name]["build"]
             services[name] = {**services[name], "image": image, "build": {**build, "tags": []}}
         ids = super()._build_images(replace(project, services=services), names, when)
         for name, image_id in ids.items():
@@ -112,7 +139,7 @@ class RehearsalPlanner(Planner):
         return bool(plan.steps or outcomes - {"succeeded"} or is_rebuilt)
 
     def rehearsed_stack(self, planned: Stack) -> Stack:
-        """The planned stack with its checks and all digests. Sets the rehearsal tags, which another build may move."""
+        """The planned stack with its checks and all digests. Gives each name of a build its rehearsal tag."""
         services, tags = dict(self._whole.services), {}
         services |= {
             name: one for name, one in planned.services.items() if name not in self._unpinned
@@ -124,21 +151,24 @@ class RehearsalPlanner(Planner):
                 "",
                 self.cluster.built_image(image_id).get("SwarmdManifest"),
             ):
-                tags[rehearsal_tag(image)] = image_id
-                services[name] = _with_image(spec, rehearsal_tag(image) + sign + digest)
+                tags[self.own_tags.of(image)] = image_id
+                services[name] = _with_image(spec, self.own_tags.of(image) + sign + digest)
         self._tag(tags)
         return replace(self._whole, services=services)
 
     @override
     def start_release(self, **query: str) -> Release:
-        """Only once the managers have accepted the release do the builds get their tags."""
         for name in [name for name in self._unpinned if self._has_moved(name)]:
             del self._unpinned[name]
         query |= {"rehearsal": self.rehearsal_id} if self.rehearsal_id else {}
-        release = super().start_release(**query)
+        return super().start_release(**query)
+
+    @override
+    def plan_in_release(self) -> tuple[Stack, Plan]:
+        """Only once the managers have accepted the release do the builds get their tags."""
         self._tag(self._builds)
         self._tags = LocalTags(self._client, self._stack.name, all_here=False)
-        return release
+        return super().plan_in_release()
 
     def _has_moved(self, name: str) -> bool:
         """Whether the manager might now resolve the tag of an unchanged service to another image."""

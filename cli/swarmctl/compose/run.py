@@ -221,6 +221,10 @@ class Planner:
         body = {"ProtectedRoutes": self.protected_routes} if self.protected_routes else None
         return Release.start(self._client, self.failover, self._stack.name, "deploy", body, **query)
 
+    def plan_in_release(self) -> tuple[Stack, Plan]:
+        """The plan that is deployed. An error here fails the release."""
+        return self.plan()
+
     def plan(self) -> tuple[Stack, Plan]:
         """What deploying would do now."""
         return self.failover.call(self._plan)
@@ -354,7 +358,7 @@ def deploy(
     )
     try:
         if release is not None:  # only now no other deploy can change the stack
-            run.stack, run.plan = planner.plan()
+            run.stack, run.plan = planner.plan_in_release()
         for line in kept_lines(run.plan):
             screen.say(line)
         run.run(waits=waiting.waits)

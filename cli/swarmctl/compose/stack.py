@@ -76,6 +76,7 @@ class Stack:
     """Names of ``networks``, ``secrets``, ``configs`` and ``volumes`` that are expected to exist."""
     dependencies: Mapping[str, tuple[Dependency, ...]] = field(default_factory=dict)
     warnings: tuple[Fault, ...] = ()
+    is_clone: bool = False
 
 
 def stack_of(project: Project, placed: Placed) -> Stack:

@@ -79,3 +79,18 @@ async def test_a_failure_ends_the_rehearsal_and_deploys_nothing(
     [clone] = shop.state.clones.values()
     assert (clone.rehearsal.outcome, clone.rehearsal.reason) == (Outcome.FAILED, reason)
     assert shop.service == before
+
+
+async def test_the_tag_of_a_build_is_removed_after_a_success_and_after_a_failure(
+    shop, folder, images
+):
+    def run(keys):
+        project = folder.load(f"services: {{web: {{build: ., {keys}}}}}")
+        options, waiting = Options(builds="always"), Waiting(waits=False)
+        rehearse_and_deploy(shop.client, project, options, waiting, Asked())
+
+    await asyncio.to_thread(run, "")
+    assert list(images.tags) == ["a:1", "shop-web:latest"]
+    with pytest.raises(InvalidInputError, match="host path"):
+        await asyncio.to_thread(run, "volumes: ['/srv:/srv']")
+    assert list(images.tags) == ["a:1", "shop-web:latest"]

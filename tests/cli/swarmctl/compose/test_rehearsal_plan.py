@@ -9,11 +9,14 @@ import pytest
 
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose import build
-from cli.swarmctl.compose.rehearsal_plan import RehearsalPlanner, rehearsal_tag
+from cli.swarmctl.compose.faults import FaultyFileError
+from cli.swarmctl.compose.rehearsal_plan import RehearsalPlanner, RehearsalTags
 from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
 from cli.swarmctl.compose.selection import planner_for
 from cli.swarmctl.errors import FailureError
 from cli.swarmctl.service_images import with_tag
+from common.images.reference import is_rehearsal_tag
+from common.model.service import Outcome
 from common.services.revisions import current_revision
 from tests.cli.swarmctl.compose.conftest import SERVICE
 from tests.cli.swarmctl.compose.test_settings import shop  # noqa: F401 - a fixture
@@ -28,7 +31,7 @@ class Images:
 
     def __init__(self, monkeypatch):
         self.tags = {"a:1": OLD}
-        get, post = Client.get, Client.post
+        get, post, delete = Client.get, Client.post, Client.delete
 
         def get_image(client, path, /, **query):
             _, kind, rest = path.split("/", 2) if path.count("/") > 1 else ("", "", "")
@@ -47,12 +50,18 @@ class Images:
             self.tags[with_tag(f"{query['repo']}:{query['tag']}")] = path.split("/")[2]
             return None
 
+        def untag(client, path, /, **query):
+            if not path.startswith("/images/"):
+                return delete(client, path, **query)
+            return self.tags.pop(path.removeprefix("/images/"))
+
         def build_image(_client, wanted, _display):
             self.tags |= dict.fromkeys(map(with_tag, wanted.tags), NEW)
             return NEW
 
         monkeypatch.setattr(Client, "get", get_image)
         monkeypatch.setattr(Client, "post", post_tag)
+        monkeypatch.setattr(Client, "delete", untag)
         monkeypatch.setattr(build, "build_image", build_image)
 
 
@@ -170,22 +179,55 @@ async def test_a_build_gets_its_tags_only_when_the_real_release_starts(shop, pla
         "migrate": {"image": "shop-web"},
     }
     planner, checked = await planned(services, builds="always")
-    assert set(images_of(planner.rehearsed_stack(checked[0])).values()) == {
-        f"shop-web:latest-rehearsal@{NEW}"
-    }
+    own = planner.own_tags.of("shop-web")
+    assert set(images_of(planner.rehearsed_stack(checked[0])).values()) == {f"{own}@{NEW}"}
     planner.rehearsal_id = "f" * 26
     with pytest.raises(ApiError, match="not found"):
         await deployed(shop, planner, checked)
-    assert images.tags == before | {"shop-web:latest-rehearsal": NEW}
+    assert images.tags == before | {own: NEW}
 
-    planner.rehearsal_id, images.tags["shop-web:latest-rehearsal"] = "", LATER
+    planner.rehearsal_id, images.tags[own] = "", LATER
     assert set((await deployed(shop, planner, checked)).values()) == {f"shop-web:latest@{NEW}"}
     assert images.tags["shop-web:latest"] == images.tags["a:1"] == NEW
 
 
-def test_a_rehearsal_tag_is_valid_and_in_the_same_repository():
-    assert rehearsal_tag("registry.test:5000/a/b") == "registry.test:5000/a/b:latest-rehearsal"
-    assert rehearsal_tag("a:" + "1" * 128) == f"a:{'1' * 118}-rehearsal"
+async def test_a_build_that_cannot_be_tagged_fails_the_release_at_once(shop, planned, monkeypatch):
+    def refuse(*_):
+        raise ApiError(404, "No such image")
+
+    planner, checked = await planned({"web": {"build": "."}}, builds="always")
+    monkeypatch.setattr(RehearsalPlanner, "_tag", refuse)
+    with pytest.raises(FailureError, match="No such image"):
+        await deployed(shop, planner, checked)
+    assert [one.outcome for one in shop.state.releases.values()] == [Outcome.FAILED]
+
+
+def test_a_rehearsal_tag_is_valid_unique_and_in_the_same_repository():
+    tags, others = (RehearsalTags(Client("unix:///nowhere", {})) for _ in range(2))
+    short, long = tags.of("registry.test:5000/a/b"), tags.of("a:" + "1" * 128)
+    assert short.startswith("registry.test:5000/a/b:latest-rehearsal-")
+    assert len(long) == len("a:") + 128
+    assert all(map(is_rehearsal_tag, (short, long)))
+    assert tags.of("a") == tags.of("a:latest") != others.of("a")
+
+
+@pytest.mark.parametrize(
+    ("keys", "hint"),
+    [
+        ({"deploy": {"labels": {"swarmd.route": "shop.test:80"}}}, "give it another host name"),
+        ({"ports": ["8080:80"]}, "give it another port"),
+    ],
+)
+async def test_a_clone_is_not_advised_to_take_from_production(shop, folder, planned, keys, hint):
+    services = {"web": {"image": "a:1", **keys}}
+    await deployed(shop, *await planned(services, kind=Planner))
+    project = folder.load(json.dumps({"services": services}), name="copy")
+    clone = {"Source": "shop", "AllowOutbound": False}
+    with pytest.raises(FaultyFileError, match=hint) as caught:
+        await asyncio.to_thread(
+            lambda: Planner(shop.client, project, Options(), clone).checked_plan()
+        )
+    assert "remove" not in str(caught.value)
 
 
 async def test_files_for_a_clone_build_and_mount_only_its_own_names(shop, folder, images):
