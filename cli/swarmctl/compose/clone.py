@@ -15,7 +15,7 @@ from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
 from cli.swarmctl.follow import RESPONSE_SECONDS, Operation, follow, has_stopped
 from cli.swarmctl.output import formatting
-from cli.swarmctl.volume_copies import volume_copies
+from cli.swarmctl.volume_copies import volume_records
 from common.operation import BYTES, OperationState, Row, Status
 from common.system.stopwatch import Stopwatch, now
 
@@ -136,15 +136,25 @@ def remove_rehearsal(client: Client, state: Json, screen: Screen, *, waits: bool
 
 def kept_volumes_text(client: Client, state: Json) -> str:
     """For ``stack rm`` of a clone: what is left of its source's data; "" if nothing."""
+    failover = Failover(Stopwatch(), has_reached_manager=True)
+    records = failover.call(lambda: volume_records(client))
+    lines = _removals(state["Name"], records["Volumes"])
+    if standbys := _removals(state["Name"], records.get("Standbys", [])):
+        # A standby that outlasts its volume is kept as the last copy.
+        wait = "  # continue once `swarmctl volume ls --all-nodes` no longer lists these standbys"
+        lines = [*standbys, wait, *lines]
+    title = f"The volumes of stack {state['Name']} remain, with data of stack {state['Source']}. To delete them:"
+    return "\n".join([title, *lines]) if lines else ""
+
+
+def _removals(stack: str, copies: list[Json]) -> list[str]:
     by_node: dict[str, list[str]] = {}
-    for copy in Failover(Stopwatch(), has_reached_manager=True).call(lambda: volume_copies(client)):
-        if copy["Name"].startswith(f"{state['Name']}_") and copy["State"] != "missing":
+    for copy in copies:
+        if copy["Name"].startswith(f"{stack}_") and copy["State"] != "missing":
             by_node.setdefault(copy["NodeID"], []).append(copy["Name"])
-    commands = [
+    return [
         f"  swarmctl volume rm --node {node} {' '.join(names)}" for node, names in by_node.items()
     ]
-    title = f"The volumes of stack {state['Name']} remain, with data of stack {state['Source']}. To delete them:"
-    return "\n".join([title, *commands]) if commands else ""
 
 
 def data_text(state: Json, moment: float) -> str:

@@ -151,3 +151,22 @@ def test_rm_says_how_to_delete_the_volumes_of_a_clone(api, run):
     assert run("stack", "rm", "copy")[2].endswith(
         "with data of stack shop. To delete them:\n  swarmctl volume rm --node n1 copy_db\n"
     )
+
+
+def test_rm_names_the_standbys_of_a_clone_first_and_the_copies_that_were_set_aside(api, run):
+    api.answer("GET /swarmd/stacks/copy", {"Clone": CLONE})
+    for nouns in ("services", "secrets", "configs", "networks"):
+        api.answer(f"GET /{nouns}", [])
+    kept = "copy_db-standby-20261231-035435"
+    volumes = [
+        {"Name": "copy_db", "NodeID": "n1", "State": "current"},
+        {"Name": kept, "NodeID": "n2", "State": "stale"},
+    ]
+    standbys = [{"Name": one, "NodeID": "n2", "State": "standby"} for one in ("copy_db", "shop_db")]
+    api.answer("GET /swarmd/volumes", {"Volumes": volumes, "Standbys": standbys})
+    assert run("stack", "rm", "copy")[2].splitlines()[-4:] == [
+        "  swarmctl volume rm --node n2 copy_db",
+        "  # continue once `swarmctl volume ls --all-nodes` no longer lists these standbys",
+        "  swarmctl volume rm --node n1 copy_db",
+        f"  swarmctl volume rm --node n2 {kept}",
+    ]
