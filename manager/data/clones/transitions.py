@@ -51,7 +51,7 @@ def advance(
     elif clone.rehearsal is not None:
         decision = _rehearse(state, clone, clone.rehearsal, now)
     else:
-        return _end_if_empty(state, clone)
+        return _end_if_empty(state, clone, now)
     limits = (lease_ends_at, deadline) if is_leased(clone) else (deadline,) * is_copying
     return replace(decision, look_again_at=soonest(decision.look_again_at, *limits))
 
@@ -322,7 +322,7 @@ def _migrations(state: State, rehearsal: Rehearsal) -> Iterator[Migration]:
 # ----------------------------------------------------------------------------------------- the end
 
 
-def _end_if_empty(state: State, clone: Clone) -> Decision:
+def _end_if_empty(state: State, clone: Clone, now: float) -> Decision:
     """Without services and data it is no clone any more. Its other objects are for ``stack rm`` to remove."""
     services = _services(state, clone)
     if services and clone.phase is ClonePhase.FAILED:
@@ -337,7 +337,7 @@ def _end_if_empty(state: State, clone: Clone) -> Decision:
         return Decision()
     generated = filter(objects.is_generated, objects.objects_of_stack(state, clone.name))
     if unused := [one for one in generated if not objects.is_in_use(state, one)]:
-        return Decision(changes=objects.deletions(unused))
+        return Decision(changes=objects.deletions(unused), look_again_at=now)
     last = replace(clone, phase=ClonePhase.REMOVED)
     return _written(last, *releases.removed(state, clone.name))
 
