@@ -23,6 +23,7 @@ from manager.store.state import State
 
 _COUNT_MAX: Final = 2**52
 _SECONDS_MAX: Final = 7 * 86400.0
+_TIME_MAX: Final = float(2**32)
 W = TypeVar("W", bound=VolumeMove | BackupPart | VolumeRestore)
 P = TypeVar("P")
 Check = Callable[[W, P], P | None]
@@ -110,16 +111,16 @@ def standby_updates(
     return effective_updates(state, {key: partial(change, key) for key in reports})
 
 
-def _bounded(value: Any) -> Any:  # noqa: ANN401 - returns the type that it is given
-    """Limits text, counts and durations at any depth. The size of a collection is left to the ``Check``."""
+def _bounded(value: Any, name: str = "") -> Any:  # noqa: ANN401 - returns the type that it is given
+    """Limits text, counts, durations and times at any depth. The size of a collection is left to the ``Check``."""
     if is_dataclass(value):
-        return changed(
-            value, **{one.name: _bounded(getattr(value, one.name)) for one in fields(value)}
-        )
+        names = (one.name for one in fields(value))
+        return changed(value, **{one: _bounded(getattr(value, one), one) for one in names})
     if type(value) is tuple:
         return tuple(map(_bounded, value))
     if type(value) is int:
         return min(max(value, 0), _COUNT_MAX)
     if type(value) is float:
-        return min(max(value, 0.0), _SECONDS_MAX) if math.isfinite(value) else 0.0
+        limit = _TIME_MAX if name.endswith("_at") else _SECONDS_MAX
+        return min(max(value, 0.0), limit) if math.isfinite(value) else 0.0
     return value[:TEXT_CHARS_MAX] if type(value) is str else value
