@@ -241,8 +241,10 @@ class OperatedSwarm:
         )
 
     def disks(self):
+        """Nothing is ever recovered from a clone, so its volumes do not count."""
+
         def copies(node):
-            yield from (volume.rows for volume in self._world.disks.of(node).values())
+            yield from (one.rows for one in self._world.disks.of(node).values() if not one.clone_id)
             for standby in self._hosts.agents.stored[node].values():
                 yield from standby.values()
 
@@ -331,6 +333,11 @@ async def _serve(seed, hosts, started, ended):
         await runner.cleanup()
 
 
+async def _without_thread(function, *arguments, **keywords):
+    """Virtual time would pass while a thread works, and more of it on a busy machine."""
+    return function(*arguments, **keywords)
+
+
 @contextlib.contextmanager
 def operated_swarm(seed, directory, new_hosts=Hosts, new_site=OperatedSwarm):
     with asyncio.Runner() as runner, pytest.MonkeyPatch.context() as monkeypatch:
@@ -341,6 +348,7 @@ def operated_swarm(seed, directory, new_hosts=Hosts, new_site=OperatedSwarm):
         try:
             clock = hosts.world.clock
             monkeypatch.setattr(loop, "time", clock.now)  # for the handlers' timeouts
+            monkeypatch.setattr(asyncio, "to_thread", _without_thread)
             swarmctl = VirtualSwarmctl(loop, clock, started.result(), monkeypatch)
             yield new_site(loop, hosts, swarmctl, directory)
         finally:

@@ -8,6 +8,7 @@ import pytest
 
 from tests.support import careless_operator, operator_oracle
 from tests.support.operator_oracle import ALLOW, FAILOVER, STANDBY, Oracle, Rule
+from tests.support.stack_oracle import DATA, StackOracle
 
 LEASE_SECONDS, LOSS_SECONDS, ROWS = 10, 20, 30
 PROTECTED = {STANDBY: "5s", FAILOVER: "20s"}
@@ -94,3 +95,25 @@ def test_it_judges_a_story(steps, rule):
     for step in steps.split(", "):
         story.tell(step)
     assert [one.rule for one in story.oracle.violations] == ([rule] if rule else [])
+
+
+@pytest.mark.parametrize(
+    ("event", "rules"),
+    [
+        (lambda one: one.started(DATA, "w1", {1, 2}), []),
+        (lambda one: one.started(DATA, "w1", {1, 2, -3}), [Rule.SEPARATE]),
+        (lambda one: one.copy_writes("copy_db", "copy_data"), []),
+        (lambda one: one.copy_writes("copy_db", DATA), [Rule.SEPARATE]),
+        (lambda one: one.check_copy(DATA, {1, 2, -6}, began=1, last_row=5), []),
+        (lambda one: one.check_copy(DATA, {1, -6}, began=1, last_row=5), [Rule.COPY]),
+        (lambda one: one.check_copy(DATA, {-6}, began=0, last_row=5), [Rule.COPY]),
+        (lambda one: one.check_copy(DATA, {1, 2, -4}, began=1, last_row=5), [Rule.COPY]),
+    ],
+)
+def test_it_tells_production_from_its_copies(event, rules):
+    oracle = StackOracle(lambda: 0)
+    oracle.started(DATA, "w1", ())
+    for row in (1, 2):
+        oracle.acknowledged(DATA, "w1", row)
+    event(oracle)
+    assert [one.rule for one in oracle.violations] == rules

@@ -7,11 +7,12 @@ import asyncio
 import contextlib
 import io
 import json
+import math
 import threading
 
 from aiohttp import web
 
-from cli.swarmctl.compose.release import Release
+from cli.swarmctl.compose import clone, release
 from cli.swarmctl.main import main
 from common.engine_client import client
 from common.system.stopwatch import Stopwatch
@@ -19,6 +20,13 @@ from tests.support.fake_clock import _settle_until_idle
 
 COMMAND_SECONDS_MAX = 120
 """Then the user presses Ctrl-C."""
+
+
+KILLED = -9
+
+
+class _Killed(BaseException):
+    """From now on, the command can neither send nor wait."""
 
 
 class _Transport(asyncio.Transport):
@@ -58,17 +66,29 @@ class _Socket:
         """It holds nothing."""
 
 
+def _encoded(method, path, body=None):
+    data = json.dumps(body or {})
+    head = f"{method} /v1.43{path} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n"
+    head += f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n\r\n"
+    return (head + data).encode()
+
+
 class VirtualSwarmctl:
     def __init__(self, loop, clock, server: web.Server, monkeypatch):
         self._loop, self._clock, self._server = loop, clock, server
         self._deadline = 0.0
+        self._requests_left, self._then = math.inf, None
+        self._is_killed = False
         self._lock = threading.Lock()  # some commands ask all nodes from a thread pool
         connect = lambda *_: client._Connection(_Socket(self._exchange))  # noqa: E731
         monkeypatch.setattr(client, "_unix_connection", connect)
         monkeypatch.setattr(Stopwatch, "read", lambda _: clock.now())
         monkeypatch.setattr(Stopwatch, "sleep", lambda _, seconds: self._sleep(seconds))
-        # Its thread follows the real time. A detached deploy is over before it is due.
-        monkeypatch.setattr(Release, "keep_alive", lambda _: None)
+        self._leases, self._renewed_at = {}, 0.0
+        for module in (release, clone):  # its thread would follow the real time
+            monkeypatch.setattr(
+                module, "renew_lease", lambda _, path, stop: self._leases.update({path: stop})
+            )
         monkeypatch.setattr("sys.stdin", io.StringIO())
 
     def __call__(self, *words):
@@ -78,17 +98,36 @@ class VirtualSwarmctl:
                 main(["-H", "unix:///simulated", *words])
             except SystemExit as end:
                 return end.code, output.getvalue()
+            except _Killed:
+                return KILLED, output.getvalue()
+            finally:
+                self._requests_left, self._is_killed = math.inf, False
+                self._leases.clear()
         raise AssertionError("swarmctl has not exited")
+
+    def after_requests(self, count, act):
+        """Acts in the middle of the next command, if that sends more than so many requests."""
+        self._requests_left, self._then = count, act
+
+    def kill(self):
+        self._is_killed = True
 
     def request(self, method, path, body=None):
         """The status code of a request as Docker's clients send it."""
-        self._deadline, data = self._clock.now() + COMMAND_SECONDS_MAX, json.dumps(body or {})
-        head = f"{method} /v1.43{path} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n"
-        head += f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n\r\n"
-        return int(self._exchange((head + data).encode()).split()[1])
+        self._deadline = self._clock.now() + COMMAND_SECONDS_MAX
+        return int(self._exchange(_encoded(method, path, body)).split()[1])
+
+    def _renew_leases(self):
+        if self._clock.now() >= self._renewed_at + release.RENEW_SECONDS:
+            self._renewed_at = self._clock.now()
+            for path in [path for path, stop in self._leases.items() if not stop.is_set()]:
+                self._loop.run_until_complete(self._serve(_encoded("POST", f"{path}/renew")))
 
     def _sleep(self, seconds):
+        if self._is_killed:
+            raise _Killed
         self._loop.run_until_complete(self._clock.advance(seconds))
+        self._renew_leases()
         self._interrupt_if_late()
 
     def _interrupt_if_late(self):
@@ -98,6 +137,11 @@ class VirtualSwarmctl:
 
     def _exchange(self, request):
         with self._lock:
+            self._requests_left -= 1
+            if self._requests_left == -1:
+                self._then()
+            if self._is_killed:
+                raise _Killed
             response = self._loop.run_until_complete(self._serve(request))
         self._interrupt_if_late()
         return response

@@ -35,6 +35,10 @@ class Rule(Enum):
     ONE_INSTANT = "the database has a row without its file"
     PROMISE = "a clean status was followed by too long an outage"
     PASSWORD = "the generated password is not the first one"
+    SEPARATE = "production and a copy have shared data"
+    COPY = "a copy lacks its data"
+    REHEARSAL = "a bad release has passed its rehearsal"
+    LEFTOVER = "something of a rehearsal is left"
 
 
 @dataclass(frozen=True)

@@ -2,9 +2,11 @@
 
 The stack has a database, an uploads service and a scheduled job on its files. Further volumes and services come and go.
 The database has a generated password, and the uploads service a shipped file.
+The operator also clones the stack, and rehearses releases.
 """
 
 import json
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -26,12 +28,20 @@ EXTRAS = ("wal", "cache", "reader")
 HARMLESS = frozenset((
     "new_release", "broken_release", "old_file", "renamed_file", "edited_file", "stack_rollback", "service_rollback",
     "docker_update", "prune", "forget", "protect", "power_cut", "partition", "lost_disk", "reboot",
+    "clone", "remove_clone", "good_rehearsal", "bad_rehearsal",
 ))  # fmt: skip
 """The operations and faults that must not prevent a failover."""
 HARMLESS_IN_OUTAGE = HARMLESS | {"recreate", "scale", "move"}
 """Before it, they may leave the stack without a standby or its last sync, and `status` then decides."""
 RISKS = ("standby-", "failover-", "volumes-split")
 """How the kinds of the problems begin that take the promise of a failover back."""
+ADVISED_MOVE = re.compile(r"attempts have failed .*?`swarmctl (volume move [^`]+)`")
+CLONE, REHEARSAL = f"{STACK}-staging", f"{STACK}-rehearsal-"
+KEPT = re.compile(rf"({REHEARSAL}\d+)_.* may be all that is left")
+REMOVAL_SECONDS_MAX = 400
+"""By then `status` reports a rehearsal that is not removed."""
+REQUESTS_MAX = 60
+"""About as many as a rehearsal sends."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,6 +51,8 @@ class File:
     extras: frozenset[str] = frozenset()
     protect: bool | None = None
     is_broken: bool = False
+    check: str = ""
+    """The image of a job that runs only in rehearsals."""
 
     def compose(self) -> dict:
         def service(*volumes: str, image="ok:1", **deploy: object) -> dict:
@@ -63,6 +75,8 @@ class File:
             services[self.names[0]]["environment"] = {"PASSWORD": '{{secret "password"}}'}
         optional = {"cache": service("cache", **server), "reader": service("files:/f:ro", **server)}
         services |= {name: one for name, one in optional.items() if name in self.extras}
+        if self.check:
+            services["smoke"] = service(image=self.check, labels={"swarmd.rehearse.check": "true"})
         volumes = {name: {} for name in ("data", "files", *sorted(self.extras - {"reader"}))}
         wanted = {} if self.protect is None else {"protect": self.protect}
         return {
@@ -78,8 +92,9 @@ class StackOperator(Terminal):
         super().__init__(site, rng)
         self._files: list[File] = []
         self._removed: list[str] = []
+        self._kept: set[str] = set()
         self._password = ""
-        self._expects_failover = self._has_standby = self._was_clean = False
+        self._expects_failover = self._has_standby = self._was_clean = self._has_copied = False
 
     def begin(self) -> None:
         extras = frozenset(self._rng.sample(EXTRAS, self._rng.randint(0, 2)))
@@ -96,6 +111,10 @@ class StackOperator(Terminal):
         self._site.wait(self._rng.uniform(0, 10))
         self._expects_failover = self._has_standby
         self._operate(self._rng.choice((0, 1, 1, 2, 3)), pauses=(0, 1, 6, 20))
+        # At least once in a run. The fault then meets the copy that a killed client has left.
+        if self._rng.random() < 0.4 or not self._has_copied:
+            self._has_copied = True
+            self._draw((self.clone, self.good_rehearsal, self.bad_rehearsal))
         faults = (self.power_cut, self.power_cut, self.power_cut, self.partition, self.partition)
         self._draw((*faults, self.lost_disk, self.lost_disk, self.reboot, self.lost_quorum))
         self.settle()
@@ -116,6 +135,7 @@ class StackOperator(Terminal):
         operations += (self.remove_service, self.edited_file, self.stack_rollback)
         operations += (self.stack_rollback, self.service_rollback, self.scale, self.drain)
         operations += (self.move, self.prune, self.forget, self.protect, self.unprotect)
+        operations += (self.clone, self.remove_clone, self.good_rehearsal, self.bad_rehearsal)
         for _ in range(count):
             self._draw(operations)
             self._site.wait(self._rng.choice(pauses))
@@ -299,7 +319,52 @@ class StackOperator(Terminal):
     def forget(self) -> None:
         self._forget_everything()
 
+    def clone(self) -> None:
+        site, began = self._site, self._site.now()
+        flags, last_row = self._rng.choice(((), ("--replace",), ("--replace",))), site.next_row()
+        self._disturb_next_command()
+        if self._run("stack", "clone", *flags, STACK, CLONE)[0] == 0:
+            for volume in NAMES:
+                if (rows := site.rows_in_use(volume.replace(STACK, CLONE))) is not None:
+                    self._oracle.check_copy(volume, rows, began, last_row)
+
+    def remove_clone(self) -> None:
+        self._run(
+            "stack", "rm", *self._maybe_detach(), self._rng.choice([CLONE, *sorted(self._kept)])
+        )
+
+    def good_rehearsal(self) -> None:
+        self._rehearse(self._next(check=self._rng.choice(("", "exit:1"))))
+
+    def bad_rehearsal(self) -> None:
+        before = [one["Release"] for one in self._history()]
+        bad = self._rng.choice(({"is_broken": True}, {"check": "crash:1"}))
+        has_passed = self._rehearse(self._next(**bad))
+        if has_passed or [one["Release"] for one in self._history()] != before:
+            self._oracle.violated(Rule.REHEARSAL, str(bad))
+
     # ------------------------------------------------------------------------------ commands
+
+    def _rehearse(self, file: File) -> bool:
+        mode = self._rng.choice(("--rehearse", "--rehearse", "--rehearse=only"))
+        keep, earlier = self._rng.choice(((), (), ("--keep",))), self._rehearsals()
+        self._disturb_next_command()
+        has_passed = self._deploy(file, mode, *keep)
+        if keep and not has_passed:
+            self._kept |= self._rehearsals() - earlier
+        return has_passed
+
+    def _disturb_next_command(self) -> None:
+        site = self._site
+        acts = (site.swarmctl.kill, site.swarmctl.kill, site.change_leader, None, None)
+        if act := self._rng.choice(acts):
+            count = self._rng.randrange(self._rng.choice((REQUESTS_MAX // 3, REQUESTS_MAX)))
+            self._oracle.note(f"  after {count} requests: {act.__name__}")
+            site.swarmctl.after_requests(count, act)
+
+    def _rehearsals(self) -> set[str]:
+        """The names of those of which anything exists."""
+        return {name.partition("_")[0] for name in self._site.names() if name.startswith(REHEARSAL)}
 
     def _maybe_detach(self) -> tuple[str, ...]:
         return self._detach() or self._rng.choice(((), ("--detach",)))
@@ -311,7 +376,7 @@ class StackOperator(Terminal):
     def _next(self, **changes) -> File:
         version = max(one.version for one in self._files) + 1
         protect = self._rng.choice((None, self._oracle.is_protected or None))
-        fields = {"version": version, "is_broken": False, "protect": protect} | changes
+        fields = {"version": version, "is_broken": False, "check": "", "protect": protect} | changes
         return replace(self._files[-1], **fields)
 
     def _deploy(self, file: File, *flags: str) -> bool:
@@ -319,12 +384,14 @@ class StackOperator(Terminal):
         path.write_text(json.dumps(file.compose()))
         path.with_name("app.conf").write_text(str(file.version // 2))
         self._oracle.note(f"  {replace(file, extras=sorted(file.extras))}")
-        flags = ("--detach", "--prune", "--resolve-image=never", *flags)
+        detach = () if any(one.startswith("--rehearse") for one in flags) else ("--detach",)
+        flags = (*detach, "--prune", "--resolve-image=never", *flags)
         code, _ = self._run("stack", "deploy", *flags, "-c", str(path), STACK)
         before = self._oracle.is_protected
-        wanted = before if file.protect is None else file.protect
+        is_real = "--rehearse=only" not in flags
+        wanted = file.protect if is_real and file.protect is not None else before
         self._learn_protection({wanted} if code == 0 else {wanted, before})
-        if code == 0:
+        if code == 0 and is_real:
             self._files.append(file)
         return code == 0
 
@@ -409,7 +476,29 @@ class StackOperator(Terminal):
             self._stuck(Rule.PROTECTION, "no other host gets new rows")
         site.wait(3)  # the sync that has brought the rows may not have ended
 
+    def _await_no_rehearsal(self) -> None:
+        """A kept one would take a day to expire. After lost writes, swarmd may leave a deletion to the operator."""
+        for name in sorted(self._kept & self._rehearsals()):
+            self._run("stack", "rm", "--detach", name)
+        if self._until(lambda: not self._rehearsals(), REMOVAL_SECONDS_MAX, pause=10):
+            return
+        for stack in KEPT.findall(self._run("status")[1]) if self._oracle.has_lost_rows else ():
+            self._site.remove_volumes(stack)
+        if not self._until(lambda: not self._rehearsals(), pause=10):
+            left = sorted({name for name in self._site.names() if name.startswith(REHEARSAL)})
+            self._stuck(Rule.LEFTOVER, ", ".join(left))
+
     def end(self) -> None:
         """Only once, since each `status` runs a drill."""
-        if self._oracle.is_protected and not self._until(self._is_clean, pause=30):
+        self._await_no_rehearsal()
+
+        def is_clean() -> bool:
+            """Moves to a failed disk are given up, and `status` then names the command that repeats them."""
+            if self._is_clean():
+                return True
+            for move in ADVISED_MOVE.findall(json.dumps(self._risks())):
+                self._run(*move.split())
+            return False
+
+        if self._oracle.is_protected and not self._until(is_clean, pause=30):
             self._stuck(Rule.PROTECTION, "status keeps warning")

@@ -1,6 +1,7 @@
 """The test oracle for a protected stack: a database, the files that its rows refer to, and further volumes.
 
 Like ``operator_oracle``, it imports nothing from swarmd. A *row* is any write, and has a number of its own.
+It is negative in a clone or a rehearsal, whose volumes get one such row when they are copied.
 """
 
 import math
@@ -31,7 +32,7 @@ class StackOracle(Journal):
     def __init__(self, now: Callable[[], float]) -> None:
         super().__init__(now)
         self.ledgers = defaultdict[str, Ledger](Ledger)
-        self.is_protected = False
+        self.is_protected = self.has_lost_rows = False
         self.may_disagree = False
         """swarmd has warned of that."""
         self._file_of_row: dict[int, int] = {}
@@ -56,6 +57,8 @@ class StackOracle(Journal):
 
     def started(self, volume: str, node: str, found: Collection[int]) -> None:
         self.before_request()
+        if min(found, default=0) < 0:
+            self.violated(Rule.SEPARATE, f"{volume} starts on {node} with rows of a copy")
         ledger = self.ledgers[volume]
         lost = {row: at for row, at in ledger.rows.items() if row not in found}
         detail = f"{volume} starts on {node}, and lacks {len(lost)} of {len(ledger.rows)} rows"
@@ -65,11 +68,26 @@ class StackOracle(Journal):
         ledger.rows = {row: at for row, at in ledger.rows.items() if row in found}
         if not lost:
             return
+        self.has_lost_rows = True
         if min(lost) < max(ledger.rows, default=0):
             self.violated(Rule.NO_LOSS, f"{detail}, but has later ones")
         elif (first := min(lost.values())) < max(ledger.may_lose_after, ledger.safe_until):
             rule = Rule.NO_LOSS if ledger.rows else Rule.NOT_EMPTY
             self.violated(rule, f"{detail}, from {first - self._began:.1f} on")
+
+    def copy_writes(self, service: str, volume: str) -> None:
+        if volume in self.ledgers:
+            self.violated(Rule.SEPARATE, f"{service} writes to {volume}")
+
+    def check_copy(self, volume: str, found: Collection[int], began: float, last_row: int) -> None:
+        """A clone has succeeded. Copies had written up to ``last_row`` when its command began."""
+        rows = self.ledgers[volume].rows
+        until = began - (ACCEPTED_LOSS_SECONDS if self.is_protected else 0)
+        lacking = [row for row, at in rows.items() if at < until and row not in found]
+        if lacking or (rows and max(found, default=0) <= 0):
+            self.violated(Rule.COPY, f"{len(lacking) or len(rows)} rows of {volume}")
+        if any(-last_row <= row < 0 for row in found):
+            self.violated(Rule.COPY, f"it has the rows of an earlier copy of {volume}")
 
     def check_instant(self, rows: Collection[int], files: Collection[int]) -> None:
         """What a database and an uploads service have that run together."""
