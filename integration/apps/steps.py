@@ -12,6 +12,7 @@ from integration.apps.drill import drill
 from integration.apps.logs import ship_logs
 from integration.apps.lost_hosts import lose_hosts
 from integration.apps.passwords import change_password
+from integration.apps.rehearsals import rehearse
 from integration.apps.search import search
 from integration.apps.swarm import HOSTS
 from integration.apps.trial import Trial
@@ -83,6 +84,7 @@ STEPS = {
     "release": Step(release),
     "config": Step(change_config),
     "protect": Step(protect),
+    "rehearse": Step(rehearse, needs=("protect",)),
     "backup": Step(backup),
     "dump": Step(dump, needs=("backup",)),
     "password": Step(change_password, needs=("backup",)),
