@@ -34,6 +34,7 @@ MODULES: Mapping[str, str] = {
     "volumes": "integration.bench.volumes",
     "backup": "integration.bench.backup",
     "standby": "integration.bench.standby",
+    "clone": "integration.bench.clone",
     "drill": "integration.bench.drill",
 }
 """Modules with a function ``measure``, imported when they are to run."""

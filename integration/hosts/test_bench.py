@@ -5,6 +5,7 @@ import pytest
 from integration.bench import (
     api,
     build,
+    clone,
     dns_records,
     fleet,
     floors,
@@ -197,3 +198,11 @@ def test_the_removal_of_a_dead_host_from_dns_is_measured(monkeypatch: pytest.Mon
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     rows = {row.name: row.value for row in dns_records.measure()}
     assert 0 < rows["dead worker to removal"] < rows["dead leader to removal"]
+
+
+@pytest.mark.exhaustive
+def test_a_clone_is_measured_beside_a_dump(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(QUICK_VARIABLE, "1")
+    rows = list(clone.measure())
+    assert len(rows) == 6
+    assert all(row.value > 0 and row.peer_value > 0 for row in rows)
