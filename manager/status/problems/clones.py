@@ -40,6 +40,7 @@ def leftover_problems(state: State, now: float) -> Iterator[Problem]:
         )
         if left:
             reason = f"a copy of the data of {clone.source} remains in {listed(left, len(left))}"
+            usual = "it is deleted once its node is up and no container uses it"
             yield Problem(
                 type=ObjectType.STACK,
                 id=clone.name,
@@ -48,7 +49,7 @@ def leftover_problems(state: State, now: float) -> Iterator[Problem]:
                 state="not removed",
                 severity=Severity.WARNING,
                 command=swarmctl("volume ls --all-nodes"),
-                reasons=(reason, "it is deleted once its node is up and no container uses it"),
+                reasons=(reason, clone.error or usual),
             )
 
 
