@@ -16,7 +16,7 @@ from manager.volumes.histories import history_of
 from manager.volumes.inventory import HistoryData
 from manager.volumes.problems import services_of
 from manager.volumes.set_aside import original_name
-from manager.volumes.standbys import REMOVED_SECONDS, idle_copies, source_copies
+from manager.volumes.standbys import REMOVED_SECONDS, idle_copies, source_copies, standbys_of
 
 
 def end(state: State, name: str, node: Node) -> tuple[list[Change], list[str]] | None:
@@ -64,6 +64,15 @@ def idle_text(state: State, standby: Standby) -> str:
     return (
         f"the standby of {named('volume', names)} stays on {host} without a service: "
         f"`{shlex.join(['swarmctl', 'volume', 'rm', '--node', host, *names])}` ends it"
+    )
+
+
+def lacks_standby(state: State, copy: VolumeCopy) -> bool:
+    """Whether the copy is to have a standby, has none, and gets none because no service uses it."""
+    if not (copy.standby_seconds and copy.is_created) or copy.stale or is_missing(copy):
+        return False
+    return not (
+        is_node_lost(state, copy.node_id) or standbys_of(state, copy) or _services(state, copy)
     )
 
 

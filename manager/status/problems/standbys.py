@@ -102,7 +102,7 @@ class StandbyCheck:
                 yield from self._impossible_failover(group)
 
     def idle_notes(self) -> Iterator[Problem]:
-        """The standbys of volumes that no service uses."""
+        """The standbys of volumes that no service uses, and such volumes that lack theirs."""
         for standby in self._state.standbys.values():
             if reason := idle.idle_text(self._state, standby):
                 yield Problem(
@@ -116,6 +116,13 @@ class StandbyCheck:
                     reasons=(reason,),
                     is_note=True,
                 )
+        for copy in self._state.copies.values():
+            if idle.lacks_standby(unfiltered(self._state), copy):  # its service may be hidden
+                host = name_of_node(self._state, copy.node_id)
+                reason = f"volume {copy.name} on {host} has no standby, and gets none until a service mounts it"
+                alone = VolumeGroup(node_id=copy.node_id, copies=(copy,), users=())
+                problem = _problem(alone, "standby-idle-missing", "no standby", reason)
+                yield replace(problem, is_note=True)
 
     def _of_standby(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:
         state = self._state

@@ -205,7 +205,8 @@ class Survey:
     def _check_standbys(self, only: Sequence[Service] | None) -> Iterator[None]:
         services = self._state.services.values() if only is None else only
         asking = [one for one in services if self._may_have_standby(one)]
-        if not (asking or self._state.standbys):
+        copies = self._state.copies.values() if only is None else ()
+        if not (asking or self._state.standbys or any(one.standby_seconds for one in copies)):
             return
         from manager.status.problems.standbys import StandbyCheck  # noqa: PLC0415 - only with standbys
 

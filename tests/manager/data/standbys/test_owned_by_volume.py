@@ -178,6 +178,17 @@ async def test_no_node_gets_the_data_of_a_service_whose_constraints_are_gone():
         assert one.standbys() == {"w3": OLD}
 
 
+async def test_status_notes_a_volume_without_a_service_that_has_lost_its_standby():
+    async with site(others=("w2", "w3")) as one:
+        await remove(one)
+        await one.lose("w2", removes=True)
+        await remove_volume(one, "wal")
+        text = "volume data on w1 has no standby, and gets none until a service mounts it"
+        assert (notes(one), one.reasons()) == ({"standby-idle-missing": text}, {})
+        await one.made.create("db", "data")
+        assert notes(one) == {}
+
+
 async def test_a_cleanup_costs_no_data_and_leaves_no_problem():
     async with site() as one:
         await remove(one)
