@@ -36,6 +36,7 @@ HARMLESS_IN_OUTAGE = HARMLESS | {"recreate", "scale", "move"}
 RISKS = ("standby-", "failover-", "volumes-split")
 """How the kinds of the problems begin that take the promise of a failover back."""
 ADVISED_MOVE = re.compile(r"attempts have failed .*?`swarmctl (volume move [^`]+)`")
+NO_NEW_STANDBY = re.compile(r"volume (\S+) on \S+ has no standby, and gets none")
 CLONE, REHEARSAL = f"{STACK}-staging", f"{STACK}-rehearsal-"
 KEPT = re.compile(rf"({REHEARSAL}\d+)_.* may be all that is left")
 REMOVAL_SECONDS_MAX = 400
@@ -221,6 +222,9 @@ class StackOperator(Terminal):
             step()
             site.wait(self._rng.choice((0, 10)))
         self._oracle.check_survivors(site.disks(), node)
+        if self._oracle.ledgers.keys() - site.volumes_in_use():
+            for volume in NO_NEW_STANDBY.findall(self._run("status")[1]):
+                self._oracle.standby_removed(volume, site.disks()[node])
         site.replace(node)
 
     def _recover(self) -> None:

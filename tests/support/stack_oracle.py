@@ -132,6 +132,12 @@ class StackOracle(Journal):
         for volume in volumes:
             self.ledgers[volume].safe_until = self._now()
 
+    def standby_removed(self, volume: str, rows: Collection[int]) -> None:
+        """The operator has removed a node with these rows, and `status` says that the volume gets no new standby."""
+        if (ledger := self.ledgers.get(volume)) and not ledger.rows.keys().isdisjoint(rows):
+            self.note(f"  that was the standby of {volume}, which has no service")
+            ledger.safe_until = -math.inf
+
     def removed(self, volume: str, node: str) -> None:
         """The operator has pruned a copy that nothing uses."""
         if self.ledgers[volume].node == node:
