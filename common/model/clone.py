@@ -10,6 +10,8 @@ from common.model.meta import Stored
 from common.model.service import Outcome
 from common.model.stack import Member
 
+KEPT_NOTE: Final = " is kept: "
+"""In the ``error`` of a clone whose removal leaves a volume, between that and the reason."""
 CLONE_LABEL: Final = "swarmd.clone"
 """On a volume: the id of the clone that it was copied for. Only a restore sets it."""
 
@@ -108,6 +110,11 @@ class Clone(Stored):
     """The clone that keeps the name until the new data is ready to be installed."""
     replaced_ids: tuple[str, ...] = ()
     """Earlier clones of its name, whose volumes it has taken over."""
+
+    @property
+    def has_lost_name(self) -> bool:
+        """Whether a snapshot rollback has returned its name to an older stack. ``replaces_id`` is then its own id."""
+        return self.replaces_id == self.id
 
     @property
     def stack_names(self) -> tuple[str, ...]:

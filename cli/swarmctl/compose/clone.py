@@ -2,11 +2,12 @@
 
 import os
 import threading
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 from urllib.parse import quote
 
-from cli.swarmctl.client import Client
+from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.release import Release, renew_lease, stack_record
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Json
@@ -16,6 +17,7 @@ from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
 from cli.swarmctl.follow import RESPONSE_SECONDS, Operation, follow, has_stopped
 from cli.swarmctl.output import formatting
 from cli.swarmctl.volume_copies import volume_records
+from common.model.clone import KEPT_NOTE
 from common.operation import BYTES, OperationState, Row, Status
 from common.system.stopwatch import Stopwatch, now
 
@@ -23,6 +25,7 @@ OUTBOUND_HINT: Final = (
     "A copy cannot reach anything outside of it. If the application needs that, add --allow-outbound: "
     "the copy has production's passwords, so it can then send mail, charge cards or write to external databases."
 )
+_FORBIDDEN: Final = 403
 _ID_BYTES: Final = 13
 _REMOVAL_SECONDS: Final = 120.0
 _ORIGINS: Final = {
@@ -124,22 +127,31 @@ def remove_rehearsal(client: Client, state: Json, screen: Screen, *, waits: bool
     """For ``stack rm``. The managers remove its services and volumes.
 
     Raises:
-        FailureError: they are still there after a long time.
+        FailureError: a volume is kept, or they are still there after a long time.
     """
     screen.say(f"Removing rehearsal {state['Name']} and its volumes")
     failover = Failover(Stopwatch(), has_reached_manager=True)
     failover.call(lambda: client.delete(f"/swarmd/stacks/{state['Name']}"))
     clone = Clone(client, state["Source"], state["ID"])
-    if waits and not clone.follow(lambda one: one["Phase"] == "removed", screen, _REMOVAL_SECONDS):
+    if not waits:
+        return
+    if not clone.follow(_is_removed_or_kept, screen, _REMOVAL_SECONDS):
         raise failure(f"rehearsal {clone.name} is still being removed: see `swarmctl status`")
+    if clone.state["Phase"] != "removed":
+        raise failure(f"rehearsal {clone.name} is not removed yet: {clone.state['Error']}")
+
+
+def _is_removed_or_kept(state: Json) -> bool:
+    return state["Phase"] == "removed" or KEPT_NOTE in state["Error"]
 
 
 def kept_volumes_text(client: Client, state: Json) -> str:
     """For ``stack rm`` of a clone: what is left of its source's data; "" if nothing."""
     failover = Failover(Stopwatch(), has_reached_manager=True)
     records = failover.call(lambda: volume_records(client))
-    lines = _removals(state["Name"], records["Volumes"])
-    if standbys := _removals(state["Name"], records.get("Standbys", [])):
+    names = failover.call(lambda: _unique_node_names(client))
+    lines = _removals(state["Name"], records["Volumes"], names)
+    if standbys := _removals(state["Name"], records.get("Standbys", []), names):
         # A standby that outlasts its volume is kept as the last copy.
         wait = "  # continue once `swarmctl volume ls --all-nodes` no longer lists these standbys"
         lines = [*standbys, wait, *lines]
@@ -147,11 +159,29 @@ def kept_volumes_text(client: Client, state: Json) -> str:
     return "\n".join([title, *lines]) if lines else ""
 
 
-def _removals(stack: str, copies: list[Json]) -> list[str]:
+def _unique_node_names(client: Client) -> dict[str, str]:
+    """By id, the names that no other node answers to; none if the credential may not list nodes."""
+    try:
+        nodes = client.get("/nodes")
+    except ApiError as error:
+        if error.status != _FORBIDDEN:
+            raise
+        return {}
+    called = {
+        one["ID"]: (one["Spec"].get("Name"), one.get("Description", {}).get("Hostname"))
+        for one in nodes
+    }
+    counts = Counter(name for both in called.values() for name in set(both))
+    names = {key: name or hostname for key, (name, hostname) in called.items()}
+    return {key: name for key, name in names.items() if name and counts[name] == 1}
+
+
+def _removals(stack: str, copies: list[Json], node_names: dict[str, str]) -> list[str]:
     by_node: dict[str, list[str]] = {}
     for copy in copies:
         if copy["Name"].startswith(f"{stack}_") and copy["State"] != "missing":
-            by_node.setdefault(copy["NodeID"], []).append(copy["Name"])
+            node = node_names.get(copy["NodeID"]) or copy["NodeID"]
+            by_node.setdefault(node, []).append(copy["Name"])
     return [
         f"  swarmctl volume rm --node {node} {' '.join(names)}" for node, names in by_node.items()
     ]

@@ -140,7 +140,35 @@ def test_rm_leaves_the_removal_of_a_rehearsal_to_the_managers(api, run, cloning)
     assert [one.method for one in api.requests] == ["GET", "DELETE", "GET", "GET"]
 
 
-def test_rm_says_how_to_delete_the_volumes_of_a_clone(api, run):
+def test_rm_ends_as_soon_as_a_volume_of_the_rehearsal_is_kept(api, run, cloning):
+    api.answer(
+        "GET /swarmd/stacks/copy", {"Clone": CLONE | {"ID": ID, "Rehearsal": {"Outcome": "failed"}}}
+    )
+    api.answer("DELETE /swarmd/stacks/copy", None)
+    kept = "volume copy_db is kept: it is mounted by service report"
+    cloning({"Phase": "removing", "Error": "no room"}, {"Phase": "removing", "Error": kept})
+    code, _, err = run("stack", "rm", "copy")
+    assert (code, [one.method for one in api.requests]) == (1, ["GET", "DELETE", "GET", "GET"])
+    assert kept in err
+
+
+def nodes(*hostnames):
+    return [
+        {"ID": f"n{number}", "Spec": {}, "Description": {"Hostname": name}}
+        for number, name in enumerate(hostnames, 1)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("answer", "node"),
+    [
+        (nodes("w1", "w2"), "w1"),
+        (nodes("w1", "w1"), "n1"),
+        (Answer(status=403, body={"message": "denied"}), "n1"),
+    ],
+)
+def test_rm_says_how_to_delete_the_volumes_of_a_clone(api, run, answer, node):
+    api.answer("GET /nodes", answer)
     api.answer("GET /swarmd/stacks/copy", {"Clone": CLONE})
     for nouns in ("services", "secrets", "configs", "networks"):
         api.answer(f"GET /{nouns}", [])
@@ -149,11 +177,12 @@ def test_rm_says_how_to_delete_the_volumes_of_a_clone(api, run):
     ]
     api.answer("GET /swarmd/volumes", {"Volumes": volumes})
     assert run("stack", "rm", "copy")[2].endswith(
-        "with data of stack shop. To delete them:\n  swarmctl volume rm --node n1 copy_db\n"
+        f"with data of stack shop. To delete them:\n  swarmctl volume rm --node {node} copy_db\n"
     )
 
 
 def test_rm_names_the_standbys_of_a_clone_first_and_the_copies_that_were_set_aside(api, run):
+    api.answer("GET /nodes", [])
     api.answer("GET /swarmd/stacks/copy", {"Clone": CLONE})
     for nouns in ("services", "secrets", "configs", "networks"):
         api.answer(f"GET /{nouns}", [])
