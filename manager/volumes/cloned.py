@@ -5,11 +5,11 @@ from typing import Final
 
 from common.model.clone import Clone, ClonePhase
 from common.model.copy import changed
-from common.model.restore import RestoreSource
 from common.model.stack import STACK_LABEL
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts
 from common.text.wording import named
 from manager.store.state import State
+from manager.volumes.claims import has_options, is_missing, is_node_lost
 from manager.volumes.inventory import Inventory
 from manager.volumes.needs import needs_of
 
@@ -75,33 +75,41 @@ def is_left_over(state: State, copy: VolumeCopy) -> bool:
 
 
 def originals(state: State, copy: VolumeCopy) -> Mapping[str, list[VolumeCopy]]:
-    """By the name of the volume that it was copied from, the available copies that continue that data.
+    """By the name of the volume that it was copied from, the available copies that continue or replace that data.
 
     It is empty for a volume that had no data or came from a backup, and while the clone has a newer copy.
     """
+    clone = state.clones.get(copy.clone_id)
+    if clone is None or clone.phase not in (ClonePhase.REMOVING, ClonePhase.REMOVED):
+        return {}
     inventory, found = Inventory(state), dict[str, list[VolumeCopy]]()
-    for source in _sources(state, copy):
-        if source.local is not None and source.history_id:
+    rows = (one for one in state.restore.volumes_of(clone.restore_id) if one.name == copy.name)
+    # With several replicas, that of the copy's node decides.
+    for row in sorted(rows, key=lambda one: one.node_id == copy.node_id):
+        if (source := row.source) and source.local is not None and source.history_id:
             holders = inventory.of(source.volume).holders(source.history_id, _ANY_DATA)
-            found[source.volume] = [one for one in holders if not one.stale]
+            claimed = _claimed(state, clone, source.volume, {user.slot for user in row.users})
+            current = {one.id: one for one in (*claimed, *holders) if not one.stale}
+            found[source.volume] = [*current.values()]
     return found
 
 
-def _sources(state: State, copy: VolumeCopy) -> Iterator[RestoreSource]:
-    """With several replicas, that of the copy's node comes last."""
-    clone = state.clones.get(copy.clone_id)
-    is_removed = clone is not None and clone.phase in (ClonePhase.REMOVING, ClonePhase.REMOVED)
-    rows = state.restore.volumes_of(clone.restore_id) if clone and is_removed else ()
-    for row in sorted(rows, key=lambda one: one.node_id == copy.node_id):
-        if row.name == copy.name and row.source is not None:
-            yield row.source
+def _claimed(state: State, clone: Clone, name: str, slots: set[int]) -> Iterator[VolumeCopy]:
+    """The copies that these slots of the source use. After a restore or several failovers, their history is another."""
+    for copy in state.volumes.named(name):
+        users = (one for one in copy.users if one.service.startswith(f"{clone.source}_"))
+        is_available = not (is_node_lost(state, copy.node_id) or is_missing(copy))
+        is_reported = copy.facts is not None and not has_options(copy)
+        if is_available and is_reported and any(one.slot in slots for one in users):
+            yield copy
 
 
 def other_users(state: State, copy: VolumeCopy) -> list[str]:
     """The services outside its clone that need a volume of that name."""
     clone = state.clones.get(copy.clone_id)
     services = (need.service.spec for need in needs_of(state, copy.name, copy.node_id))
-    return [one.name for one in services if not clone or one.labels.get(STACK_LABEL) != clone.name]
+    own = clone.name if clone and not clone.has_lost_name else None
+    return [one.name for one in services if one.labels.get(STACK_LABEL, "") != own]
 
 
 def why_kept(state: State, copy: VolumeCopy) -> str:

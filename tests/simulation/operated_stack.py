@@ -158,13 +158,6 @@ class OperatedStack(OperatedSwarm):
         yield from (task.service_name for task in self._hosts.running.values())
         yield from (name for node in self.workers for name in disks.of(node))
 
-    def remove_volumes(self, stack):
-        """As `volume rm` does on each host."""
-        for node in self.workers:
-            for name in [one for one in self._world.disks.of(node) if one.startswith(f"{stack}_")]:
-                self._world.disks.remove(node, name)
-            self._run(self._world.poke_disks(node))
-
     def change_leader(self):
         self._run(self._world.lead())
 

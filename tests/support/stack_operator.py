@@ -38,7 +38,6 @@ RISKS = ("standby-", "failover-", "volumes-split")
 ADVISED_MOVE = re.compile(r"attempts have failed .*?`swarmctl (volume move [^`]+)`")
 NO_NEW_STANDBY = re.compile(r"volume (\S+) on \S+ has no standby, and gets none")
 CLONE, REHEARSAL = f"{STACK}-staging", f"{STACK}-rehearsal-"
-KEPT = re.compile(rf"({REHEARSAL}\d+)_.* may be all that is left")
 REMOVAL_SECONDS_MAX = 400
 """By then `status` reports a rehearsal that is not removed."""
 REQUESTS_MAX = 60
@@ -481,14 +480,10 @@ class StackOperator(Terminal):
         site.wait(3)  # the sync that has brought the rows may not have ended
 
     def _await_no_rehearsal(self) -> None:
-        """A kept one would take a day to expire. After lost writes, swarmd may leave a deletion to the operator."""
+        """A kept one would take a day to expire."""
         for name in sorted(self._kept & self._rehearsals()):
             self._run("stack", "rm", "--detach", name)
-        if self._until(lambda: not self._rehearsals(), REMOVAL_SECONDS_MAX, pause=10):
-            return
-        for stack in KEPT.findall(self._run("status")[1]) if self._oracle.has_lost_rows else ():
-            self._site.remove_volumes(stack)
-        if not self._until(lambda: not self._rehearsals(), pause=10):
+        if not self._until(lambda: not self._rehearsals(), REMOVAL_SECONDS_MAX, pause=10):
             left = sorted({name for name in self._site.names() if name.startswith(REHEARSAL)})
             self._stuck(Rule.LEFTOVER, ", ".join(left))
 

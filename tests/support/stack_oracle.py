@@ -32,7 +32,7 @@ class StackOracle(Journal):
     def __init__(self, now: Callable[[], float]) -> None:
         super().__init__(now)
         self.ledgers = defaultdict[str, Ledger](Ledger)
-        self.is_protected = self.has_lost_rows = False
+        self.is_protected = False
         self.may_disagree = False
         """swarmd has warned of that."""
         self._file_of_row: dict[int, int] = {}
@@ -68,7 +68,6 @@ class StackOracle(Journal):
         ledger.rows = {row: at for row, at in ledger.rows.items() if row in found}
         if not lost:
             return
-        self.has_lost_rows = True
         if min(lost) < max(ledger.rows, default=0):
             self.violated(Rule.NO_LOSS, f"{detail}, but has later ones")
         elif (first := min(lost.values())) < max(ledger.may_lose_after, ledger.safe_until):

@@ -5,10 +5,12 @@ from dataclasses import replace
 
 from common.features import is_enabled
 from common.model.backup import Backup, BackupPhase
-from common.model.clone import Clone
+from common.model.clone import Clone, ClonePhase
 from common.model.restore import Restore
 from common.model.secret import Secret
+from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeCopy, VolumeFacts
+from common.services.jobs import stack_of
 from manager.data.restores.dns_pause import paused
 from manager.data.restores.queries import clone_target
 from manager.data.restores.swarm_state import rescheduled, without_rehearsal
@@ -67,10 +69,38 @@ def rolled_back_objects(
 
 
 def _clones(saved: State, present: State) -> Iterable[Clone]:
-    """The services of a clone that was removed since return, so its record does too: it keeps them confined."""
-    returning = (one for one in saved.clones.values() if one.stack_names)
-    found = {one.id: one for one in returning if present.clone_named(one.name) is None}
-    return {**present.clones, **found}.values()
+    """A record never applies to a stack that is older than it. A clone that returns brings its own along."""
+    tables = (saved.services, saved.networks, saved.secrets, saved.configs)
+    stacks = {one.spec.labels.get(STACK_LABEL) for table in tables for one in table.values()}
+    stacks |= {*saved.stacks, *map(stack_of, saved.services.values())}
+    found = dict(present.clones)
+    for clone in present.clones.values():
+        earlier = saved.clone_named(clone.name)
+        is_same = earlier is not None and earlier.id in (clone.id, clone.replaces_id)
+        if is_same or clone.name not in stacks or clone.phase is ClonePhase.REMOVED:
+            continue
+        if clone.rehearsal or clone.phase in (ClonePhase.COPYING, ClonePhase.REMOVING):
+            # Without the name, its removal deletes only its volumes.
+            found[clone.id] = replace(
+                clone, phase=ClonePhase.REMOVING, replaces_id=clone.id, capture=None
+            )
+        else:
+            del found[clone.id]
+    held = {name for one in found.values() for name in one.stack_names}
+    for clone in saved.clones.values():
+        if clone.stack_names and clone.name not in held:
+            found[clone.id] = _with_volumes_of(clone, present.clone_named(clone.name))
+    return found.values()
+
+
+def _with_volumes_of(clone: Clone, later: Clone | None) -> Clone:
+    """The volumes of a clone that was refreshed since have the id of the later record."""
+    if later is None or later.source != clone.source or later.rehearsal or clone.rehearsal:
+        return clone
+    if clone.phase is not ClonePhase.READY:
+        return clone
+    ids = {*clone.replaced_ids, later.id, *later.replaced_ids} - {clone.id}
+    return replace(clone, replaced_ids=tuple(sorted(ids)))
 
 
 def _generated_since(saved: State, present: State) -> Iterator[Secret]:

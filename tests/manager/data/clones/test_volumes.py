@@ -9,6 +9,7 @@ from common.errors import ConflictError, NotFoundError
 from common.model.clone import Clone, ClonePhase, Rehearsal
 from common.model.node import Availability, NodeState
 from common.model.service import Global, Replicated
+from common.model.stack import STACK_LABEL
 from common.operation import OperationState
 from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.exclusions import recorded_exclusions
@@ -19,7 +20,7 @@ from manager.data.restores.queries import is_restoring, swarm_restore, user_rest
 from manager.data.restores.rolled_back_state import rolled_back_objects
 from manager.status.progress.drains import drain_status
 from manager.status.progress.kind import Query
-from manager.store.changes import Update
+from manager.store.changes import Delete, Update
 from manager.volumes.histories import history_of
 from manager.volumes.problems import volume_problems
 from tests.support.fake_disks import FakeVolume
@@ -355,6 +356,42 @@ async def test_a_rollback_removes_the_rehearsal_that_it_brings_back(has_ended):
         assert clone.phase is ClonePhase.REMOVING
 
 
+async def roll_back(one, saved):
+    await one.world.roll_back(saved)
+    for host in one.ids:
+        await one.set_state(host, NodeState.READY)
+    await one.advance(120)
+
+
+@pytest.mark.parametrize("name", ["staging", "shop-rehearsal-1"])
+@pytest.mark.parametrize("mounts", [False, True])
+async def test_a_rollback_makes_no_clone_of_an_older_stack_of_its_name(name, mounts):
+    async with shop() as one:
+        names = [f"{name}_data"] * mounts
+        await one.made.create(f"{name}_old", *names, labels={STACK_LABEL: name}, mode=0)
+        saved = one.made.back_up().state
+        await one.world.store.propose([Delete(table="service", id=f"{name}_old")])
+        await one.advance(30)
+        await one.copy(name if name == "staging" else "")
+        assert one.clone.name == name
+        await roll_back(one, saved)
+        assert f"{name}_old" in one.state.services
+        assert one.state.clone_named(name) is None
+        left = {key for key in one.on_disk("w1") if key.startswith(name)}
+        assert left == ({"staging_data", "staging_wal"} if name == "staging" else {*names})
+
+
+async def test_a_rollback_returns_a_replaced_clone_with_its_record_and_the_present_volumes():
+    async with shop() as one:
+        await one.copy("staging")
+        saved, earlier = one.made.back_up().state, one.key
+        await one.copy("staging", replaces=True)
+        await roll_back(one, saved)
+        assert one.state.clone_named("staging").id == earlier
+        await one.copy("staging", replaces=True)
+        assert one.running() == {"1@w1": BOTH}
+
+
 # ------------------------------------------------------------------------------------------ removal
 
 
@@ -439,6 +476,24 @@ async def test_the_copy_is_kept_until_the_source_confirms_its_data(fault):
         await one.set_state("w1", NodeState.READY)
         await one.advance(620)
         assert (one.clone.phase, one.copied()) == (ClonePhase.REMOVED, {})
+
+
+@pytest.mark.parametrize("data", ["claimed", "empty", "unreadable", "of another slot"])
+async def test_the_copy_goes_once_the_source_has_continued_on_other_data(data):
+    async with shop(names=("shop_data",)) as one:
+        await one.copy()
+        volume = one.world.disks.of(one.ids["w1"])["shop_data"]
+        volume.rows, volume.is_unreadable = ["b"] * (data != "empty"), data == "unreadable"
+        copy = one.state.volumes.copy("shop_data", one.ids["w1"])
+        users = (replace(copy.users[0], slot=2),) if data == "of another slot" else copy.users
+        await one.world.change_spec("shop_db", mode=Replicated(replicas=0))
+        await one.advance(10)
+        copy = one.state.copies[copy.id]
+        history = replace(history_of(copy), id="other", parent_id="", branched_at=0.0)
+        await one.world.store.propose([Update(object=replace(copy, history=history, users=users))])
+        await one.end()
+        await one.advance(60)
+        assert bool(one.copied()) == ("is kept" in one.clone.error) == (data != "claimed")
 
 
 async def test_a_volume_that_another_stack_mounts_is_kept():
