@@ -39,7 +39,7 @@ from worker.kernel.namespaces import (
     in_network_namespace_at,
     remove_network_namespace,
 )
-from worker.router.log_socket import lengthen_queues
+from worker.network.sysctls import lengthen_datagram_queues
 from worker.router.pool import GRPC
 from worker.router.program import find_program, version_in
 from worker.router.router import Router
@@ -264,7 +264,7 @@ async def lone_router(place: Path) -> AsyncIterator[LoneRouter]:
         with in_network_namespace_at(place / "net"):
             batch = "link set lo up\nroute add local 250.0.0.0/24 dev lo\n"
             subprocess.run(["ip", "-batch", "-"], input=batch, text=True, check=True)  # noqa: ASYNC221
-            lengthen_queues()
+            lengthen_datagram_queues(place / "sysctls.json")
             lone = LoneRouter(place / "router")
             runner = web.ServerRunner(web.Server(lone.answer), shutdown_timeout=0.1)
             await runner.setup()

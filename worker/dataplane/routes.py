@@ -38,6 +38,8 @@ class Routes:
         """Called when ``results`` has a new sample."""
         self.bridges: Callable[[], Iterable[Subnet]] = tuple
         """As ``Router.bridges``."""
+        self.prepare_host: Callable[[], None] = lambda: None
+        """Called before the router opens its sockets."""
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[None]:
@@ -99,10 +101,9 @@ class Routes:
 
     def _loaded(self) -> "Router":
         if self.router is None:
-            from worker.router.log_socket import lengthen_queues  # noqa: PLC0415 - only with routes
-            from worker.router.router import Router  # noqa: PLC0415 - likewise
+            from worker.router.router import Router  # noqa: PLC0415 - only with routes
 
-            lengthen_queues()
+            self.prepare_host()
             self.router = Router(self._directory, self._clock, lambda: self.on_report())  # noqa: PLW0108 - set later
             self.router.on_queued = lambda: self.on_queued()  # noqa: PLW0108 - likewise
             self.router.on_sampled = lambda: self.on_sampled()  # noqa: PLW0108 - likewise

@@ -403,6 +403,10 @@ class NodeNetwork:
             attachments=tuple(found for found in places if found.network_id != GATEWAY_ID),
         )
 
+    def prepare_for_router(self) -> None:
+        """Changes the host's settings that a router needs, until the teardown."""
+        sysctls.lengthen_datagram_queues(self._options.sysctls_of_queues)
+
     def _remove_rest(self) -> None:
         with NetlinkSocket() as kernel:
             for index in ports_of_bridges():
@@ -413,6 +417,7 @@ class NodeNetwork:
         sysctls.restore(self._options.sysctls)
         sysctls.restore(self._options.sysctls6)
         sysctls.restore(self._options.sysctls_of_tracking)
+        sysctls.restore(self._options.sysctls_of_queues)
         self._forget_what_was_found()
 
     def _forget_what_was_found(self) -> None:

@@ -48,6 +48,11 @@ class NetworkOptions:
         return self.directory / "sysctls-of-tracking.json"
 
     @property
+    def sysctls_of_queues(self) -> Path:
+        """The host's limit for datagram queues as it was."""
+        return self.directory / "sysctls-of-queues.json"
+
+    @property
     def networks(self) -> Path:
         """The networks that users have made."""
         return self.directory / "networks"

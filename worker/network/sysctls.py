@@ -13,6 +13,7 @@ PROC_SYS = Path("/proc/sys")
 FORWARDING = "net/ipv4/ip_forward"
 FORWARDING6 = "net/ipv6/conf/all/forwarding"
 CONNTRACK_LIBERAL = "net/netfilter/nf_conntrack_tcp_be_liberal"
+DATAGRAM_QUEUE, DATAGRAM_QUEUE_MIN = "net/unix/max_dgram_qlen", 512
 _CONF, _CONF6 = Path("net/ipv4/conf"), Path("net/ipv6/conf")
 _NO_INTERFACES = frozenset(("all", "default"))
 _BOOT = "kernel/random/boot_id"
@@ -79,6 +80,17 @@ def accept_out_of_window_packets(record: Path, root: Path = PROC_SYS) -> None:
         return
     _remember(record, {CONNTRACK_LIBERAL: former}, root)
     _write(root, CONNTRACK_LIBERAL, "1")
+
+
+def lengthen_datagram_queues(record: Path, root: Path = PROC_SYS) -> None:
+    """Raises the limit for new Unix sockets as systemd does. With the kernel's 10, a router loses log lines."""
+    try:
+        former = _read(root, DATAGRAM_QUEUE)
+        if former is not None and int(former) < DATAGRAM_QUEUE_MIN:
+            _remember(record, {DATAGRAM_QUEUE: former}, root)
+            _write(root, DATAGRAM_QUEUE, str(DATAGRAM_QUEUE_MIN))
+    except OSError as error:
+        _log.warning("the log of requests will lose lines in bursts", extra={"reason": error})
 
 
 def restore(record: Path, root: Path = PROC_SYS) -> None:

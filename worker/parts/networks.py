@@ -94,6 +94,7 @@ class NetworkParts:
             lambda: self.cluster.node_id,
         )
         self.routes.bridges = self.local.task_sources
+        self.routes.prepare_host = self.local.prepare_for_router
         self.cluster: ClusterNetworks = ClusterNetworks(
             options.exec_root,
             netfilter,

@@ -4,7 +4,6 @@ HAProxy never waits for its log. Whenever the thread does not read, the kernel d
 concern. So in a flood the thread keeps reading, which is cheap, and passes on a weighted sample of each kind of line.
 """
 
-import logging
 import os
 import socket
 import threading
@@ -26,18 +25,7 @@ BATCH_MAX: Final = 128
 """HAProxy's send buffer holds at least as many lines of the usual length."""
 PAUSE_SECONDS: Final = 0.004
 """After each batch of a flood. With ``BATCH_MAX``, it bounds the datagrams that are read."""
-QUEUE_LENGTH_MIN: Final = 512
 _QUEUE_LENGTH: Final = Path("/proc/sys/net/unix/max_dgram_qlen")
-_log = logging.getLogger(__name__)
-
-
-def lengthen_queues() -> None:
-    """Raises the host's limit for new sockets as systemd does. With the kernel's own, 10, any burst loses lines."""
-    try:
-        if int(_QUEUE_LENGTH.read_text()) < QUEUE_LENGTH_MIN:
-            _QUEUE_LENGTH.write_text(str(QUEUE_LENGTH_MIN))
-    except OSError as error:
-        _log.warning("the log of requests will lose lines in bursts", extra={"reason": error})
 
 
 class Received(NamedTuple):

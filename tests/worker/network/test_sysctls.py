@@ -131,3 +131,14 @@ def test_ipv6_is_forwarded_and_routers_are_heeded_as_before(tmp_path: Path) -> N
 def test_a_kernel_without_ipv6_is_said_to_be_so(tmp_path: Path) -> None:
     with pytest.raises(SystemFailureError, match="IPv6 is not available"):
         sysctls.enable_forwarding6(tmp_path / "record", tmp_path)
+
+
+@pytest.mark.parametrize(("former", "raised"), [("10", "512"), ("2048", "2048")])
+def test_datagram_queues_are_lengthened_until_the_teardown(root, tmp_path, former, raised):
+    setting, record = root / sysctls.DATAGRAM_QUEUE, tmp_path / "record.json"
+    setting.parent.mkdir(parents=True)
+    setting.write_text(f"{former}\n")
+    sysctls.lengthen_datagram_queues(record, root)
+    assert setting.read_text() == f"{raised}\n"
+    sysctls.restore(record, root)
+    assert setting.read_text() == f"{former}\n"
