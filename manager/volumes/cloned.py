@@ -5,6 +5,7 @@ from typing import Final
 
 from common.model.clone import Clone, ClonePhase
 from common.model.copy import changed
+from common.model.history import Origin
 from common.model.stack import STACK_LABEL
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts
 from common.text.wording import named
@@ -101,7 +102,12 @@ def _claimed(state: State, clone: Clone, name: str, slots: set[int]) -> Iterator
         is_available = not (is_node_lost(state, copy.node_id) or is_missing(copy))
         is_reported = copy.facts is not None and not has_options(copy)
         if is_available and is_reported and any(one.slot in slots for one in users):
-            yield copy
+            history = copy.history
+            # A database that starts on an empty volume writes files too, but has none of the rows.
+            if not (
+                history and history.origin is Origin.EMPTY and history.began_at > clone.created_at
+            ):
+                yield copy
 
 
 def other_users(state: State, copy: VolumeCopy) -> list[str]:

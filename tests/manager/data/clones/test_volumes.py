@@ -7,6 +7,7 @@ import pytest
 
 from common.errors import ConflictError, NotFoundError
 from common.model.clone import Clone, ClonePhase, Rehearsal
+from common.model.history import Origin
 from common.model.node import Availability, NodeState
 from common.model.service import Global, Replicated
 from common.model.stack import STACK_LABEL
@@ -478,7 +479,9 @@ async def test_the_copy_is_kept_until_the_source_confirms_its_data(fault):
         assert (one.clone.phase, one.copied()) == (ClonePhase.REMOVED, {})
 
 
-@pytest.mark.parametrize("data", ["claimed", "empty", "unreadable", "of another slot"])
+@pytest.mark.parametrize(
+    "data", ["claimed", "empty", "begun empty", "unreadable", "of another slot"]
+)
 async def test_the_copy_goes_once_the_source_has_continued_on_other_data(data):
     async with shop(names=("shop_data",)) as one:
         await one.copy()
@@ -490,6 +493,8 @@ async def test_the_copy_goes_once_the_source_has_continued_on_other_data(data):
         await one.advance(10)
         copy = one.state.copies[copy.id]
         history = replace(history_of(copy), id="other", parent_id="", branched_at=0.0)
+        origin = Origin.EMPTY if data == "begun empty" else Origin.RESTORE
+        history = replace(history, origin=origin, began_at=one.clone.created_at + 1)
         await one.world.store.propose([Update(object=replace(copy, history=history, users=users))])
         await one.end()
         await one.advance(60)
