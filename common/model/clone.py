@@ -10,8 +10,6 @@ from common.model.meta import Stored
 from common.model.service import Outcome
 from common.model.stack import Member
 
-KEPT_NOTE: Final = " is kept: "
-"""In the ``error`` of a clone whose removal leaves a volume, between that and the reason."""
 CLONE_LABEL: Final = "swarmd.clone"
 """On a volume: the id of the clone that it was copied for. Only a restore sets it."""
 

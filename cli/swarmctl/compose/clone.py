@@ -17,7 +17,6 @@ from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
 from cli.swarmctl.follow import RESPONSE_SECONDS, Operation, follow, has_stopped
 from cli.swarmctl.output import formatting
 from cli.swarmctl.volume_copies import volume_records
-from common.model.clone import KEPT_NOTE
 from common.operation import BYTES, OperationState, Row, Status
 from common.system.stopwatch import Stopwatch, now
 
@@ -138,11 +137,11 @@ def remove_rehearsal(client: Client, state: Json, screen: Screen, *, waits: bool
     if not clone.follow(_is_removed_or_kept, screen, _REMOVAL_SECONDS):
         raise failure(f"rehearsal {clone.name} is still being removed: see `swarmctl status`")
     if clone.state["Phase"] != "removed":
-        raise failure(f"rehearsal {clone.name} is not removed yet: {clone.state['Error']}")
+        raise failure(f"rehearsal {clone.name} is not removed yet: {clone.state['Kept']}")
 
 
 def _is_removed_or_kept(state: Json) -> bool:
-    return state["Phase"] == "removed" or KEPT_NOTE in state["Error"]
+    return state["Phase"] == "removed" or bool(state["Kept"])
 
 
 def kept_volumes_text(client: Client, state: Json) -> str:

@@ -15,6 +15,7 @@ def render_clone(state: State, clone: Clone) -> Json:
     """A copy that has failed keeps that phase while it is removed."""
     progress = volumes.progress(unfiltered(state), clone)
     has_failed = bool(clone.error) and clone.rehearsal is None
+    is_removing = clone.phase is ClonePhase.REMOVING
     return {
         "ID": clone.id,
         "Name": clone.name,
@@ -22,6 +23,7 @@ def render_clone(state: State, clone: Clone) -> Json:
         "SourceRelease": clone.source_release,
         "Phase": (ClonePhase.FAILED if has_failed else clone.phase).value,
         "Error": clone.error,
+        "Kept": volumes.kept_text(unfiltered(state), clone) if is_removing else "",
         "AllowOutbound": clone.allows_outbound,
         "Backup": clone.backup_id,
         "DataAt": _time(clone.data_at),

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from common.errors import ConflictError
-from common.model.clone import KEPT_NOTE, Clone
+from common.model.clone import Clone
 from common.model.node import Availability, node_name
 from common.model.restore import CloneTarget, Restore, RestoreSource, VolumeRestore
 from common.model.task import may_run
@@ -229,7 +229,7 @@ def kept_text(state: State, clone: Clone) -> str:
     for copy in _copies(state, clone):
         if is_discarded(copy) and copy.node_id in state.nodes and judge(state, copy).must_keep:
             names[judge(state, copy).reason or why_kept(state, copy)].append(copy.name)
-    texts = [f"volume {and_more(found)}{KEPT_NOTE}{why}" for why, found in names.items()]
+    texts = [f"volume {and_more(found)} is kept: {why}" for why, found in names.items()]
     return "; ".join([*texts, "`swarmctl volume rm` deletes it"]) if texts else ""
 
 

@@ -17,6 +17,7 @@ CLONE = {
     "DataAt": AT.format(0),
     "BytesDone": 0,
     "BytesTotal": 0,
+    "Kept": "",
     "ReleaseID": "",
     "CreatedAt": AT.format(0),
     "Author": "ci",
@@ -146,7 +147,7 @@ def test_rm_ends_as_soon_as_a_volume_of_the_rehearsal_is_kept(api, run, cloning)
     )
     api.answer("DELETE /swarmd/stacks/copy", None)
     kept = "volume copy_db is kept: it is mounted by service report"
-    cloning({"Phase": "removing", "Error": "no room"}, {"Phase": "removing", "Error": kept})
+    cloning({"Phase": "removing", "Error": "no room"}, {"Phase": "removing", "Kept": kept})
     code, _, err = run("stack", "rm", "copy")
     assert (code, [one.method for one in api.requests]) == (1, ["GET", "DELETE", "GET", "GET"])
     assert kept in err

@@ -12,6 +12,7 @@ from common.model.node import Availability, NodeState
 from common.model.service import Global, Replicated
 from common.model.stack import STACK_LABEL
 from common.operation import OperationState
+from manager.api.render.clones import render_clone
 from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.exclusions import recorded_exclusions
 from manager.data.clones import requests, volumes
@@ -499,6 +500,7 @@ async def test_the_copy_goes_once_the_source_has_continued_on_other_data(data):
         await one.end()
         await one.advance(60)
         assert bool(one.copied()) == ("is kept" in one.clone.error) == (data != "claimed")
+        assert ("is kept" in render_clone(one.state, one.clone)["Kept"]) == (data != "claimed")
 
 
 async def test_a_volume_that_another_stack_mounts_is_kept():
