@@ -2,7 +2,8 @@
 
 A replacement has three steps. The successor is created beside the old task. The old task stops once the successor is
 prepared (``stop-first``) or runs (``start-first``; see also ``overlap``). The slot is free again when the successor
-runs. A successor whose reason has gone is cancelled, and the old task stays.
+runs. A successor whose reason has gone is cancelled, and the old task stays. The slots of an update take these steps
+together (``lockstep``).
 """
 
 from collections import Counter
@@ -26,6 +27,7 @@ from common.services.revisions import (
 )
 from common.services.rollout_labels import drain_started_at
 from manager.autoscaling.sleep import woken_at
+from manager.orchestrator.lockstep import holds
 from manager.orchestrator.node_loss import is_leaving, will_report_stop
 from manager.orchestrator.restart import start_at
 from manager.orchestrator.slot_rollouts import (
@@ -211,12 +213,17 @@ class _Budget:
         self.frees_at = now + BEHIND_LOOK_SECONDS if self._is_behind else None
         """When time alone frees a part of the budget."""
         self.has_waiting = False
+        self._holds = holds(slot_rollouts, view, self._delay, now)
         self._starved = _newest_without_node(slot_rollouts, view) if self._is_canary_phase else None
         for slot_rollout in slot_rollouts:
             self._count(slot_rollout)
 
     def _count(self, slot_rollout: SlotRollout) -> None:
-        if self._delay and slot_rollout.updated_at is not None:
+        new = slot_rollout.successor
+        is_held = (
+            new is not None and new is slot_rollout.first and is_running(new)
+        )  # counts as in flight
+        if self._delay and slot_rollout.updated_at is not None and not is_held:
             self._delayed += self._lasts(slot_rollout.updated_at + self._delay)
         if self._is_recovering(slot_rollout):
             self._in_flight += 1
@@ -284,6 +291,10 @@ class _Budget:
             self.frees_at = soonest(self.frees_at, until)
         return until > self._now
 
+    def _waits(self, until: float) -> bool:
+        self.has_waiting |= until > self._now
+        return self._lasts(until)
+
     # ------------------------------------------------------------------- replacements in flight
 
     def next_step(self, slot_rollout: SlotRollout) -> Decision:
@@ -304,14 +315,17 @@ class _Budget:
         return self._stop_before_start(slot_rollout, old, new)
 
     def _stays(self, old: Task, new: Task) -> bool:
-        """Whether the old task serves until the error-rate check has a result. Two tasks share data only briefly."""
+        """Whether the old task serves until the error-rate check has a result, or the rest of the step runs.
+
+        Two tasks share data only briefly.
+        """
         view = self._view
         return (
-            view.keeps_old_tasks
-            and reason_beside(new, old, view) is UPDATE
+            reason_beside(new, old, view) is UPDATE
             and is_serving(old, view.nodes)
             and not is_leaving(old, view, self._now)
             and not (new.waits_for_writers or has_exclusive_data(old, view))
+            and (view.keeps_old_tasks or self._waits(self._holds.running))
         )
 
     def _takes_room(self, canary: Task) -> bool:
@@ -329,7 +343,10 @@ class _Budget:
             return Decision(look_again_at=self._now + PULL_LOOK_SECONDS)
         if (start := start_at(new, slot_rollout.slot.past, view.nodes, self._now)) > self._now:
             return Decision(look_again_at=start)
-        if is_running(old) and self._down >= self._limit:
+        is_prepared = reason_of(new) is UPDATE and new.status.state is TaskState.READY
+        if is_running(old) and (
+            self._down >= self._limit or (is_prepared and self._lasts(self._holds.prepared))
+        ):
             self.has_waiting = True
             return _NOTHING
         self._down += is_running(old)
@@ -386,15 +403,17 @@ class _Budget:
         old, slot, since = slot_rollout.incumbent, slot_rollout.slot, woken_at(self._view.service)
         if since is None or slot.past or old.status.state >= TaskState.RUNNING:
             return False
-        waits = not is_unschedulable(old) and self._lasts(since + WAKE_SECONDS_MAX)
-        self.has_waiting |= waits
-        return waits
+        return not is_unschedulable(old) and self._waits(since + WAKE_SECONDS_MAX)
 
     def _has_room(self, slot_rollout: SlotRollout, reason: ReplaceReason, canaries: int) -> bool:
         if reason is UPDATE and self._is_canary_phase:
             return canaries > 0
         if _has_no_node(slot_rollout):
             return True  # replacing it takes nothing away
+        old = slot_rollout.incumbent
+        is_routine = reason is UPDATE and is_running(old) and self._lasts(self._holds.next_step)
+        if is_routine and not is_leaving(old, self._view, self._now):
+            return False
         used = self._in_flight + self._stuck[reason] + (self._delayed if reason is UPDATE else 0)
         is_slowed = self._is_behind and reason is not DRAIN  # a drain has a deadline
         return used < (self._behind_limit if is_slowed else self._limit)
