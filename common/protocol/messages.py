@@ -242,7 +242,7 @@ class Assignments:
     tasks: tuple[Task, ...] = ()
     removed_task_ids: tuple[str, ...] = ()
     continues: bool = False
-    """The set continues in the next message: apply it only when it is complete."""
+    """More follows in the next message: apply all of it together. Up to release 0.3.0, only of a complete set."""
     secrets: tuple[Secret, ...] = ()
     """Those that some task of the node needs and that the agent was not given yet: never later than that task."""
     configs: tuple[Config, ...] = ()

@@ -53,6 +53,7 @@ from manager.dispatcher.status_reports import observations, registration
 from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
 from manager.images.resolver import AskRegistry, ask_no_registry
 from manager.images.sharing import ImageSharing
+from manager.orchestrator.lockstep import replaced_in_step
 from manager.store.changes import Change
 from manager.store.state import State
 from manager.store.store import Store
@@ -255,11 +256,16 @@ class Dispatcher:
         if not touched:
             return
         for network_id, before in touched.items():
-            urgency = urgency_of(before, self.records.of(network_id))
+            urgency = urgency_of(before, self.records.of(network_id), self._replaced_by)
             for session in self._networks_of.in_any((network_id,)):
                 session.records_changed(network_id, before, urgency)
         tasks = map(self._store.state.tasks.get, self.records.withdrawn(touched))
         self._endpoint_drain.begin(task for task in tasks if task is not None)
+
+    def _replaced_by(self, task_id: str) -> str:
+        task = self.state.tasks.get(task_id)
+        service = self.state.services.get(task.service_id) if task else None
+        return replaced_in_step(task, service) if task and service else ""
 
     def _notify_routers(self) -> None:
         """Has every session look whether its node is a router, if the choice may have changed."""

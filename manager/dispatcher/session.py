@@ -1,6 +1,7 @@
 """The session with the agent of one node, after it has registered."""
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Never, Protocol
@@ -208,6 +209,8 @@ class Session:
             Urgency.SOON: asyncio.Event(),
             Urgency.NOW: self._has_messages,
         }
+        self._records_due_at = math.inf
+        """When the unsent changes of records get a message of their own; inf: there are none; -inf: they are due."""
         self.logs = LogStreams(self.node_id, self.touch, self._post)
 
     async def run(self) -> Never:
@@ -255,6 +258,8 @@ class Session:
     def records_changed(self, network_id: str, before: Before, urgency: Urgency) -> None:
         """Marks records of a followed network as changed; ``before`` holds their former values."""
         self._assignments.records_changed(network_id, before)
+        due_at = self._clock.monotonic() + LATER_SECONDS if urgency is Urgency.LATER else -math.inf
+        self._records_due_at = min(self._records_due_at, due_at)
         self._has_records[urgency].set()
 
     async def _batch_records(self) -> Never:
@@ -269,9 +274,12 @@ class Session:
         """Sends the changes that no other message has taken along."""
         while True:
             await self._has_records[Urgency.LATER].wait()
-            await self._clock.sleep(LATER_SECONDS)
             self._has_records[Urgency.LATER].clear()
-            self._has_messages.set()
+            if math.isfinite(due_at := self._records_due_at):
+                await self._clock.sleep(max(0.0, due_at - self._clock.monotonic()))
+                if self._records_due_at == due_at:
+                    self._records_due_at = -math.inf
+                    self._has_messages.set()
 
     def wake(self) -> None:
         """The ingress network may have changed, or a confirmation round has begun."""
@@ -363,11 +371,14 @@ class Session:
 
     def _incremental_messages(self, of_kinds: Sequence[KindAssignment]) -> list[FromManager]:
         """All messages that are due: assignments first, since other messages may refer to them."""
+        may_wait = self._records_due_at > -math.inf and not self._owner.wanted_round(self)
         messages: list[FromManager] = [
             *self._assignments.node_changes(),
             *of_kinds,
-            *self._assignments.incremental(),
+            *self._assignments.incremental(records_may_wait=may_wait),
         ]
+        if not self._assignments.has_unsent_records:
+            self._records_due_at = math.inf
         self._report_progress()
         messages.extend(self._attachment_answers())
         if self._report_taken is not None:

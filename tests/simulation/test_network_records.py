@@ -1,4 +1,4 @@
-"""What nodes know of networks, in virtual time from a seed: services on networks come, scale and go, connections break,
+"""What nodes know of networks, in virtual time from a seed: services on networks change, connections break,
 hosts hang, leaders change. Once all is quiet every node knows what the store says; and at no moment is a task told to
 stop while a node that could be told sends new connections to it.
 
@@ -14,11 +14,13 @@ import pytest
 from common.model.container_spec import ContainerSpec
 from common.model.network import Network, NetworkSpec
 from common.model.node import NodeState
+from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Replicated, Service
 from common.model.task import NetworkAttachmentConfig, Task, TaskSpec, TaskState
 from common.protocol.network_records import EndpointRecord
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.dispatcher.drain_rounds import DRAIN_SECONDS_MAX
+from manager.orchestrator import transitions
 from manager.store.changes import Create, Delete, Update
 from tests.simulation.dispatch_fleet import AGAIN_SECONDS_MAX, STEP_SECONDS, Agent
 from tests.simulation.test_dispatch import (
@@ -51,7 +53,7 @@ class Operations:
     async def one(self) -> None:
         rng = self._rng
         kinds = [self._create, self._scale, self._scale, self._remove, self._cut, self._hang]
-        await rng.choice([*kinds, self._cluster.lead])()
+        await rng.choice([*kinds, self._update, self._cluster.lead])()
 
     async def _create(self) -> None:
         self._number += 1
@@ -67,6 +69,18 @@ class Operations:
         if one is not None:
             spec = replace(one.spec, mode=Replicated(replicas=self._replicas()))
             await self._cluster.store.propose([Update(object=replace(one, spec=spec))])
+
+    async def _update(self) -> None:
+        one = self._any_service()
+        if one is not None:
+            self._number += 1
+            template = replace(one.spec.task_template, force_update=self._number)
+            order = self._rng.choice([UpdateOrder.START_FIRST, UpdateOrder.STOP_FIRST])
+            config = UpdateConfig(parallelism=self._rng.randint(0, 4), order=order)
+            spec = replace(one.spec, task_template=template, update_config=config)
+            store, now = self._cluster.store, self._cluster.clock.now()
+            updated = transitions.updated(one, spec, store.state.tasks_of_service(one.id), now)
+            await store.propose([Update(object=updated)])
 
     async def _remove(self) -> None:
         one = self._any_service()

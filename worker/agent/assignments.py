@@ -24,6 +24,8 @@ class PartialSet:
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     configs: Mapping[str, Config] = field(default_factory=dict)
     records: Mapping[str, Record] = field(default_factory=dict)
+    changed_records: frozenset[str] | None = None
+    """Keys of the records that the changes so far have named; None: this is a full set."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,8 +40,7 @@ class AssignmentSet:
     Then ``secrets`` and ``configs`` are complete, too: a task's dependencies are sent before the task.
     """
     unfinished: PartialSet | None = None
-    """The parts received so far of a full set that is not complete yet; until then all other fields keep their values.
-    """
+    """The parts received so far of a full set or a change; until the last one all other fields keep their values."""
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     configs: Mapping[str, Config] = field(default_factory=dict)
     records: Mapping[str, Record] = field(default_factory=dict)
@@ -66,20 +67,19 @@ def receive(assignments: AssignmentSet, message: Assignments) -> AssignmentSet:
         secrets=assignments.secrets,
         configs=assignments.configs,
         records=assignments.records,
+        changed_records=frozenset(),
     )
     if begins_full_set:
         base = PartialSet(records=_kept(assignments.records, message.kept_networks))
     assigned = _after(base, message, assignments.tasks)
-    is_in_parts = begins_full_set or assignments.unfinished is not None
-    if is_in_parts and message.continues:
+    if message.continues:
         return replace(assignments, number=message.results_in, unfinished=assigned)
-    changed = (
-        changed_keys(assignments.records, assigned.records) if is_in_parts else _told_of(message)
-    )
+    if (changed := assigned.changed_records) is None:
+        changed = changed_keys(assignments.records, assigned.records)
     return AssignmentSet(
         number=message.results_in,
         tasks=assigned.tasks,
-        is_complete=assignments.is_complete or is_in_parts,
+        is_complete=assignments.is_complete or assigned.changed_records is None,
         secrets=assigned.secrets,
         configs=assigned.configs,
         records=assigned.records,
@@ -99,8 +99,13 @@ def _after(base: PartialSet, message: Assignments, known: Mapping[str, Task]) ->
         secrets.pop(secret_id, None)
     for config_id in message.removed_config_ids:
         configs.pop(config_id, None)
+    changed = base.changed_records
     return PartialSet(
-        tasks=tasks, secrets=secrets, configs=configs, records=_records_after(base, message)
+        tasks=tasks,
+        secrets=secrets,
+        configs=configs,
+        records=_records_after(base, message),
+        changed_records=None if changed is None else changed | _told_of(message),
     )
 
 

@@ -99,6 +99,11 @@ class AssignmentSet:
         """The ids of the tasks that were sent."""
         return self._sent.keys()
 
+    @property
+    def has_unsent_records(self) -> bool:
+        """Whether changes of network records wait for the next message."""
+        return self._known_networks.has_unsent
+
     def has_sent_stop(self, task_id: str) -> bool:
         """Whether the agent was told to stop this task."""
         sent = self._sent.get(task_id)
@@ -179,12 +184,16 @@ class AssignmentSet:
         self._note_withdrawals(is_sent=self._protocol >= PROTOCOL_OF_NETWORKS)
         return messages
 
-    def incremental(self) -> list[Assignments]:
-        """Incremental assignments: the changes since the last message."""
+    def incremental(self, *, records_may_wait: bool = False) -> list[Assignments]:
+        """Incremental assignments: the changes since the last message.
+
+        ``records_may_wait``: they are sent only along with other changes. None of them may withdraw an endpoint.
+        """
         dirty, self._dirty = self._dirty, {}
         source = self._source
         what = diff_tasks(self._node_id, dirty, source.state.tasks, self._sent, source.is_draining)
-        dependency_diff, records = self._update_dependencies(dirty), self._update_records(dirty)
+        dependency_diff = self._update_dependencies(dirty)
+        records = self._update_records(dirty, may_wait=records_may_wait and not what)
         messages: list[Assignments] = []
         if what or dependency_diff or records:
             what = replace(what, tasks=self._understood(what.tasks))
@@ -220,7 +229,7 @@ class AssignmentSet:
             needs_among(task_ids, state.tasks, self._node_id), find_in(state, self._node_id)
         )
 
-    def _update_records(self, task_ids: Iterable[str]) -> RecordDiff:
+    def _update_records(self, task_ids: Iterable[str], *, may_wait: bool = False) -> RecordDiff:
         """Network records to send and to remove, after a change of these tasks."""
         if self._protocol < PROTOCOL_OF_NETWORKS:
             return RecordDiff()
@@ -228,7 +237,7 @@ class AssignmentSet:
         networks = {
             task_id: networks_of_task(tasks.get(task_id), self._node_id) for task_id in task_ids
         }
-        return self._known_networks.settle(networks)
+        return self._known_networks.settle(networks, may_wait=may_wait)
 
     def _note_withdrawals(self, *, is_sent: bool) -> None:
         """Records that all removed endpoints were sent so far; ``is_sent``: some of them with the last message.

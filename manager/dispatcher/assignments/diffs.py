@@ -76,9 +76,10 @@ class RecordDiff:
 def split_records(records: Sequence[Record]) -> tuple[tuple[Record, ...], ...]:
     """Splits records into parts that each fit a message.
 
-    Routers apply each part by itself. So wildcards come last, after the names that must not reach them.
+    Agents up to release 0.3.0 apply each part by itself. So wildcards come last, after the names that must not reach
+    them, and endpoints are withdrawn after their successors were added.
     """
-    records = sorted(records, key=lambda one: isinstance(one, HostRecord) and is_wildcard(one.host))
+    records = sorted(records, key=_comes_last)
     parts: list[tuple[Record, ...]] = []
     start = weight = 0
     for end, record in enumerate(records, 1):
@@ -90,6 +91,12 @@ def split_records(records: Sequence[Record]) -> tuple[tuple[Record, ...], ...]:
             parts.append(tuple(records[start:end]))
             start, weight = end, 0
     return tuple(parts)
+
+
+def _comes_last(record: Record) -> bool:
+    if isinstance(record, EndpointRecord):
+        return not record.is_serving
+    return isinstance(record, HostRecord) and is_wildcard(record.host)
 
 
 def diff_records(sent: Mapping[str, Record | None], now: Mapping[str, Record]) -> RecordDiff:

@@ -46,14 +46,24 @@ class KnownNetworks:
                 before if sent is None else self._table.merge_sent(sent, before)
             )
 
-    def settle(self, tasks: Mapping[str, frozenset[str]]) -> RecordDiff:
-        """Updates the networks of some tasks; gives all records to send and to remove."""
+    @property
+    def has_unsent(self) -> bool:
+        """Whether changes wait for the next message."""
+        return bool(self._changed)
+
+    def settle(self, tasks: Mapping[str, frozenset[str]], *, may_wait: bool = False) -> RecordDiff:
+        """Updates the networks of some tasks; gives all records to send and to remove.
+
+        With ``may_wait`` there are none, unless the agent's networks change.
+        """
         for task_id, networks in tasks.items():
             self._tasks.subtract(self._networks_of.pop(task_id, frozenset()))
             self._tasks.update(networks)
             if networks:
                 self._networks_of[task_id] = networks
         before, self.networks = self.networks, self._networks()
+        if may_wait and before == self.networks:
+            return RecordDiff()
         return merge_diffs((*self._left(before - self.networks), *self._changed_and_new(before)))
 
     def _left(self, networks: frozenset[str]) -> Iterator[RecordDiff]:

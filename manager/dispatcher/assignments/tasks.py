@@ -188,6 +188,7 @@ def incremental_messages(
             part,
             applies_to=after + offset,
             results_in=after + offset + 1,
+            continues=not is_last,
             removed_task_ids=what.removed if offset == 0 else (),
             removed_secret_ids=dependency_diff.taken_of("secret") if is_last else (),
             removed_config_ids=dependency_diff.taken_of("config") if is_last else (),

@@ -17,6 +17,8 @@ from common.model.service import Service
 from common.model.task import (
     ATTACHMENT,
     NetworkAttachment,
+    Replacement,
+    ReplaceReason,
     Task,
     TaskSpec,
     TaskState,
@@ -1199,6 +1201,32 @@ async def test_changes_of_a_rollout_reach_other_nodes_in_batches_and_a_crash_at_
         await world.clock.advance(LATER_SECONDS / 2)
         [ended] = await other.hear()
         assert ended.removed_records == ("endpoint/net/t4",)
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+async def test_a_successor_is_announced_with_the_removal_of_its_predecessor_or_a_second_later(
+    world: World, is_replaced: bool
+) -> None:
+    await with_network(world)
+    replacement = Replacement(task_id="t1", reason=ReplaceReason.UPDATE)
+    new = placed("t3", "n1", TaskState.STARTING).object
+    new = replace(new, service_id="web", replacement=replacement)
+    await world.store.propose([Create(object=service()), Create(object=new)])
+    async with world.leading():
+        other = await world.knock("n2", protocol=4)
+        await other.hear()
+        running = TaskStatus(state=TaskState.RUNNING)
+        await world.store.propose([ObserveTask(task_id="t3", node_id="n1", status=running)])
+        await other.channel.send(Heartbeat())
+        assert [type(one) for one in await other.hear()] == [HeartbeatTaken]
+        expected = {"t3": True}
+        if is_replaced:
+            await world.want("t1", TaskState.SHUTDOWN)
+            expected["t1"] = False
+        else:
+            await world.clock.advance(LATER_SECONDS)
+        [batch] = await other.hear()
+        assert {one.task_id: one.is_serving for one in batch.records} == expected
 
 
 async def test_a_node_may_give_all_of_its_places_back_at_once(world: World) -> None:

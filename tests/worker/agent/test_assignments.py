@@ -7,6 +7,8 @@ from hypothesis import strategies as st
 
 from common.protocol.messages import Assignments
 from common.protocol.network_records import NodeRecord, Record
+from manager.dispatcher.assignments.diffs import RecordDiff
+from manager.dispatcher.assignments.tasks import TaskDiff, incremental_messages
 from worker.agent.assignments import AssignmentSet, receive
 
 
@@ -30,6 +32,16 @@ def test_a_message_about_tasks_alone_changes_no_record() -> None:
         AssignmentSet(), Assignments(applies_to=0, results_in=1, records=(node("a"),))
     )
     assert not receive(assignments, Assignments(applies_to=1, results_in=2)).changed_records
+
+
+def test_the_messages_of_one_change_take_effect_together() -> None:
+    change = RecordDiff(parts=((node("a"),), (node("b"),)))
+    first, last = incremental_messages(TaskDiff(), 1, record_diff=change)
+    waiting = receive(AssignmentSet(number=1), first)
+    assert waiting.records == {}
+    done = receive(waiting, last)
+    assert done.changed_records == done.records.keys() == {"node/a", "node/b"}
+    assert not done.is_complete
 
 
 nodes = st.builds(node, st.sampled_from("abcd"), st.integers(1, 2))

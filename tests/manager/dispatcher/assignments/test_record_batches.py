@@ -2,7 +2,9 @@ from dataclasses import replace
 
 import pytest
 
+from common.protocol.messages import RECORDS_PER_MESSAGE_MAX
 from common.protocol.network_records import EndpointRecord, ServiceRecord
+from manager.dispatcher.assignments.diffs import split_records
 from manager.dispatcher.assignments.record_batches import Urgency, pause_seconds, urgency_of
 
 LATER, SOON, NOW = Urgency
@@ -29,6 +31,21 @@ CHANGES = {
 def test_a_change_waits_only_if_no_connection_fails_meanwhile(before, now, expected) -> None:
     records = {"key": now} if now else {}
     assert urgency_of({"other": STARTING, "key": before}, records) is expected
+
+
+@pytest.mark.parametrize(
+    ("predecessor", "expected"),
+    [(SERVING, LATER), (STARTING, SOON), (replace(SERVING, ports=()), SOON)],
+    ids=["serves", "does not serve", "has other ports"],
+)
+def test_a_successor_waits_only_while_its_predecessor_serves_in_its_place(predecessor, expected):
+    records = {"key": SERVING, "endpoint/net/t0": predecessor}
+    assert urgency_of({"key": STARTING}, records, {"t1": "t0"}.__getitem__) is expected
+
+
+def test_the_parts_of_a_large_step_add_endpoints_before_they_withdraw_others():
+    withdrawn, added = ((one,) * RECORDS_PER_MESSAGE_MAX for one in (STARTING, SERVING))
+    assert split_records([*withdrawn, *added]) == (added, withdrawn)
 
 
 def test_the_pause_grows_with_the_swarm_up_to_a_limit() -> None:
