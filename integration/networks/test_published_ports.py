@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -34,10 +35,12 @@ from integration.support.network_lab import (
     serving,
     sh,
 )
+from worker.balancer.flow_search import FlowSearch, StaleFlows
 from worker.balancer.published_ports import PublishedPorts
 from worker.balancer.table import Backend, PortFault, PublishedPort
 from worker.balancer.userland_proxy import wire
 from worker.balancer.userland_proxy.client import UserlandProxy
+from worker.kernel.net import conntrack
 from worker.network.attachment import DEFAULT_JOIN, Join, Sandbox
 
 TCP, UDP = Protocol.TCP, Protocol.UDP
@@ -347,6 +350,39 @@ def test_an_established_connection_outlives_its_backends_place(
             writer.close()
             await writer.wait_closed()
             assert await lab.ports.drained(made.backends(0), limit_seconds=30)
+
+    in_lab(tmp_path, body)
+
+
+def test_unanswered_connections_are_searched_for_only_if_there_may_be_some(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    walks = Mock(wraps=conntrack.forget_flows)
+    monkeypatch.setattr(conntrack, "forget_flows", walks)
+    search = FlowSearch()
+
+    def is_searched() -> bool:
+        walks.reset_mock()
+        unrelated = StaleFlows(lambda *_: False, [bytes(4)], [socket.IPPROTO_TCP])
+        search.forget(unrelated, lambda _: False)
+        return any(call.args[1] == [bytes(4)] for call in walks.call_args_list)
+
+    async def body(lab: Lab) -> None:
+        async with service(lab, 2) as made:
+            [silent], [good] = made.backends(0), made.backends(1)
+            await lab.ports.sync([published(good)])
+            assert [is_searched(), is_searched()] == [True, False]
+            assert await shares(lab.outside, HOST_ADDRESS, 1) == Counter(s1=1)
+            assert [is_searched(), is_searched()] == [True, False]
+            sh(f"nsenter --net={made.sandboxes[0].namespace} ip route add blackhole {HOST_ADDRESS}")
+            await lab.ports.sync([published(silent)])
+            assert not is_searched()
+            with socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as client:
+                assert client.connect_ex((HOST_ADDRESS, 8080)) == errno.EINPROGRESS
+                assert [is_searched(), is_searched()] == [True, True]
+                await lab.ports.sync([published(good)])
+                async with asyncio.timeout(SOON_SECONDS_MAX):
+                    assert await asyncio.get_running_loop().sock_recv(client, 2) == b"s1"
 
     in_lab(tmp_path, body)
 

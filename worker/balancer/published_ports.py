@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 from types import TracebackType
-from typing import NamedTuple, Self, TypeVar
+from typing import Self, TypeVar
 
 from common.aio.background import BackgroundTasks
 from common.aio.backoff import backoff_seconds, doubling
@@ -27,6 +27,7 @@ from common.errors import SwarmdError, os_errors
 from common.model.endpoint import Protocol
 from common.network.host_ports import port_text
 from common.system.clock import Clock
+from worker.balancer.flow_search import FlowSearch, StaleFlows
 from worker.balancer.rules import (
     CHAIN_PREFIXES,
     Table,
@@ -105,6 +106,7 @@ class PublishedPorts:
         self._stale_connections: StaleConnections[Forwarding, conntrack.Server] = StaleConnections(
             ()
         )
+        self._flow_search = FlowSearch()
         self._cleanup_due = asyncio.Event()
         self._cleanup_urgent = Doorbell(clock)
         """Ends the pause after a search."""
@@ -328,6 +330,8 @@ class PublishedPorts:
         self._in_kernel = None  # Unknown during the transaction, and if it fails or is cancelled.
         await self._in_thread(lambda: self._transact(present, table))
         self._in_kernel = table
+        if present is None:
+            self._flow_search = FlowSearch()
 
     async def _write_part(self, published: Table, keys: Collection[Key]) -> None:
         """Changes the rules of these ports; the others' are known."""
@@ -368,13 +372,7 @@ class PublishedPorts:
             is_large = is_large or has_many_backends(wanted.values())
             stale = await asyncio.to_thread(select) if is_large else select()
             if stale.protocols:
-                forget = partial(
-                    conntrack.forget_flows,
-                    stale.is_stale,
-                    stale.addresses,
-                    suspected.__contains__,
-                    stale.protocols,
-                )
+                forget = partial(self._flow_search.forget, stale, suspected.__contains__)
                 await best_effort(
                     self._in_thread(forget, self._conntrack_thread),
                     "cannot delete conntrack entries of removed backends",
@@ -433,25 +431,15 @@ def _sorted_unique(known: tuple[Backend, ...], more: tuple[Backend, ...]) -> tup
     return tuple(sorted(dict.fromkeys((*known, *more))))  # Fast if they are sorted already.
 
 
-class _StaleFlows(NamedTuple):
-    """The flows to removed backends."""
-
-    is_stale: conntrack.FlowPredicate
-    addresses: Collection[bytes] | None
-    """Of the backends; None: any."""
-    protocols: Collection[int]
-    """Empty if no backend was removed."""
-
-
 def _stale_flows(
     wanted: Table, stale_connections: StaleConnections[Forwarding, conntrack.Server]
-) -> _StaleFlows:
+) -> StaleFlows:
     ports = {port for port, _ in stale_connections.forwardings}
     former = stale_connections.former(
         _forwardings(port for port in wanted.values() if port.port in ports)
     )
     if former is not None:
-        return _StaleFlows(
+        return StaleFlows(
             lambda asked, server: (asked[2], server) in former,
             {address for _, (_, address, _) in former},
             {protocol for _, (protocol, _, _) in former},
@@ -459,7 +447,7 @@ def _stale_flows(
     forwardings = _forwardings(wanted.values())
     ours = {(_NUMBERS.get(protocol), port) for protocol, port, _ in wanted}
     ours |= {(server[0], port) for port, server in stale_connections.forwardings}
-    return _StaleFlows(
+    return StaleFlows(
         lambda asked, server: (
             (asked[0], asked[2]) in ours and (asked[2], server) not in forwardings
         ),

@@ -49,6 +49,7 @@ _PUBLISHED_RULES = (
     "ip daddr 127.0.0.0/8 return",
     "ip6 daddr ::1 return",
     "ip6 saddr fe80::/10 return",
+    "meta l4proto tcp counter",  # for ``flow_search``; only the first packet of a connection gets here
     *(f"dnat {ip} to {ip} daddr . {_PORT} map @{name}" for ip, name in ONE_BACKEND_AT.items()),
     *(f"dnat {ip} to {_PORT} map @{name}" for ip, name in ONE_BACKEND.items()),
     *(f"{ip} daddr . {_PORT} vmap @{name}" for ip, name in PORTS_AT.items()),

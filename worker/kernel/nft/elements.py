@@ -34,7 +34,7 @@ _BATCH_BEGIN, _BATCH_END = 16, 17
 _SUBSYSTEM = 10
 _NEW_ELEMENT, _DELETE_ELEMENT = (_SUBSYSTEM << 8) | 12, (_SUBSYSTEM << 8) | 14
 _BATCH_GENERIC = struct.pack(">BBH", 0, 0, _SUBSYSTEM)
-_GENERIC = struct.pack(">BBH", 1, 0, 0)
+INET = struct.pack(">BBH", 1, 0, 0)
 """struct nfgenmsg of family inet."""
 _LIST_TABLE, _LIST_SET, _LIST_ELEMENTS, _LIST_ITEM = 1, 2, 3, 1
 _KEY, _DATA, _FLAGS, _KEY_END, _VALUE = 1, 2, 3, 10, 1
@@ -166,7 +166,7 @@ def _body(table: str, element: Element, *, has_value: bool) -> bytes:
         attribute(_LIST_ITEM | 0x8000, item) for item in _items(element, has_value=has_value)
     )
     named = text(_LIST_TABLE, table) + text(_LIST_SET, element.name)
-    return _GENERIC + named + nested(_LIST_ELEMENTS, items)
+    return INET + named + nested(_LIST_ELEMENTS, items)
 
 
 def _items(element: Element, *, has_value: bool) -> Iterator[bytes]:

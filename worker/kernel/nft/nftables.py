@@ -10,7 +10,13 @@ from typing import Any
 
 from common.errors import SystemFailureError
 from worker.kernel.libraries import load_library
-from worker.kernel.net.netlink_socket import ANSWER_SECONDS_MAX, NETLINK_NETFILTER
+from worker.kernel.net.netlink_socket import (
+    ANSWER_SECONDS_MAX,
+    NETLINK_NETFILTER,
+    Message,
+    NetlinkSocket,
+    text,
+)
 from worker.kernel.nft import elements
 from worker.kernel.nft.sockets import OPENING, open_socket
 
@@ -23,6 +29,7 @@ DESCRIPTORS_MAX = 1024
 """The library waits by select(2), which ends the process at a higher descriptor: it is opened early."""
 _ERROR_CHARACTERS_MAX = 2000
 _OUTPUT_JSON = 1 << 4
+_GET_RULES, _RULE_TABLE, _RULE_CHAIN = (10 << 8) | 7, 1, 2
 Contents = Mapping[str, int]
 """How many rules each chain, and how many elements each set or map has."""
 
@@ -119,6 +126,20 @@ class Netfilter:
             if self._context is not None:
                 self._library.nft_ctx_free(self._context)
                 self._context = None
+
+
+def packed_rules(chain: str) -> Sequence[bytes]:
+    """The rules of one of our chains with their counters, as the kernel packs them. The library would read all tables.
+
+    Raises:
+        OSError: the kernel refused.
+    """
+    names = text(_RULE_TABLE, TABLE.partition(" ")[2]) + text(_RULE_CHAIN, chain)
+    with NetlinkSocket(NETLINK_NETFILTER) as kernel:
+        rules = kernel.dump(Message(_GET_RULES, elements.INET + names))
+    return [
+        rule[len(elements.INET) :] for rule in rules
+    ]  # the header changes with each transaction
 
 
 def count_contents(listing: str) -> Contents:
