@@ -74,7 +74,7 @@ def measure(scale: Scale | None = None) -> Iterator[Row]:
     if scale is None:
         scale = QUICK if os.environ.get(QUICK_VARIABLE) else FULL
     for count in scale.agents:
-        with _stage(count, scale.tasks) as stage:
+        with leader_with_agents(count, scale.tasks) as stage:
             yield from _Course(stage, scale).rows()
 
 
@@ -194,7 +194,7 @@ class _Stage:
 
 
 @contextlib.contextmanager
-def _stage(count: int, tasks: int) -> Iterator[_Stage]:
+def leader_with_agents(count: int, tasks: int, *, has_networks: bool = False) -> Iterator[_Stage]:
     """A leader that has so many nodes and tasks, and their agents."""
     name = f"swarmd-disp-{os.getpid()}"
     directory = Path(tempfile.mkdtemp(prefix=f"{name}-"))
@@ -204,7 +204,7 @@ def _stage(count: int, tasks: int) -> Iterator[_Stage]:
         run("ip", "-n", name, "link", "set", "lo", "up")
         make_root(directory)
         stage = _Stage(name, directory, count)
-        stage.agents.ask("make", count)
+        stage.agents.ask("make", count, has_networks)
         stage.leader.ask("load", count, tasks)
         stage.agents.ask("dial", peer(0).address)
         yield stage

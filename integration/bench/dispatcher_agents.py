@@ -25,7 +25,7 @@ from typing_extensions import override
 
 from common.aio.backoff import delays
 from common.encoding.codec import decode, encode
-from common.model.node import Role
+from common.model.node import OVERLAYS, Engine, Role
 from common.model.task import Task, TaskState, TaskStatus
 from common.pki.authority import trust_in
 from common.pki.identity import MANAGER_NAME
@@ -33,6 +33,7 @@ from common.pki.tls_contexts import client_context
 from common.protocol.messages import (
     PROTOCOL_VERSION,
     REPORTS_PER_MESSAGE_MAX,
+    Applied,
     Assignments,
     FromManager,
     Heartbeat,
@@ -87,6 +88,10 @@ class Fleet:
         """Sessions that did not last."""
         self.reported = 0
         """Statuses that were acknowledged."""
+        self.has_networks = False
+        """Whether the nodes support overlay networks. Then they acknowledge records, and start times vary."""
+        self.batches = 0
+        """Changes of records that a node would apply together."""
         self._records: dict[str, Record] = {}
         self._sums: Mapping[str, bytes] | None = None
         self.is_storming = False
@@ -105,8 +110,9 @@ class Fleet:
 
     # ---------------------------------------------------------------------------- what it is told
 
-    def do_make(self, _group: asyncio.TaskGroup, count: int) -> dict[str, Any]:
+    def do_make(self, _group: asyncio.TaskGroup, count: int, has_networks: bool) -> dict[str, Any]:  # noqa: FBT001 - arguments arrive as a list
         """Makes so many agents, with their certificates."""
+        self.has_networks = has_networks
         self.agents = [Agent(self, number, self._context(number)) for number in range(count)]
         return {}
 
@@ -134,7 +140,9 @@ class Fleet:
         latencies, self.latencies = self.latencies, []
         reported, self.reported = self.reported, 0
         ended, self.ended = self.ended, 0
+        batches, self.batches = self.batches, 0
         return {
+            "batches": batches,
             "latencies": latencies,
             "reported": reported,
             "ended": ended,
@@ -181,7 +189,7 @@ class Agent:
         self._under_way = 0
         self._line: _Line | None = None
         self._beat: asyncio.TimerHandle | None = None
-        self._is_open = False
+        self._is_open = self._has_records = False
         self.running: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
@@ -231,11 +239,14 @@ class Agent:
     def begin(self, line: "_Line") -> None:
         """The stream stands."""
         self._line, self._under_way = line, 0
+        described = description(self.number, self._fleet.trust)
+        if self._fleet.has_networks:
+            described = replace(described, engine=Engine(plugins=(OVERLAYS,)))
         line.send(
             encode(
                 Register(
                     node_id=agent_id(self.number),
-                    description=description(self.number, self._fleet.trust),
+                    description=described,
                     protocol=PROTOCOL_VERSION,
                     known_records=self._known,
                 )
@@ -281,7 +292,10 @@ class Agent:
     # --------------------------------------------------------------------------------- the tasks
 
     def _assign(self, assignments: Assignments) -> None:
-        self._fleet.learn(assignments)
+        if self._fleet.has_networks:
+            self._acknowledge(assignments)
+        else:
+            self._fleet.learn(assignments)
         now = time.time()
         for task_id in assignments.removed_task_ids:
             self._statuses.pop(task_id, None)
@@ -293,6 +307,13 @@ class Agent:
                 self._begin(task, now)
             self._go_on(task.id)
         self._report()
+
+    def _acknowledge(self, assignments: Assignments) -> None:
+        self._has_records |= bool(assignments.records or assignments.removed_records)
+        if not assignments.continues and self._line is not None:
+            self._fleet.batches += self._has_records
+            self._has_records = False
+            self._line.send(encode(Applied(number=assignments.results_in)))
 
     def _begin(self, task: Task, now: float) -> None:
         if task.status.state is TaskState.ASSIGNED:
@@ -312,7 +333,8 @@ class Agent:
             self._later(STOP_SECONDS, task_id, TaskState.SHUTDOWN)
         elif wanted is TaskState.RUNNING and status.state is TaskState.READY:
             self._become(task_id, TaskState.STARTING, time.time())
-            self._later(START_SECONDS, task_id, TaskState.RUNNING)
+            factor = self._fleet.rng.uniform(1, 2) if self._fleet.has_networks else 1
+            self._later(factor * START_SECONDS, task_id, TaskState.RUNNING)
 
     def _later(self, seconds: float, task_id: str, state: TaskState) -> None:
         asyncio.get_running_loop().call_later(seconds, self._reach, task_id, state)

@@ -25,10 +25,19 @@ from common.errors import StaleVersionError
 from common.ids import container_id_source, id_source
 from common.model.cluster import Cluster, RootCa
 from common.model.container_spec import ContainerSpec
+from common.model.endpoint import EndpointSpec, PortConfig
+from common.model.network import Network, NetworkSpec
 from common.model.node import Node, NodeState, NodeStatus, Role, TlsInfo
-from common.model.policies import FailureAction, UpdateConfig
+from common.model.policies import FailureAction, UpdateConfig, UpdateOrder
 from common.model.service import Replicated, Service, ServiceSpec
-from common.model.task import ContainerStatus, Task, TaskSpec, TaskState, TaskStatus
+from common.model.task import (
+    ContainerStatus,
+    NetworkAttachmentConfig,
+    Task,
+    TaskSpec,
+    TaskState,
+    TaskStatus,
+)
 from common.pki.authority import trust_in
 from common.pki.tls_contexts import client_context, server_context
 from common.protocol.stream import FramedStream, StreamBounds
@@ -193,6 +202,35 @@ class Leader:
             if len(wanted) == tasks and all(_runs(task) for task in wanted):
                 return {"at": time.monotonic()}
             await asyncio.sleep(LOOK_SECONDS)
+
+    async def do_publish(self, tasks: int, parallelism: int) -> dict[str, Any]:
+        """Creates a service with an overlay network and a published port, and waits for its tasks."""
+        while self.manager.store.state.ingress_network() is None:
+            await asyncio.sleep(LOOK_SECONDS)
+        service, networks = _service("web", 0), (NetworkAttachmentConfig(target="app"),)
+        spec = replace(
+            service.spec,
+            task_template=replace(service.spec.task_template, networks=networks),
+            mode=Replicated(replicas=tasks),
+            endpoint_spec=EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080),)),
+            update_config=UpdateConfig(
+                parallelism=parallelism, monitor_seconds=1.0, order=UpdateOrder.START_FIRST
+            ),
+        )
+        await self._write([Create(object=Network(id="app", spec=NetworkSpec(name="app")))])
+        await self._write([Create(object=replace(service, spec=spec))])
+        return await self.do_until_settled(tasks)
+
+    async def do_replace_all(self, tasks: int) -> dict[str, Any]:
+        """Updates that service, and waits until its old tasks have ended."""
+        stored = self.manager.store.state.tasks
+        old = [task.id for task in stored.values() if _runs(task)]
+        began, cpu = time.monotonic(), time.process_time()
+        await self._force_update("web")
+        while any(one in stored and stored[one].status.state is TaskState.RUNNING for one in old):
+            await asyncio.sleep(LOOK_SECONDS)
+        await self.do_until_settled(tasks)
+        return {"seconds": time.monotonic() - began, "cpu": time.process_time() - cpu}
 
     async def _force_update(self, service_id: str) -> None:
         """A user's ``service update --force``, as the API writes it."""

@@ -18,6 +18,7 @@ MODULES: Mapping[str, str] = {
     "raft": "integration.bench.raft",
     "scheduler": "integration.bench.scheduler",
     "dispatcher": "integration.bench.dispatcher",
+    "rollout": "integration.bench.rollout",
     "network": "integration.bench.network",
     "routes": "integration.bench.routes",
     "dns": "integration.bench.dns_records",
