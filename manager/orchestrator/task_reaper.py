@@ -94,6 +94,8 @@ def _slots_with_a_past(tasks: Collection[Task]) -> list[Slot]:
 
 def _forgettable(slot: Slot, service: Service, limit: int) -> list[Task]:
     """Tasks that were stopped before their assignment, and the oldest ended ones beyond the limit."""
+    if len(slot.past) + len(slot.wanted) <= limit and all(map(was_assigned, slot.past)):
+        return []
     needed = _needed(slot, service)
     idle = [task for task in slot.past if not was_assigned(task) and task.id not in needed]
     if limit < 0:

@@ -9,7 +9,7 @@ from common.network.data_path import stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, Record, ServiceRecord
 from common.system.untracked import untrack
 from worker.balancer.table import INLINE_BACKENDS_MAX, Backend, PublishedPort, key_of
-from worker.balancer.unreachable_nodes import SuspectedEndpoint
+from worker.balancer.unreachable_nodes import SuspectedEndpoint, is_backend
 
 _Port = tuple[Protocol, int]
 _ServiceKey = tuple[str, str]
@@ -31,7 +31,7 @@ class MeshPorts:
         self.ingress_networks: frozenset[str] = frozenset()
         """These networks: one, as a rule."""
         self._records: defaultdict[_ServiceKey, dict[str, Record]] = defaultdict(dict)
-        """Of each service and of its tasks, by key."""
+        """Of each service and of its backends, by key."""
         self._places: dict[str, _ServiceKey] = {}
         """By key of these records."""
         self._ports: dict[_ServiceKey, ServicePorts] = {}
@@ -82,6 +82,7 @@ class MeshPorts:
                 isinstance(record, ServiceRecord | EndpointRecord)
                 and record.service_id
                 and record.network_id in self.ingress_networks
+                and (isinstance(record, ServiceRecord) or is_backend(record))
             ):
                 place = self._places[key] = record.network_id, record.service_id
                 self._records[place][key] = record

@@ -24,6 +24,11 @@ class SuspectedEndpoint(EndpointRecord):
     """A task that would serve, on a node that does not answer. Never sent over the network."""
 
 
+def is_backend(endpoint: EndpointRecord) -> bool:
+    """Whether a load balancer has to know of it. It need not while the task starts or drains."""
+    return endpoint.is_serving or endpoint.is_lost or isinstance(endpoint, SuspectedEndpoint)
+
+
 class EffectiveRecords:
     """The records with the current suspicions applied, updated incrementally."""
 
@@ -39,9 +44,11 @@ class EffectiveRecords:
         """By key of these."""
         self._tasks: defaultdict[str, dict[str, str]] = defaultdict(dict)
         """By node, and by key: where this host reaches the task, "" where it does not."""
+        self._peers: Mapping[str, Sequence[str]] | None = None
 
     def update(self, received: Mapping[str, Record], changed: Collection[str]) -> frozenset[str]:
         """Applies changed records; returns the keys of all effective records that differ."""
+        self._peers = None
         touched = {self._drop(key) for key in changed if key in self._served}
         present = {key: received[key] for key in changed if key in received}
         for key in changed:
@@ -62,12 +69,15 @@ class EffectiveRecords:
 
         A firewall may drop probes to the node itself, but pass those to its tasks.
         """
+        if self._peers is not None:
+            return self._peers
         found: dict[str, Sequence[str]] = {}
         for node_id, tasks in self._tasks.items():
             node = self.records.get(f"node/{node_id}")
             if isinstance(node, NodeRecord) and node.address and node_id != self._node_id:
                 reached = islice(filter(None, tasks.values()), ASKED_TASKS_MAX)
                 found[node_id] = (node.address, *reached)
+        self._peers = found
         return found
 
     def _add(self, key: str, record: EndpointRecord) -> _ServiceKey:

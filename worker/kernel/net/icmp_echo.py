@@ -28,6 +28,10 @@ class Echo:
         """
         self._is_ipv6 = family == socket.AF_INET6
         self._identifier = identifier & 0xFFFF
+        kind = _V6_REQUEST if self._is_ipv6 else _V4_REQUEST
+        self._request = _HEADER.pack(kind, 0, 0, self._identifier, 0)
+        if not self._is_ipv6:  # The kernel fills in that of IPv6.
+            self._request = _HEADER.pack(kind, 0, checksum(self._request), self._identifier, 0)
         protocol = socket.IPPROTO_ICMPV6 if self._is_ipv6 else socket.IPPROTO_ICMP
         self._socket = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
         try:
@@ -58,11 +62,7 @@ class Echo:
         Raises:
             OSError: it cannot be sent now.
         """
-        kind = _V6_REQUEST if self._is_ipv6 else _V4_REQUEST
-        message = _HEADER.pack(kind, 0, 0, self._identifier, 0)
-        if not self._is_ipv6:  # The kernel fills in that of IPv6.
-            message = _HEADER.pack(kind, 0, checksum(message), self._identifier, 0)
-        self._socket.sendto(message, (address, 0))
+        self._socket.sendto(self._request, (address, 0))
 
     def answers(self) -> Iterator[str]:
         """The addresses whose replies have arrived since the last call."""

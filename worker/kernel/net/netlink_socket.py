@@ -161,13 +161,13 @@ class NetlinkSocket:
         for start in range(0, len(requests), BATCH_MAX):
             chunk = requests[start : start + BATCH_MAX]
             self._send(chunk, NLM_F_ACK)
-            open_answers = len(chunk)
-            while open_answers:
+            is_done = False
+            while not is_done:  # the kernel reports each failure, also without NLM_F_ACK
                 for kind, _, body, _ in self._receive():
                     if kind == _NLMSG_ERROR:
                         if (code := _errno(body)) not in ignored:
                             failure = failure or code
-                        open_answers -= 1
+                        is_done = _HEADER.unpack_from(body, _ERROR.size)[3] == self._sequence
         if failure:
             raise OSError(failure, os.strerror(failure))
 
@@ -209,9 +209,10 @@ class NetlinkSocket:
                     raise OSError(_errno(body), os.strerror(_errno(body)))
                 found.append(body)
 
-    def _send(self, requests: Sequence[Message], flags: int) -> None:
+    def _send(self, requests: Sequence[Message], last_flags: int) -> None:
         packed = bytearray()
-        for message in requests:
+        for number, message in enumerate(requests, 1):
+            flags = last_flags if number == len(requests) else 0
             self._sequence = (self._sequence + 1) & 0xFFFFFFFF
             packed += _HEADER.pack(
                 _HEADER.size + len(message.body),

@@ -39,6 +39,16 @@ def test_the_kernel_answers_and_refuses() -> None:
         assert len(kernel.dump(Message(18, ask_for_link))) >= 1
 
 
+@pytest.mark.parametrize("failing", range(3))
+def test_a_failure_anywhere_in_a_batch_is_raised_and_no_answer_is_left(failing: int) -> None:
+    good, bad = (Message(18, struct.pack("=BxHiII", 0, 0, at, 0, 0)) for at in (1, 2**31 - 1))
+    with NetlinkSocket() as kernel:
+        with pytest.raises(OSError, match="No such device"):
+            kernel.run([bad if number == failing else good for number in range(3)])
+        with pytest.raises(OSError, match="No such device"):
+            kernel.get(bad)
+
+
 def listed(*bodies: bytes, flags: int) -> bytes:
     """A list as the kernel gives it, with its end."""
     kinds = [16] * len(bodies) + [3]
