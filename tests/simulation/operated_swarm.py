@@ -22,7 +22,6 @@ from common.protocol.load_messages import REPORT_SECONDS, LoadReport, ServiceTra
 from common.services.disconnect import is_leased
 from manager.api.interfaces import LocalState
 from manager.data.standbys.assignments import standby_assignments
-from manager.dispatcher.assignments.load import load_kind
 from manager.store.changes import ObserveTask, Update
 from tests.simulation.virtual_swarmctl import VirtualSwarmctl
 from tests.support.api_swarm import ApiSwarm
@@ -145,17 +144,16 @@ class Hosts:
                     await self.world.store.propose([Update(object=replace(old, status=status))])
 
     async def report_requests(self):
-        """The manager's node is the only router, and gets no requests. An update with an error limit waits for that."""
+        """Every node is a router without requests. An update with an error limit waits for all their reports."""
         made = self.world
-        kinds = load_kind(made.measurements, made.clock).reports
-        [kind] = (one for one in kinds if one.message is LoadReport)
         while True:
             await made.clock.sleep(REPORT_SECONDS)
             found = (made.state.service_named(f"{STACK}_{name}") for name in WEB_NAMES)
-            for service in filter(None, found):
-                report = LoadReport(traffic=(ServiceTraffic(service_id=service.id),))
-                for update in kind.updates(made.state, MANAGER, report):
-                    await made.store.propose([update.change(made.state)])
+            traffic = tuple(ServiceTraffic(service_id=one.id) for one in found if one)
+            report = LoadReport(traffic=traffic, counts_attempts=True)
+            for node in made.state.nodes:
+                if node not in self.silent_since:
+                    made.measurements.take(made.state, node, report)
 
     def stop(self, node, status):
         for task in self.tasks_on(node):

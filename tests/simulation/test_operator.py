@@ -5,6 +5,7 @@
 """
 
 import contextlib
+import json
 import random
 
 import pytest
@@ -12,7 +13,8 @@ import pytest
 from tests.simulation.operated_stack import operated_stack
 from tests.simulation.operated_swarm import operated_swarm
 from tests.simulation.test_seeds import seeds
-from tests.support.careless_operator import Operator, StuckError
+from tests.support.careless_operator import STACK, Operator, StuckError
+from tests.support.operator_oracle import ERROR_LIMIT
 from tests.support.stack_operator import StackOperator
 
 INCIDENTS = 4
@@ -44,3 +46,15 @@ def test_a_careless_operator_loses_neither_data_nor_protection(seed, tmp_path, c
     if oracle.violations:
         pytest.fail("\n".join([f"seed {seed}: {oracle.violations[0]}", *oracle.log]), pytrace=False)
     assert not [record for record in caplog.records if record.exc_info], "a loop has failed"
+
+
+def test_a_release_with_an_error_limit_ends_once_every_simulated_router_reports(tmp_path):
+    path, labels = tmp_path / "compose.yaml", {"swarmd.route": "shop.test:80", ERROR_LIMIT: "2%"}
+    with operated_swarm(0, tmp_path) as site:
+        for image in ("web:1", "web:2"):
+            web = {"image": image, "deploy": {"labels": labels}}
+            path.write_text(json.dumps({"services": {"web": web}}))
+            site.swarmctl("stack", "deploy", "-d", "--resolve-image=never", "-c", str(path), STACK)
+            site.wait(60)
+        _, outcomes = site.swarmctl("stack", "history", "--format", "{{.Outcome}}", STACK)
+        assert outcomes.split() == ["succeeded", "succeeded"]
