@@ -73,10 +73,10 @@ class Measurements:
 
     def load_of(self, state: State, service: Service) -> Load:
         """A copy. A router has to report until its node is down."""
-        if service.id not in self._services:
-            return Load()
         nodes = selected_nodes(state) if Measure.TRAFFIC in measures_of(service) else ()
         routers = [node.id for node in nodes if may_get_requests(state, node)]
+        if service.id not in self._services:
+            return Load(silent_routers=tuple(routers))
         down = down_routers(state) if routers else ()
         return self._services[service.id].load(service, routers, down, self._monotonic())
 

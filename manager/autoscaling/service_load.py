@@ -171,5 +171,6 @@ class ServiceLoad:
             intervals=self.responses.intervals(service, now),
             misses_hangs=not all(self.counts_attempts.values()),
             open_by_task=sum(self._open_by_task.values(), Counter[str]()),
+            silent_routers=tuple(one for one in routers if one not in self._routers),
             down_routers={one: now - last[one] if one in last else None for one in down},
         )

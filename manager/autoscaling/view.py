@@ -75,6 +75,8 @@ class Load:
     """A router of release 0.3.0 is among them, which counts only finished requests."""
     open_by_task: Mapping[str, int] = field(default_factory=dict)
     """The requests and websockets at each task that has any, by the routers' latest reports."""
+    silent_routers: Sequence[str] = ()
+    """The ids of the nodes that have to report, and do not."""
     down_routers: Mapping[str, float | None] = field(default_factory=dict)
     """By node id, the seconds since the last request that it reported: infinite without one, None without a report."""
 

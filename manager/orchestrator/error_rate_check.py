@@ -14,6 +14,7 @@ from common.model.node import node_name
 from common.model.task import is_serving, keeps_running
 from common.protocol.load_messages import REPORT_SECONDS
 from common.services.revisions import awaits_promotion, current_revision
+from common.text.wording import named
 from manager.autoscaling.down_routers import recently_used
 from manager.autoscaling.view import BASELINE_RESPONSES, Load, Responses
 from manager.orchestrator import outages, overlap
@@ -113,10 +114,17 @@ def _judge(
         return ErrorRateCheck(failure=cause, exceeds_limit=True)
     lost = _awaited_routers(view, load, found, now, has_waited=has_waited)
     if unknown := _why_unknown(load, found) or FOR_DOWN_ROUTER * bool(lost):
-        if now < deadline_after(service.rollout.unknown_since or now, view):
-            return ErrorRateCheck(waits_for=unknown, blocks_updates=not awaits_promotion(service))
+        since = service.rollout.unknown_since or now
+        missing = _joined(_silent_nodes(view, load), _down_nodes(view, lost))
+        if now < deadline_after(since, view):
+            return ErrorRateCheck(
+                waits_for=unknown,
+                # A new leader has no reports at first, and each arrival would cause a write.
+                missing_routers=missing if now - since >= RESPONSES_SECONDS else "",
+                blocks_updates=not awaits_promotion(service),
+            )
         cause = f"because its error rate is unknown: {BOUNDED_WAITS[unknown]}; {found.counts}"
-        return ErrorRateCheck(failure=_joined(cause, _down_nodes(view, lost)))
+        return ErrorRateCheck(failure=_joined(cause, missing))
     if found.passes and not load.misses_hangs:
         return ErrorRateCheck(why_not_judged=_joined(_why_excused(found), _why_unverified(found)))
     return _without_result(view, load, found, has_waited=has_waited)
@@ -136,6 +144,11 @@ def _awaited_routers(
     if found.new.answered or not continues_idle or not (has_waited or rollout.unknown_since):
         return []
     return recently_used(load, view.nodes, rollout.started_at, now)
+
+
+def _silent_nodes(view: ServiceView, load: Load) -> str:
+    names = sorted(node_name(view.nodes[one]) for one in load.silent_routers)
+    return f"no report from {named('node', names)}" if names else ""
 
 
 def _down_nodes(view: ServiceView, node_ids: Iterable[str]) -> str:

@@ -38,6 +38,8 @@ class ErrorRateCheck(NamedTuple):
     exceeds_limit: bool = False
     waits_for: str = ""
     """Why it is neither promoted nor completed yet."""
+    missing_routers: str = ""
+    """Names the nodes that cause this wait."""
     blocks_updates: bool = False
     """No further slot is updated meanwhile."""
     keeps_old_tasks: bool = False

@@ -144,8 +144,11 @@ class _Rollout:
         rollout = self._service.rollout
         # A wait that has run out stays, or the failure action `continue` would start it again.
         expired = rollout.waits_for if check.failure and rollout.unknown_since else ""
-        if (waits_for := misplaced or check.waits_for or expired) != rollout.waits_for:
-            return _stored(_waiting_for(self._service, waits_for, self._now))
+        waits_for = misplaced or check.waits_for or expired
+        if waits_for != rollout.waits_for or check.waits_for in BOUNDED_WAITS:
+            waiting = _waiting_for(self._service, waits_for, self._now, check.missing_routers)
+            if waiting != self._service:
+                return _stored(waiting)
         if self._is_canary_phase:
             return merged([self._judge_canaries(check), Decision(look_again_at=due)])
         is_open = due is not None or self._busy or not is_allocated(self._service)
@@ -357,12 +360,12 @@ def _check_error_rate(view: ServiceView, now: float) -> ErrorRateCheck:
     return check_error_rate(view, view.load, now)
 
 
-def _waiting_for(service: Service, what: str, now: float) -> Service:
+def _waiting_for(service: Service, what: str, now: float, detail: str) -> Service:
     """Tells clients what the update waits for."""
     status = service.update_status
     if status is not None and status.state is UpdateState.UPDATING:
         message = f"{transitions.IN_PROGRESS}: {what}" if what else transitions.IN_PROGRESS
-        status = replace(status, message=message)
+        status = replace(status, message=f"{message}; {detail}" if detail else message)
     since = (service.rollout.unknown_since or now) if what in BOUNDED_WAITS else 0.0
     rollout = replace(service.rollout, waits_for=what, unknown_since=since)
     return replace(service, update_status=status, rollout=rollout)

@@ -33,6 +33,7 @@ from tests.simulation.test_error_rates import (
     RELEASES,
     SEED,
 )
+from tests.simulation.test_scaling import problems, problems_of
 from tests.simulation.traffic import traffic
 from tests.support.routes import router
 from tests.support.world import container_of
@@ -265,6 +266,34 @@ async def test_the_other_routers_do_not_pass_a_release_while_one_is_silent():
         assert web.service.rollout.waits_for == FOR_REPORTS
         web.silent = set()
         assert (await web.finish(2, 20)).outcome is Outcome.SUCCEEDED
+
+
+async def test_status_reports_a_long_wait_and_follows_the_silent_routers():
+    async with traffic(JUDGED) as web:
+        web.per_second, web.silent = 5, {"n1", "n2"}
+        await web.deploy("good", 50)
+        assert (web.service.rollout.waits_for, problems(web)) == (FOR_REPORTS, [])
+        for silent, names in (({"n1", "n2"}, "nodes n1 and n2"), ({"n2"}, "node n2")):
+            web.silent = silent
+            await web.run(30)
+            [problem] = problems_of(web)
+            assert (problem.kind, problem.severity) == ("update-waiting", "warning")
+            assert problem.reasons == (
+                f"update in progress: {FOR_REPORTS}; no report from {names}",
+            )
+        version = web.service.version
+        await web.run(10)
+        assert web.service.version == version
+        web.silent = set()
+        assert (await web.finish(2, 90)).outcome is Outcome.SUCCEEDED
+        assert not problems(web)
+
+
+async def test_the_failure_at_the_deadline_names_the_silent_router():
+    async with traffic(JUDGED | SOON) as web:
+        web.per_second, web.silent = 5, {"n2"}
+        assert (await web.deploy("good")).reason.endswith("; no report from node n2")
+        assert "update-waiting" not in problems(web)
 
 
 async def test_a_router_that_misses_hangs_fails_a_release_but_passes_none():

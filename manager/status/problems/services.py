@@ -1,4 +1,4 @@
-"""Problems of a service: slots without a healthy task, paused updates, and an autoscaler at its maximum."""
+"""Problems of a service: slots without a healthy task, paused and waiting updates, and an autoscaler at its maximum."""
 
 from bisect import insort
 from collections.abc import Iterator
@@ -32,6 +32,8 @@ REASONS_MAX: Final = 10
 """Different reasons per problem; further slots share one line."""
 AT_MAXIMUM_MINUTES: Final = 10
 """Longer than an autoscaler takes to scale down after a spike."""
+UNKNOWN_RESULT_SECONDS: Final = 60.0
+"""An error-rate check without a result is a problem after this time, which outlasts the detection of a lost router."""
 _OTHER_REASONS: Final = "other reasons"
 _PAUSED: Final = {
     UpdateState.PAUSED: ("update-paused", "update paused"),
@@ -45,6 +47,7 @@ _COMMANDS: Final = {
     "crash-loop": "service ps --failed",
     "failed": "service ps --failed",
     "at-maximum": "service stats",
+    "update-waiting": "service stats",
     "exited": "service logs --tail 50",
 }
 
@@ -128,6 +131,10 @@ class ServiceCheck:
             yield replace(
                 paused, command=urgent_command(self._state, self._service) or paused.command
             )
+        elif update is not None and update.state is UpdateState.UPDATING:
+            since = self._service.rollout.unknown_since
+            if since and self._now - since >= UNKNOWN_RESULT_SECONDS:
+                yield self._problem("update-waiting", "update waits", (update.message,))
         state = f"{self.running}/{desired} running"
         for kind, reasons in sorted(self._affected.items()):
             ordered = sorted(reasons.items(), key=lambda item: item[1].first)

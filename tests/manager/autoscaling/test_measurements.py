@@ -51,10 +51,13 @@ def load_after(node_id, sent, seconds=0):
 def test_gauges_expire_and_responses_stay():
     intervals = (Interval(Responses(9, 1, 9)),)
     assert load_after("n1", report()) == Load(
-        covered_seconds=0, concurrency=3, cores={"web.1": 0.5}, intervals=intervals
+        covered_seconds=0,
+        concurrency=3,
+        cores={"web.1": 0.5},
+        intervals=intervals,
     )
     assert load_after("n1", report(), seconds=7) == Load(
-        intervals=(intervals[0]._replace(age_seconds=7),)
+        silent_routers=("n1",), intervals=(intervals[0]._replace(age_seconds=7),)
     )
 
 
@@ -69,7 +72,7 @@ IGNORED = {
 
 @pytest.mark.parametrize(("node_id", "sent"), IGNORED.values(), ids=IGNORED)
 def test_ignored(node_id, sent):
-    assert load_after(node_id, sent) == Load()
+    assert load_after(node_id, sent) == Load(silent_routers=("n1",))
 
 
 async def test_nothing_is_asked_without_the_labels_or_of_a_sleeping_service():
