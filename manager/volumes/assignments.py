@@ -35,6 +35,7 @@ from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import (
     has_options,
+    is_discarded,
     is_outdated,
     live_users,
     tasks_mounting,
@@ -204,8 +205,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
     is_protected = copy.has_had_standby and not (stale or has_options(copy))
     is_claimed = is_protected or (bool(services) and any(live_users(state, copy)))
     may_delete = is_due(copy) and judge(state, copy).may_delete and not _awaits_readers(state, copy)
-    is_discarded = stale is not None and stale.reason is StaleReason.DISCARDED
-    clone_id = copy.facts.clone_id if is_discarded and copy.facts else ""
+    clone_id = copy.facts.clone_id if is_discarded(copy) and copy.facts else ""
     return AssignedVolume(
         name=copy.name,
         services=tuple(services[:SERVICES_MAX]),

@@ -211,6 +211,11 @@ def has_options(copy: VolumeCopy) -> bool:
     return copy.facts is not None and bool(copy.facts.options_digest)
 
 
+def is_discarded(copy: VolumeCopy) -> bool:
+    """Whether its clone no longer needs it."""
+    return copy.stale is not None and copy.stale.reason is StaleReason.DISCARDED
+
+
 def is_missing(copy: VolumeCopy) -> bool:
     """Whether its node lacks the current data: the directory has disappeared, or the copy is outdated."""
     return has_disappeared(copy) or is_outdated(copy)

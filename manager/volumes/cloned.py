@@ -10,7 +10,7 @@ from common.model.stack import STACK_LABEL
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts
 from common.text.wording import named
 from manager.store.state import State
-from manager.volumes.claims import has_options, is_missing, is_node_lost
+from manager.volumes.claims import has_options, is_discarded, is_missing, is_node_lost
 from manager.volumes.inventory import Inventory
 from manager.volumes.needs import needs_of
 
@@ -62,11 +62,6 @@ def discarded(copy: VolumeCopy, now: float) -> VolumeCopy:
     """The copy with the decision to delete it."""
     stale = Staleness(reason=StaleReason.DISCARDED, since=now, successor="", is_expired=True)
     return changed(copy, users=(), former_users=(), blocked="", stale=stale)
-
-
-def is_discarded(copy: VolumeCopy) -> bool:
-    """Whether its clone no longer needs it."""
-    return copy.stale is not None and copy.stale.reason is StaleReason.DISCARDED
 
 
 def is_left_over(state: State, copy: VolumeCopy) -> bool:

@@ -15,12 +15,13 @@ from typing import Final
 from common.features import PROTECTION, is_enabled, supports
 from common.model.read_check import ReadCheck, ReadResult
 from common.model.standby import Standby
-from common.model.volume import MovePhase, StaleReason, VolumeCopy, VolumeMove
+from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from manager.store.changes import Change, Create, Delete
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import (
     has_data,
+    is_discarded,
     is_left_by_move,
     is_missing,
     is_node_lost,
@@ -119,13 +120,9 @@ def _is_given_up(state: State, copy: VolumeCopy) -> bool:
     return is_given_up(state, copy)
 
 
-def _is_discarded(copy: VolumeCopy) -> bool:
-    return copy.stale is not None and copy.stale.reason is StaleReason.DISCARDED
-
-
 def _is_reprieved(state: State, copy: VolumeCopy) -> bool:
     """Whether a copy that the user has given up, or that of a removed clone, may be in use after all."""
-    if _is_discarded(copy):
+    if is_discarded(copy):
         from manager.volumes.cloned import other_users  # noqa: PLC0415 - only with clones
 
         return bool(other_users(state, copy))
@@ -190,7 +187,7 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
                 or inventory.of(one.name).holders(one.history.id, until)
                 for one in subject.volumes or subject.deleting
             }
-        case VolumeCopy() if _is_discarded(subject):
+        case VolumeCopy() if is_discarded(subject):
             from manager.volumes.cloned import originals  # noqa: PLC0415 - only with clones
 
             found = dict(originals(state, subject))

@@ -20,12 +20,13 @@ from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import (
     host_of,
+    is_discarded,
     is_missing,
     is_node_lost,
     is_node_ready,
     tasks_mounting,
 )
-from manager.volumes.cloned import copies_of, discarded, is_discarded, why_kept
+from manager.volumes.cloned import copies_of, discarded, why_kept
 from manager.volumes.deletion import judge
 from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.warnings import WARNINGS_MAX

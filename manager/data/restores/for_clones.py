@@ -11,8 +11,8 @@ from manager.data.restores.transitions import fail
 from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision
 from manager.store.state import State
-from manager.volumes.claims import is_missing
-from manager.volumes.cloned import copies_of, discarded, is_discarded
+from manager.volumes.claims import is_discarded, is_missing
+from manager.volumes.cloned import copies_of, discarded
 from manager.volumes.locks import being_recovered, is_locked
 from manager.volumes.standbys import is_used_by_move, is_used_by_recovery
 
