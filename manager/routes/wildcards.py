@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from common.model.routes import RouteHost
 from common.model.service import Service
-from common.model.stack import STACK_LABEL
 from common.routes.hosts import is_wildcard, wildcard_of
 from common.routes.labels import known_routes, protection_of
+from common.services.jobs import stack_of
 from manager.routes.closed_paths import remembered
 from manager.routes.handovers import is_kept
 from manager.store.state import State
@@ -30,7 +30,7 @@ def overlap_of(state: State, name: str, stack: str) -> Overlap | None:
         return None if holder == stack else Overlap(wildcard, holder)
     if is_wildcard(name):
         return _foreign_below(state, wildcard, stack)
-    others = {_stack_of(one) for one in state.services_with_host(wildcard)} - {stack}
+    others = {stack_of(one) for one in state.services_with_host(wildcard)} - {stack}
     if not others or _holder_of(state, name) == stack:
         return None
     # The control loop is about to store this wildcard.
@@ -41,8 +41,8 @@ def overlap_of(state: State, name: str, stack: str) -> Overlap | None:
 def eligible(state: State, name: str) -> list[Service]:
     """The services with a route for a name, without those that a wildcard or a name below one excludes."""
     claimants = state.services_with_host(name)
-    stacks = {one for one in set(map(_stack_of, claimants)) if not overlap_of(state, name, one)}
-    return [one for one in claimants if _stack_of(one) in stacks]
+    stacks = {one for one in set(map(stack_of, claimants)) if not overlap_of(state, name, one)}
+    return [one for one in claimants if stack_of(one) in stacks]
 
 
 def overlap_text(
@@ -104,13 +104,9 @@ def _foreign_below(state: State, wildcard: str, stack: str) -> Overlap | None:
 def _below(state: State, wildcard: str) -> Iterator[Overlap]:
     for name in state.names_below(wildcard):
         holder, claimants = _holder_of(state, name), state.services_with_host(name)
-        stacks: Iterable[str] = map(_stack_of, claimants) if holder is None else (holder,)
+        stacks: Iterable[str] = map(stack_of, claimants) if holder is None else (holder,)
         yield from (Overlap(name, one) for one in stacks)
 
 
 def _claimants(state: State, name: str, stack: str) -> list[Service]:
-    return [one for one in state.services_with_host(name) if _stack_of(one) == stack]
-
-
-def _stack_of(service: Service) -> str:
-    return service.spec.labels.get(STACK_LABEL, "")
+    return [one for one in state.services_with_host(name) if stack_of(one) == stack]
