@@ -1,7 +1,6 @@
-"""What the ACME client and the DNS providers need of ``requests``: swarmd's TLS context, and ``Retry-After``."""
+"""Makes ``requests`` use swarmd's TLS context, for the ACME client and the DNS providers."""
 
 import ssl
-from email.utils import parsedate_to_datetime
 from typing import Any
 
 from requests.adapters import HTTPAdapter
@@ -31,13 +30,3 @@ class ContextAdapter(HTTPAdapter):
             for key in pools.keys():  # noqa: SIM118 - it cannot be iterated
                 pools[key].close()
         super().close()
-
-
-def retry_seconds(header: str, now: float) -> float:
-    """The delay in a ``Retry-After`` header, which has seconds or a date; 0.0 if it has neither."""
-    try:
-        if header.strip().isdecimal():
-            return float(header)
-        return max(parsedate_to_datetime(header).timestamp() - now, 0.0)
-    except (ValueError, OverflowError):
-        return 0.0

@@ -15,8 +15,9 @@ from yarl import URL
 from common.network.http_proxy import proxy_for
 from common.pki.web_tls import client_context
 from common.system.clock import SystemClock
+from common.text.retry_after import retry_after
 from manager.routes.dns.interfaces import Cause, DnsError
-from manager.routes.requests_adapter import ContextAdapter, retry_seconds
+from manager.routes.requests_adapter import ContextAdapter
 
 REQUEST_SECONDS_MAX: Final = 20
 RETRY_SECONDS_MAX: Final = 3600.0
@@ -69,7 +70,7 @@ class Transport(ContextAdapter):
         self._last, status = response, response.status_code
         if _lists_nothing(response):
             self._failures.append(response)
-        asked = retry_seconds(response.headers.get("Retry-After", ""), SystemClock().now())
+        asked = retry_after(response.headers.get("Retry-After", ""), SystemClock().now()) or 0.0
         delay = min(asked, RETRY_SECONDS_MAX)
         if status == HTTPStatus.TOO_MANY_REQUESTS:
             reason = f"{self._provider} limits the rate of requests ({_status(response)})"

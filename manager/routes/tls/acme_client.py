@@ -33,9 +33,10 @@ from common.network.http_proxy import proxy_for
 from common.pki.web_tls import client_context
 from common.routes.challenges import TOKEN_PATTERN
 from common.system.clock import SystemClock
+from common.text.retry_after import retry_after
 from common.version import VERSION
 from manager.routes.acme_steps import RENEWAL_INFO_SECONDS, RenewalInfo
-from manager.routes.requests_adapter import ContextAdapter, retry_seconds
+from manager.routes.requests_adapter import ContextAdapter
 from manager.routes.tls.challenges import Challenge, Solver
 from manager.routes.tls.errors import AcmeError
 from manager.routes.tls.keys import base64url, new_key, pem_of
@@ -389,7 +390,9 @@ class _Session:
 
     def _note(self, response: requests.Response, **_: object) -> None:
         self._last_status = response.status_code
-        self._retry_seconds = retry_seconds(response.headers.get("Retry-After", ""), _CLOCK.now())
+        self._retry_seconds = (
+            retry_after(response.headers.get("Retry-After", ""), _CLOCK.now()) or 0.0
+        )
 
     def _renewal_id(self, certificate: Certificate) -> str:
         """Identifies a certificate as RFC 9773 says; "" if the CA does not support that."""

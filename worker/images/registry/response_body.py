@@ -6,8 +6,9 @@ from typing import Final
 
 import aiohttp
 
+from common.text.retry_after import retry_after
 from worker.images.registry.errors import InvalidAnswerError, RegistryUnavailableError
-from worker.images.registry.responses import Refusal, refusal, retry_after
+from worker.images.registry.responses import Refusal, refusal
 
 REFUSAL_BYTES_MAX: Final = 64 * 1024
 """That are read of an error; the rest is left."""

@@ -1,12 +1,10 @@
-"""Parses responses: error messages, ``Retry-After``, warnings, and the link to the next page. Pure."""
+"""Parses responses: error messages, warnings, and the link to the next page. Pure."""
 
 import html
 import json
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from datetime import UTC
-from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -204,20 +202,6 @@ _RANGE_START: Final = re.compile(
     r"\s*bytes\s+(\d{1,19})-\d{1,19}/(?:\d{1,19}|\*)\s*", re.IGNORECASE
 )
 _RECEIVED: Final = re.compile(r"\s*(?:bytes=)?0-(\d{1,19})\s*")
-_SECONDS_MAX: Final = 100 * 365 * 86_400.0
-
-
-def retry_after(value: str, now: float) -> float | None:
-    """How many seconds ``Retry-After`` asks to wait: it has seconds or a date."""
-    text = value.strip()
-    if text.isascii() and text.isdigit():
-        return min(float(text[:15]), _SECONDS_MAX)
-    try:
-        moment = parsedate_to_datetime(text)
-        at = (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
-    except (ValueError, TypeError, OverflowError):
-        return None
-    return min(max(at - now, 0.0), _SECONDS_MAX)
 
 
 def warnings_of(values: Iterable[str]) -> tuple[str, ...]:

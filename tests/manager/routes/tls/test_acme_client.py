@@ -17,7 +17,6 @@ from cryptography import x509
 
 from common.model.routes import AcmeSettings, Source
 from manager.routes.acme_steps import RenewalInfo
-from manager.routes.requests_adapter import retry_seconds
 from manager.routes.tls import acme_client
 from manager.routes.tls.challenges import Challenge
 from manager.routes.tls.errors import AcmeError
@@ -403,11 +402,3 @@ async def test_an_order_that_never_ends_is_given_up_with_its_thread(ca, monkeypa
         await order(ca)
     assert raised.value.retry_seconds == 0
     await until(has_no_thread)
-
-
-@pytest.mark.parametrize(
-    ("header", "seconds"),
-    [("", 0), ("120", 120), ("-1", 0), ("nan", 0), ("Thu, 01 Jan 1970 01:00:00 GMT", 3500)],
-)
-def test_retry_after(header, seconds):
-    assert retry_seconds(header, 100.0) == seconds

@@ -20,7 +20,6 @@ from worker.images.registry.responses import (
     readable,
     received_bytes,
     refusal,
-    retry_after,
     warnings_of,
 )
 
@@ -83,28 +82,8 @@ def test_a_secret_is_never_readable(secret: str, text: str) -> None:
     assert f"<{secret}>" not in readable(f"{text}<{secret}>{text}", [secret])
 
 
-NOW = 1_700_000_000.0  # Tue, 14 Nov 2023 22:13:20 GMT
-WAITS = {
-    "30": 30.0,
-    " 0 ": 0.0,
-    "Tue, 14 Nov 2023 22:14:20 GMT": 60.0,
-    "Tue, 14 Nov 2023 22:12:20 GMT": 0.0,
-    "soon": None,
-    "-5": None,
-    "": None,
-    "²": None,
-}
-
-
-@pytest.mark.parametrize(("value", "seconds"), WAITS.items())
-def test_retry_after(value: str, seconds: float | None) -> None:
-    assert retry_after(value, NOW) == seconds
-
-
 @given(st.text())
 def test_any_header_can_be_read(value: str) -> None:
-    wait = retry_after(value, NOW)
-    assert wait is None or 0 <= wait < 1e11
     range_start(value)
     received_bytes(value)
     next_page(value)
