@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 
 from common.model.backup import BackupPart
 from common.model.copy import changed
+from common.model.fields import Timestamp
 from common.model.node import node_name
 from common.model.restore import RestoreProgress, VolumeRestore
 from common.model.standby import FREEZES_KEPT, StandbyProgress
@@ -111,16 +112,16 @@ def standby_updates(
     return effective_updates(state, {key: partial(change, key) for key in reports})
 
 
-def _bounded(value: Any, name: str = "") -> Any:  # noqa: ANN401 - returns the type that it is given
+def _bounded(value: Any, kind: object = None) -> Any:  # noqa: ANN401 - returns the type that it is given
     """Limits text, counts, durations and times at any depth. The size of a collection is left to the ``Check``."""
     if is_dataclass(value):
-        names = (one.name for one in fields(value))
-        return changed(value, **{one: _bounded(getattr(value, one), one) for one in names})
+        parts = {one.name: _bounded(getattr(value, one.name), one.type) for one in fields(value)}
+        return changed(value, **parts)
     if type(value) is tuple:
         return tuple(map(_bounded, value))
     if type(value) is int:
         return min(max(value, 0), _COUNT_MAX)
     if type(value) is float:
-        limit = _TIME_MAX if name.endswith("_at") else _SECONDS_MAX
+        limit = _TIME_MAX if kind == Timestamp else _SECONDS_MAX
         return min(max(value, 0.0), limit) if math.isfinite(value) else 0.0
     return value[:TEXT_CHARS_MAX] if type(value) is str else value

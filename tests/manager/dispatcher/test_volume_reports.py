@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from common.model.restore import RestoreProgress
+from common.model.standby import StandbyProgress
 from common.model.volume import (
     MovePhase,
     MoveProgress,
@@ -14,7 +16,7 @@ from common.model.volume import (
     VolumeMove,
 )
 from common.protocol.volume_messages import VolumeInventory
-from manager.dispatcher.progress_reports import move_updates
+from manager.dispatcher.progress_reports import _bounded, move_updates
 from manager.dispatcher.volume_reports import inventory_updates
 from manager.volumes.assignments import is_copied_to, volume_assignments
 from tests.support.builders import applied, node, state_of, task
@@ -151,3 +153,9 @@ def test_a_stale_copy_stays_stale_while_it_is_missing_and_not_once_it_is_created
     assert state.copies["data@n1"].stale is not None
     reported(state, "n1", replace(DATA, created_at=2.0))
     assert state.copies["data@n1"].stale is None
+
+
+def test_a_time_is_not_bounded_like_a_duration() -> None:
+    assert _bounded(RestoreProgress(data_at=1.8e9)).data_at == 1.8e9
+    assert _bounded(RestoreProgress(data_at=1e30)).data_at == 2**32
+    assert _bounded(StandbyProgress(frozen_seconds=1.8e9)).frozen_seconds == 7 * 86400
