@@ -91,7 +91,7 @@ def originals(state: State, copy: VolumeCopy) -> Mapping[str, list[VolumeCopy]]:
 
 
 def _claimed(state: State, clone: Clone, name: str, slots: set[int]) -> Iterator[VolumeCopy]:
-    """The copies that these slots of the source use. After a restore or several failovers, their history is another."""
+    """The copies that these slots of the source use, even if a restore or failovers have begun a new history."""
     for copy in state.volumes.named(name):
         users = (one for one in copy.users if one.service.startswith(f"{clone.source}_"))
         is_available = not (is_node_lost(state, copy.node_id) or is_missing(copy))

@@ -77,7 +77,7 @@ def _is_closed(network: NetworkSpec | None) -> bool:
 
 
 async def disk_shortage(directories: Sequence[Path]) -> str:
-    """The error of a task that writes to these directories, or "" if it may go on."""
+    """Why a clone's task must not write to these directories; "" if they have enough free space."""
     return await in_own_thread(partial(_shortage, directories)) if directories else ""
 
 
