@@ -15,7 +15,7 @@ def render_clone(state: State, clone: Clone) -> Json:
     """A copy that has failed keeps that phase while it is removed."""
     progress = volumes.progress(unfiltered(state), clone)
     has_failed = bool(clone.error) and clone.rehearsal is None
-    is_removing = clone.phase is ClonePhase.REMOVING
+    is_removing = transitions.is_being_removed(clone)
     return {
         "ID": clone.id,
         "Name": clone.name,

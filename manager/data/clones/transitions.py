@@ -348,8 +348,7 @@ def _remove(state: State, clone: Clone, now: float) -> Decision:
         return decision
     decision = volumes.removal(state, clone, now)
     if decision.changes or volumes.remaining(state, clone):
-        note = "" if decision.changes else volumes.kept_text(state, clone)
-        return _written(replace(clone, error=note)) if note and note != clone.error else decision
+        return decision
     stack = state.stacks.get(clone.name) if clone.stack_names else None
     records = [Delete(table="release", id=one) for one in (stack.release_ids if stack else ())]
     records += [Delete(table="stack", id=stack.id, basis=stack.version)] if stack else []

@@ -6,7 +6,9 @@ from typing import Final
 
 from common.model.clone import Clone, ClonePhase
 from common.services.jobs import stack_of
+from manager.data.clones.volumes import kept_text
 from manager.status.problems.problem import ObjectType, Problem, Severity, listed, swarmctl
+from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.volumes.claims import host_of
 
@@ -49,7 +51,7 @@ def leftover_problems(state: State, now: float) -> Iterator[Problem]:
                 state="not removed",
                 severity=Severity.WARNING,
                 command=swarmctl("volume ls --all-nodes"),
-                reasons=(reason, clone.error or usual),
+                reasons=(reason, kept_text(unfiltered(state), clone) or usual),
             )
 
 

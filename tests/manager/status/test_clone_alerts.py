@@ -90,8 +90,8 @@ def test_only_data_that_cannot_be_removed_is_a_warning():
     assert kinds(REMOVING, COPY) == kinds(late) == kinds() == [("down", "warning")]
     assert kinds(replace(KEPT, updated_at=0.0), COPY, WEB) == kinds()
     assert kinds(late, COPY) == [*kinds(), ("rehearsal-not-removed", "warning")]
-    [problem] = survey(node("n2"), replace(late, error="it is kept"), COPY).problems()
-    assert problem.reasons[-1] == "it is kept"
+    [problem] = survey(node("n2"), late, COPY).problems()
+    assert problem.reasons[-1] == "it is deleted once its node is up and no container uses it"
 
 
 def test_the_drill_loses_no_clone():

@@ -20,6 +20,7 @@ from manager.data.clones.sources import FromBackup
 from manager.data.moves import requests as moves
 from manager.data.restores.queries import is_restoring, swarm_restore, user_restores
 from manager.data.restores.rolled_back_state import rolled_back_objects
+from manager.status.problems.clones import REMOVAL_SECONDS_MAX, leftover_problems
 from manager.status.progress.drains import drain_status
 from manager.status.progress.kind import Query
 from manager.store.changes import Delete, Update
@@ -472,7 +473,9 @@ async def test_the_copy_is_kept_until_the_source_confirms_its_data(fault):
         await one.end()
         await one.advance(60)
         assert (one.clone.phase, one.copied()) == (ClonePhase.REMOVING, {"w2": A})
-        assert ("is kept" in one.clone.error) == (fault != "dead but ready")
+        assert ("is kept" in render_clone(one.state, one.clone)["Kept"]) == (
+            fault != "dead but ready"
+        )
         disk["shop_data"].is_unreadable = disk["shop_wal"].is_unreadable = False
         one.world.disks.silent.clear()
         await one.set_state("w1", NodeState.READY)
@@ -499,7 +502,7 @@ async def test_the_copy_goes_once_the_source_has_continued_on_other_data(data):
         await one.world.store.propose([Update(object=replace(copy, history=history, users=users))])
         await one.end()
         await one.advance(60)
-        assert bool(one.copied()) == ("is kept" in one.clone.error) == (data != "claimed")
+        assert bool(one.copied()) == (data != "claimed")
         assert ("is kept" in render_clone(one.state, one.clone)["Kept"]) == (data != "claimed")
 
 
@@ -509,7 +512,11 @@ async def test_a_volume_that_another_stack_mounts_is_kept():
         await one.made.create("report", f"{one.clone.name}_data", mode=0)
         await one.end()
         assert one.copied() == {"w1": {"data": A["data"]}}
-        assert "is mounted by service report" in one.clone.error
+        assert "is mounted by service report" in (
+            kept := render_clone(one.state, one.clone)["Kept"]
+        )
+        [problem] = leftover_problems(one.state, one.clone.updated_at + REMOVAL_SECONDS_MAX)
+        assert (problem.reasons[-1], one.clone.error) == (kept, "")
 
 
 @pytest.mark.parametrize("name", ["shop_data", "other"])
