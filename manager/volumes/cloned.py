@@ -10,7 +10,7 @@ from common.model.stack import STACK_LABEL
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts
 from common.text.wording import named
 from manager.store.state import State
-from manager.volumes.claims import has_options, is_missing, is_node_lost
+from manager.volumes.claims import has_options, is_discarded, is_missing, is_node_lost
 from manager.volumes.inventory import Inventory
 from manager.volumes.needs import needs_of
 
@@ -64,11 +64,6 @@ def discarded(copy: VolumeCopy, now: float) -> VolumeCopy:
     return changed(copy, users=(), former_users=(), blocked="", stale=stale)
 
 
-def is_discarded(copy: VolumeCopy) -> bool:
-    """Whether its clone no longer needs it."""
-    return copy.stale is not None and copy.stale.reason is StaleReason.DISCARDED
-
-
 def is_left_over(state: State, copy: VolumeCopy) -> bool:
     """Whether its node has reported it only after the clone was removed."""
     clone = state.clones.get(copy.clone_id)
@@ -96,7 +91,7 @@ def originals(state: State, copy: VolumeCopy) -> Mapping[str, list[VolumeCopy]]:
 
 
 def _claimed(state: State, clone: Clone, name: str, slots: set[int]) -> Iterator[VolumeCopy]:
-    """The copies that these slots of the source use. After a restore or several failovers, their history is another."""
+    """The copies that these slots of the source use, even if a restore or failovers have begun a new history."""
     for copy in state.volumes.named(name):
         users = (one for one in copy.users if one.service.startswith(f"{clone.source}_"))
         is_available = not (is_node_lost(state, copy.node_id) or is_missing(copy))
