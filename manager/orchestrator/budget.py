@@ -27,7 +27,7 @@ from common.services.revisions import (
 )
 from common.services.rollout_labels import drain_started_at
 from manager.autoscaling.sleep import woken_at
-from manager.orchestrator.lockstep import holds
+from manager.orchestrator.lockstep import step_waits
 from manager.orchestrator.node_loss import is_leaving, will_report_stop
 from manager.orchestrator.restart import start_at
 from manager.orchestrator.slot_rollouts import (
@@ -213,7 +213,7 @@ class _Budget:
         self.frees_at = now + BEHIND_LOOK_SECONDS if self._is_behind else None
         """When time alone frees a part of the budget."""
         self.has_waiting = False
-        self._holds = holds(slot_rollouts, view, self._delay, now)
+        self._step = step_waits(slot_rollouts, view, self._delay, now)
         self._starved = _newest_without_node(slot_rollouts, view) if self._is_canary_phase else None
         for slot_rollout in slot_rollouts:
             self._count(slot_rollout)
@@ -325,7 +325,7 @@ class _Budget:
             and is_serving(old, view.nodes)
             and not is_leaving(old, view, self._now)
             and not (new.waits_for_writers or has_exclusive_data(old, view))
-            and (view.keeps_old_tasks or self._waits(self._holds.running))
+            and (view.keeps_old_tasks or self._waits(self._step.running))
         )
 
     def _takes_room(self, canary: Task) -> bool:
@@ -345,7 +345,7 @@ class _Budget:
             return Decision(look_again_at=start)
         is_prepared = reason_of(new) is UPDATE and new.status.state is TaskState.READY
         if is_running(old) and (
-            self._down >= self._limit or (is_prepared and self._lasts(self._holds.prepared))
+            self._down >= self._limit or (is_prepared and self._lasts(self._step.prepared))
         ):
             self.has_waiting = True
             return _NOTHING
@@ -411,7 +411,7 @@ class _Budget:
         if _has_no_node(slot_rollout):
             return True  # replacing it takes nothing away
         old = slot_rollout.incumbent
-        is_routine = reason is UPDATE and is_running(old) and self._lasts(self._holds.next_step)
+        is_routine = reason is UPDATE and is_running(old) and self._lasts(self._step.next_step)
         if is_routine and not is_leaving(old, self._view, self._now):
             return False
         used = self._in_flight + self._stuck[reason] + (self._delayed if reason is UPDATE else 0)

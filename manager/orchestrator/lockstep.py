@@ -21,7 +21,7 @@ WAIT_SECONDS_MAX: Final = 1.0
 """How long a slot waits for the rest of its step. The more other nodes there are, the more work that saves."""
 
 
-class Holds(NamedTuple):
+class StepWaits(NamedTuple):
     """Until when slots wait for the rest of the step; a time in the past if they do not."""
 
     prepared: float = -inf
@@ -32,9 +32,9 @@ class Holds(NamedTuple):
     """To begin further replacements."""
 
 
-def holds(
+def step_waits(
     slot_rollouts: Sequence[SlotRollout], view: ServiceView, delay_seconds: float, now: float
-) -> Holds:
+) -> StepWaits:
     """The waits of an update with this delay between its steps."""
     seconds = min((len(view.nodes) - 1) * WAIT_SECONDS_PER_NODE, WAIT_SECONDS_MAX)
     updated = [
@@ -43,7 +43,7 @@ def holds(
         if seconds and one.is_tried and reason_of(one.newest) is ReplaceReason.UPDATE
     ]
     if not any(one.newest.networks for one in updated):
-        return Holds()
+        return StepWaits()
     began_at = max(one.newest.created_at for one in updated)
     step = [one.newest for one in updated if one.newest.created_at == began_at and _advances(one)]
     successors = [one.successor for one in updated if one.successor is not None]
@@ -56,7 +56,7 @@ def holds(
         return inf if any(task.status.state < state for task in step) else -inf
 
     freed = (one.updated_at + delay_seconds for one in updated if one.updated_at is not None)
-    return Holds(
+    return StepWaits(
         prepared=until(
             (task.progress_at for task in successors if task.status.state is TaskState.READY),
             complete_at(TaskState.READY),
