@@ -38,6 +38,7 @@ from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
 from common.model.webhook import Webhook
+from common.services.jobs import stack_of
 from common.services.kept_volumes import kept_volume_keys, release_volume_keys
 from common.services.measures import measures_of
 from common.services.scaling import sleeping_nodes
@@ -104,6 +105,7 @@ class SwarmTables(Tables):
         self.sorted_service_ids = index(Service, indexes.Prefixes(lambda one: one.id))
         self.sorted_service_names = index(Service, indexes.Prefixes(lambda one: one.spec.name))
         self.services_by_label = by_keys(Service, indexes.labels_of)
+        self.services_by_stack = by_keys(Service, lambda one: (stack_of(one),))
         self.services_by_image_word = by_key(Service, indexes.image_word_of)
         self.services_by_ingress_port = by_keys(Service, indexes.ports_of)
         self.services_by_host_port = by_keys(Service, indexes.host_ports_of)

@@ -153,6 +153,8 @@ class Ownership:
     def may_take_name(self, name: str) -> bool:
         """``owns_name`` for a new service, network, secret or config, whose names conflict regardless of case."""
         own = own_stack_of(self.caller, name, self._is_known)
+        if "_" not in name[len(own) + 1 :]:  # no longer stack name can match
+            return bool(own)
         longer = (one for one in self._all_other_stacks if len(one) > len(own))
         return bool(own) and not name.casefold().startswith(
             tuple(f"{one.casefold()}_" for one in longer)
@@ -199,8 +201,7 @@ class Ownership:
 
     @cached_property
     def _all_other_stacks(self) -> set[str]:
-        """It reads every service, because the indexes are case-sensitive."""
-        of_services = map(stack_of, self.state.services.values())
+        of_services = self.state.services_by_stack.keys()
         known = {*self.state.stacks, *self._reserved, *self._stacks_of_volumes, *of_services}
         return known.union(self.state.clones_by_name.keys()).difference(self.stacks)
 
