@@ -5,7 +5,7 @@ from typing import Final
 
 from common.features import PROTECTION, ROUTES, supports
 from common.labels import needs
-from common.labels.table import ROUTE_HEADERS, ROUTE_RATE_LIMIT
+from common.labels.table import ROUTE, ROUTE_HEADERS, ROUTE_RATE_LIMIT
 from common.labels.validation import service_rows
 from common.model.node import node_name
 from common.model.service import ServiceSpec
@@ -23,6 +23,8 @@ _HASHES: Final = "a hashed password"
 
 def old_router_warnings(state: State, spec: ServiceSpec) -> Iterator[str]:
     """Nodes that are down count too: they serve routes again when they return."""
+    if not any(name.startswith(ROUTE.name) for name in spec.labels):
+        return
     used = {
         row.name
         for name, row in service_rows(spec.labels).items()

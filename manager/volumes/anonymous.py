@@ -87,6 +87,8 @@ def _is_tied_to_a_node(service: Service) -> bool:
 
 def deploy_warnings(state: State, service: Service) -> list[str]:
     """If the service keeps its anonymous volumes, as under ``compose up``, only of those that hide part of a mount."""
+    if not (_mounts(service.spec.task_template) or state.tasks_of_service(service.id)):
+        return []
     if sleep_after_seconds(service.spec) and (lost := lost_by_sleep(state, service)):
         return _warning(service, lost, "could be lost, so the service does not sleep")
     found = current_anonymous_volumes(state, service)
