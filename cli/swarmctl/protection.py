@@ -1,10 +1,10 @@
 """The requests about the protection of stacks, and their text."""
 
 from typing import Any, Final
-from urllib.parse import quote
 
 from cli.swarmctl.client import ApiError, Client, is_unknown_endpoint, on_unknown_endpoint
 from cli.swarmctl.failover import Failover
+from common.engine_client.http1 import quoted
 from common.text.wording import and_more, named
 
 OFF: Final = "off"
@@ -28,7 +28,7 @@ def request_protection(
     client: Client, failover: Failover, stack: str, max_loss: str, **flags: str
 ) -> Json:
     """Sets or ends the protection, and returns the plan. ``max_loss`` is a duration, ``OFF``, or ""."""
-    path, query = f"/swarmd/stacks/{quote(stack, safe='')}/protect", {"max-loss": max_loss, **flags}
+    path, query = f"/swarmd/stacks/{quoted(stack)}/protect", {"max-loss": max_loss, **flags}
     with on_unknown_endpoint(OLDER_MANAGER):
         answer: Json = failover.call(lambda: client.post(path, **query))
     return answer

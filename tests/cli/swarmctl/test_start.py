@@ -48,6 +48,12 @@ COMMANDS = {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.service", "cli.swarmctl.flags.log_flags",
         "cli.swarmctl.output.job_text", "cli.swarmctl.output.tasks", "common.system.stopwatch",
     },
+    "stack ls": {
+        *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.stack", "cli.swarmctl.failover",
+        "cli.swarmctl.commands.service", "cli.swarmctl.compose", "cli.swarmctl.compose.labels",
+        "cli.swarmctl.flags.log_flags", "cli.swarmctl.output.job_text", "cli.swarmctl.output.sleeping",
+        "cli.swarmctl.output.tasks", "cli.swarmctl.protection", "common.system.stopwatch", "common.text.wording",
+    },
     "node ls": {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.node", "cli.swarmctl.flags.arguments",
         "cli.swarmctl.output.tasks", "common.system.stopwatch", "common.text.numbers",
