@@ -19,6 +19,7 @@ with without_system_bundle():
 from cli.swarmd.daemon import Daemon
 from cli.swarmd.options import parse_arguments
 from common.errors import SwarmdError
+from common.system.frozen_classes import share_frozen_methods
 from common.system.heap import use_one_arena
 from common.system.log import set_up_logging
 from common.system.process_limits import raise_open_files_limit, tune_garbage_collection
@@ -41,6 +42,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     os.umask(0o022)
     raise_open_files_limit()
     use_one_arena()
+    share_frozen_methods()
     tune_garbage_collection()
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
