@@ -10,6 +10,7 @@ Bench = Callable[[], Iterator[Row]]
 
 MODULES: Mapping[str, str] = {
     "runtime": "integration.bench.runtime",
+    "probes": "integration.bench.probes",
     "service": "integration.bench.service",
     "fleet": "integration.bench.fleet",
     "floors": "integration.bench.floors",

@@ -26,7 +26,7 @@ _LIBC.signal.restype = ctypes.c_void_p
 _SYS_OPEN_TREE = 428
 _SYS_MOVE_MOUNT = 429
 _SYS_PIDFD_OPEN = 434
-_SYS_CLONE3 = 435
+SYS_CLONE3 = 435
 _SYS_CLOSE_RANGE = 436
 _SYS_OPENAT2 = 437
 _SYS_MOUNT_SETATTR = 442
@@ -122,9 +122,16 @@ def clone(flags: int, *, cgroup_fd: int = -1) -> int:
 
     ``cgroup_fd`` is a directory of the unified hierarchy that the child is born in.
     """
+    arguments = clone_arguments(flags, cgroup_fd)
+    return _check(_LIBC.syscall(SYS_CLONE3, arguments, ctypes.c_size_t(len(arguments))), "clone3")
+
+
+def clone_arguments(
+    flags: int, cgroup_fd: int, *, exit_signal: int = _SIGCHLD, pid_address: int = 0
+) -> bytes:
+    """A ``struct clone_args``."""
     flags |= 0 if cgroup_fd < 0 else _CLONE_INTO_CGROUP
-    arguments = struct.pack("<11Q", flags, 0, 0, 0, _SIGCHLD, 0, 0, 0, 0, 0, max(cgroup_fd, 0))
-    return _check(_LIBC.syscall(_SYS_CLONE3, arguments, ctypes.c_size_t(len(arguments))), "clone3")
+    return struct.pack("<Q16xQQ40xQ", flags, pid_address, exit_signal, max(cgroup_fd, 0))
 
 
 def pidfd_open(pid: int) -> int:

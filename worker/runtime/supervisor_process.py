@@ -35,6 +35,7 @@ SOURCES = (
     "kernel/fs/overlay_features.py",
     "kernel/syscalls.py",
     "kernel/user_namespaces.py",
+    "kernel/vfork.py",
 )
 """What the supervisor runs, containers' first processes included: a change of any of it replaces the program."""
 

@@ -45,6 +45,18 @@ class Request:
         """Descriptor of the connection (-1 if closed) and request number, for a handover."""
         return self._connection.fd, self._number
 
+    def handle(self, action: "Verb", arguments: object) -> None:
+        """Calls a handler, and sends what it raises as the error."""
+        try:
+            action(self, arguments)
+        except Refusal as refusal:
+            self.refuse(refusal)
+        except OSError as error:
+            self.refuse(Refusal(SYSTEM, describe(error)))
+        except Exception as error:
+            self.refuse(Refusal(SYSTEM, f"internal error: {describe(error)}"))
+            raise
+
     def answer(self, value: object = None) -> None:
         """Sends the result."""
         self._connection.send((self._number, OK, value))
@@ -147,18 +159,10 @@ class Connection:
         number, verb, arguments = value
         request = Request(self, number)
         action = self._verbs.get(verb)
-        try:
-            if action is None:
-                request.refuse(Refusal(INVALID, f"unknown request {verb!r}"))
-            else:
-                action(request, arguments)
-        except Refusal as refusal:
-            request.refuse(refusal)
-        except OSError as error:
-            request.refuse(Refusal(SYSTEM, describe(error)))
-        except Exception as error:
-            request.refuse(Refusal(SYSTEM, f"internal error: {describe(error)}"))
-            raise
+        if action is None:
+            request.refuse(Refusal(INVALID, f"unknown request {verb!r}"))
+        else:
+            request.handle(action, arguments)
 
     def send(self, value: object, descriptors: "list[int] | None" = None) -> None:
         """Sends a value; disconnects a client that does not read."""

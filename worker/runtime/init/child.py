@@ -119,31 +119,32 @@ def _become_mapped(process: "ProcessOrder", fd: int) -> None:
 
 def become_further_process(order: "ProcessOrder", context: "LaunchContext") -> "Never":
     """Executes an exec process; the fork has put it into the container's PID namespace."""
+    or_report(lambda: execute(enter_container(order, context), REPORT_FD), context.report_fd)
 
-    def steps() -> None:
-        leave_supervisor(order, context)
-        if order["apparmor"]:
-            enter_at_exec(open_next_profile(), order["apparmor"])
-        kinds = (
-            syscalls.CLONE_NEWNS
-            | syscalls.CLONE_NEWUTS
-            | syscalls.CLONE_NEWIPC
-            | syscalls.CLONE_NEWNET
-            | syscalls.CLONE_NEWCGROUP
-        )
-        hosts = ProbeHosts(*context.hosts) if context.hosts else None
-        syscalls.setns(context.namespace_fd, kinds)
-        if hosts is not None:
-            hosts.attach()
-        if order["root_uid"]:
-            make_files_as(order["root_uid"], order["root_gid"])
-        if context.stdio.console_fd >= 0:
-            open_console(context.stdio.console_fd, order["rows"], order["columns"])
-        _become_mapped(order, context.namespace_fd if order["root_uid"] else -1)
-        report_fd = close_descriptors(context.report_fd)
-        execute(take_on(order), report_fd)
 
-    or_report(steps, context.report_fd)
+def enter_container(order: "ProcessOrder", context: "LaunchContext") -> Program:
+    """Confines an exec process, except for its seccomp filter."""
+    leave_supervisor(order, context)
+    if order["apparmor"]:
+        enter_at_exec(open_next_profile(), order["apparmor"])
+    kinds = (
+        syscalls.CLONE_NEWNS
+        | syscalls.CLONE_NEWUTS
+        | syscalls.CLONE_NEWIPC
+        | syscalls.CLONE_NEWNET
+        | syscalls.CLONE_NEWCGROUP
+    )
+    hosts = ProbeHosts(*context.hosts) if context.hosts else None
+    syscalls.setns(context.namespace_fd, kinds)
+    if hosts is not None:
+        hosts.attach()
+    if order["root_uid"]:
+        make_files_as(order["root_uid"], order["root_gid"])
+    if context.stdio.console_fd >= 0:
+        open_console(context.stdio.console_fd, order["rows"], order["columns"])
+    _become_mapped(order, context.namespace_fd if order["root_uid"] else -1)
+    close_descriptors(context.report_fd)
+    return take_on(order)
 
 
 def become_foreign_maker(
@@ -184,15 +185,15 @@ def or_report(steps: "Callable[[], None]", report_fd: int) -> "Never":
     """Runs the steps; reports an error and exits if they fail."""
     try:
         steps()
-    except Refusal as refusal:
-        _report(report_fd, refusal)
     except BaseException as error:  # noqa: BLE001 - a child must never run on as its parent
-        _report(report_fd, Refusal(SYSTEM, describe(error)))
+        report_error(report_fd, error)
     finally:
         os._exit(FAILURE_CODE)
 
 
-def _report(report_fd: int, refusal: Refusal) -> None:
+def report_error(report_fd: int, error: BaseException) -> None:
+    """Writes an error to the report pipe, which may have been moved to ``REPORT_FD``."""
+    refusal = error if isinstance(error, Refusal) else Refusal(SYSTEM, describe(error))
     for fd in (report_fd, REPORT_FD):
         try:
             os.write(fd, refusal.encode())

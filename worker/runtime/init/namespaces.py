@@ -1,9 +1,9 @@
 """Namespaces of a first process: new ones, the host's, or those of another container."""
 
+import _socket  # ``socket`` adds a megabyte of enum and selectors
 import fcntl
 import os
 import select
-import socket
 import struct
 
 from worker.kernel import syscalls
@@ -108,8 +108,9 @@ def join_others(spaces: Spaces) -> None:
 def raise_loopback(spaces: Spaces) -> None:
     """Brings the loopback interface up, as Docker does for ``--network none``. Called by the child."""
     if spaces.kinds & syscalls.CLONE_NEWNET:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
-            fcntl.ioctl(any_socket, _SIOCSIFFLAGS, _LOOPBACK_UP)
+        any_socket = _socket.socket(_socket.AF_INET, _socket.SOCK_DGRAM)
+        fcntl.ioctl(any_socket, _SIOCSIFFLAGS, _LOOPBACK_UP)
+        any_socket.close()
 
 
 def open_joined(order: "StartOrder", pids: dict[str, int], spaces: Spaces) -> dict[str, int]:

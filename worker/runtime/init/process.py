@@ -109,15 +109,20 @@ def become(program: Program) -> "Never":
     Raises:
         Refusal: the kernel did not execute it.
     """
+    load_filter(program)
+    try:
+        os.execve(program.path, program.argv, program.variables)  # noqa: S606 - our whole purpose
+    except OSError as error:
+        raise exec_refusal(program.argv[0], error) from error
+
+
+def load_filter(program: Program) -> None:
+    """Loads the seccomp filter; nothing but ``execve`` may follow."""
     if program.needs_admin:
         kept = program.capabilities | CAP_SYS_ADMIN
         syscalls.set_capabilities(effective=kept, permitted=kept, inheritable=0)
     if program.seccomp:
         syscalls.load_filter(program.seccomp)
-    try:
-        os.execve(program.path, program.argv, program.variables)  # noqa: S606 - our whole purpose
-    except OSError as error:
-        raise exec_refusal(program.argv[0], error) from error
 
 
 def confine_self(program: Program) -> None:

@@ -13,6 +13,8 @@ from worker.shim.eventloop import EventLoop
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from worker.shim.connections import Request
 
 
@@ -33,15 +35,26 @@ class ExecProcess:
         "pid",
         "report",
         "request",
+        "started",
+        "timeout_ms",
     )
 
     def __init__(
-        self, container_id: str, request: "Request", *, output_max: int, is_spawned: bool
+        self,
+        container_id: str,
+        request: "Request",
+        started: "Callable[[ExecProcess, int | None], None]",
+        *,
+        output_max: int,
+        is_spawned: bool,
     ) -> None:
         self.container_id = container_id
         self.held: RunningContainer | None = None
         """Its container, while it is set up."""
         self.request = request
+        self.started = started
+        """Called when the spawner has set the pid, with the wait status if the process has ended or never began."""
+        self.timeout_ms = 0
         self.is_spawned = is_spawned
         """Whether its client has its descriptors, is told its pid at the start and its code at the end."""
         self.output_max = output_max

@@ -41,18 +41,37 @@ class Execs:
     @property
     def are_busy(self) -> bool:
         """Whether a healthcheck is running, which cannot be handed over."""
-        return any(not one.is_spawned or one.report.fd >= 0 for one in self._by_pid.values())
+        return self._launcher.spawner.is_busy or any(
+            not one.is_spawned or one.report.fd >= 0 for one in self._by_pid.values()
+        )
 
     def __contains__(self, pid: int) -> bool:
         return pid in self._by_pid
 
     def _check_room(self, container_id: str) -> None:
-        if len(self._by_pid) >= EXECUTIONS_MAX:
+        executions = [*self._by_pid.values(), *filter(None, [self._launcher.spawner.execution])]
+        if len(executions) >= EXECUTIONS_MAX:
             raise Refusal(UNAVAILABLE, f"too many exec processes (maximum {EXECUTIONS_MAX})")
-        of_one = sum(one.container_id == container_id for one in self._by_pid.values())
+        of_one = sum(one.container_id == container_id for one in executions)
         if of_one >= EXECUTIONS_OF_ONE_MAX:
             words = f"container {container_id} already has {of_one} exec processes running"
             raise Refusal(UNAVAILABLE, words)
+
+    def _watch(self, execution: ExecProcess, status: int | None = None) -> None:
+        """Adds a new process; one with a wait status has ended already."""
+        self._by_pid[execution.pid] = execution
+        if status is not None:
+            self.ended(execution.pid, status)
+            return
+        if execution.is_spawned:
+            self._loop.watch(execution.report.fd, lambda _: self._read_report(execution))
+        else:
+            self._loop.watch(execution.output_fd, lambda _: self._pump(execution))
+        if execution.console >= 0:
+            self._loop.watch(execution.console, lambda _: self._take_terminal(execution))
+        execution.alarm = f"exec {execution.pid}"
+        deadline = after_ms(execution.timeout_ms)
+        self._loop.call_at(execution.alarm, deadline, lambda: self._expire(execution))
 
     # -- health checks -----------------------------------------------------------------------------
 
@@ -60,16 +79,14 @@ class Execs:
         """Runs a command until it ends or its time is up; answers with exit code and output."""
         self._check_room(held.id)
         limit = min(order["output_max_bytes"], OUTPUT_MAX_BYTES)
-        execution = ExecProcess(held.id, request, output_max=limit, is_spawned=False)
+        execution = ExecProcess(held.id, request, self._watch, output_max=limit, is_spawned=False)
         execution.held = held
+        execution.timeout_ms = min(order["timeout_ms"], TIMEOUT_MAX_MS)
         self._launcher.collect(held, order, execution)
-        self._by_pid[execution.pid] = execution
-        self._loop.watch(execution.output_fd, lambda _: self._pump(execution))
+        if execution.pid:
+            self._watch(execution)
         if held.process["runtime"]:
             self._loop.watch(execution.report.fd, lambda _: self._read_report(execution))
-        deadline = after_ms(min(order["timeout_ms"], TIMEOUT_MAX_MS))
-        execution.alarm = f"exec {execution.pid}"
-        self._loop.call_at(execution.alarm, deadline, lambda: self._expire(execution))
 
     def _pump(self, execution: ExecProcess) -> None:
         if execution.pump() == 0:
@@ -118,19 +135,15 @@ class Execs:
         descriptors = request.take_descriptors()
         try:
             self._check_room(held.id)
-            execution = ExecProcess(held.id, request, output_max=0, is_spawned=True)
+            execution = ExecProcess(held.id, request, self._watch, output_max=0, is_spawned=True)
             execution.held = held
+            execution.timeout_ms = SETUP_SECONDS * 1000
             self._launcher.spawn(held, order, descriptors, execution)
         finally:
             for fd in descriptors:
                 os.close(fd)
-        self._by_pid[execution.pid] = execution
-        self._loop.watch(execution.report.fd, lambda _: self._read_report(execution))
-        deadline = after_ms(SETUP_SECONDS * 1000)
-        execution.alarm = f"exec {execution.pid}"
-        self._loop.call_at(execution.alarm, deadline, lambda: self._expire(execution))
-        if execution.console >= 0:
-            self._loop.watch(execution.console, lambda _: self._take_terminal(execution))
+        if execution.pid:
+            self._watch(execution)
 
     def _read_report(self, execution: ExecProcess) -> None:
         if not execution.report.read():
@@ -180,7 +193,7 @@ class Execs:
 
     def adopt(self, pid: int, container_id: str, request: "Request", terminal_fd: int) -> None:
         """Takes over an exec process from a handover."""
-        execution = ExecProcess(container_id, request, output_max=0, is_spawned=True)
+        execution = ExecProcess(container_id, request, self._watch, output_max=0, is_spawned=True)
         execution.pid = pid
         execution.report.content = READY
         execution.output_fd = terminal_fd

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from worker.kernel.cgroup.interface import Cgroups
     from worker.runtime.order_types import ExecOrder, ProcessOrder, SpawnOrder, StartOrder
     from worker.runtime.supervisor.exec_process import ExecProcess
+    from worker.runtime.supervisor.spawner import Spawner
 
 _OWN_PID_NAMESPACE = "/proc/self/ns/pid"
 _ALL_CAPABILITIES = (1 << 64) - 1
@@ -41,10 +42,15 @@ class Launcher:
     """Starts processes."""
 
     def __init__(
-        self, cgroups: "Cgroups", nofile: tuple[int, int], foreign: ForeignLauncher
+        self,
+        cgroups: "Cgroups",
+        nofile: tuple[int, int],
+        foreign: ForeignLauncher,
+        spawner: "Spawner",
     ) -> None:
         self._cgroups = cgroups
         self.foreign = foreign
+        self.spawner = spawner
         self._nofile = nofile
         self._null = _open_null()
         self._filters: dict[bytes, bytes] = {}
@@ -161,7 +167,7 @@ class Launcher:
     # -- further processes -------------------------------------------------------------------------
 
     def collect(self, held: RunningContainer, order: "ExecOrder", execution: "ExecProcess") -> None:
-        """Forks an exec process whose output is collected.
+        """Starts an exec process whose output is collected. Its pid stays 0 while the spawner has the order.
 
         Raises:
             Refusal: the container has ended meanwhile.
@@ -233,6 +239,8 @@ class Launcher:
                 execution.pid = self.foreign.execute(held, process, context)
                 return
             context.hosts = hosts
+            if self.spawner.start(process, context, execution):
+                return
             execution.pid = self._clone_into(pidfd, context.entrance.born_in)
             if execution.pid == 0:
                 become_further_process(process, context)

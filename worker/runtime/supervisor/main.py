@@ -28,6 +28,7 @@ from worker.runtime.supervisor.handover import (  # noqa: E402
 )
 from worker.runtime.supervisor.launch import Launcher  # noqa: E402
 from worker.runtime.supervisor.oci.launch import ForeignLauncher  # noqa: E402
+from worker.runtime.supervisor.spawner import Spawner  # noqa: E402
 from worker.runtime.supervisor.supervisor import SIGCHLD, SIGTERM, Supervisor  # noqa: E402
 from worker.shim import daemonize, frames  # noqa: E402
 from worker.shim.connections import Listener, listen  # noqa: E402
@@ -90,7 +91,7 @@ class _Program:
         self._loop = EventLoop()
         cgroups = open_cgroups(settings.parent, links=f"{root}/{wire.GROUPS}")
         foreign = ForeignLauncher(root, settings.parent, cgroups.shown)
-        launcher = Launcher(cgroups, self._nofile, foreign)
+        launcher = Launcher(cgroups, self._nofile, foreign, Spawner(self._loop, place.log))
         self._supervisor = Supervisor(root, cgroups, self._loop, launcher, place.log)
         for one in taken.containers if taken is not None else ():
             self._supervisor.adopt(one)

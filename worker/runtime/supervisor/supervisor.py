@@ -205,7 +205,7 @@ class Supervisor:
         elif pid in self._foreign_ends:
             self._foreign_ends.ended(pid, status)
         else:
-            return False
+            return self._launcher.spawner.ended(pid, status)
         return True
 
     def _container_ended(self, held: RunningContainer, status: int) -> None:
@@ -334,6 +334,9 @@ class Supervisor:
     # -- further processes -------------------------------------------------------------------------
 
     def _exec(self, request: "Request", order: "Any") -> None:  # noqa: ANN401
+        self._launcher.spawner.in_turn(lambda: request.handle(self._collect, order))
+
+    def _collect(self, request: "Request", order: "Any") -> None:  # noqa: ANN401
         held = self._running(order["id"])
         self._cgroup_verbs.check_moving(held.id)
         self.executions.collect(request, held, order)

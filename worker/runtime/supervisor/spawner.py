@@ -1,0 +1,165 @@
+"""Starts, feeds and watches the spawner (``worker.runtime.init.spawner``).
+
+A container can stop, freeze, starve or kill a process that enters it, and the spawner waits for that process. So the
+supervisor never waits for the spawner: it kills one that is late, which does not affect the child.
+"""
+
+import _socket  # ``socket`` adds a megabyte of enum and selectors
+import os
+from time import monotonic_ns
+
+from worker.kernel import syscalls, vfork
+from worker.kernel.cgroup.interface import read_text
+from worker.runtime.init.child import FAILURE_CODE
+from worker.runtime.init.spawner import become_spawner, send_order
+from worker.shim.eventloop import EventLoop, after_ms
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from worker.runtime.init.launch_context import LaunchContext
+    from worker.runtime.order_types import ProcessOrder
+    from worker.runtime.supervisor.exec_process import ExecProcess
+
+STALL_MS = 100
+"""For a child to execute its program, which takes about 1 ms."""
+UNRESPONSIVE_MS = 10_000
+"""For the spawner to create the child. No container can delay that, and to give up fails the request."""
+IDLE_MS = 10_000
+QUEUE_MS, QUEUE_MAX = 500, 1024
+"""Beyond either, a healthcheck is forked without waiting for the spawner."""
+FILTERS_MAX = 32
+_CAP_SYS_PTRACE = 1 << 19
+_SUID_DUMPABLE = "/proc/sys/fs/suid_dumpable"
+_ALARM = "spawner"
+_SIGKILL = 9
+
+
+class Spawner:
+    """The supervisor's side of the spawner, which exists only while there are exec processes to start."""
+
+    def __init__(self, loop: EventLoop, log: "Callable[[str], None]") -> None:
+        self._loop, self._log = loop, log
+        self._pid = 0
+        self._channel: _socket.socket | None = None
+        self._pid_fd = syscalls.memfd_create("spawned")
+        self.execution: ExecProcess | None = None
+        """The one that is being started."""
+        self._status: int | None = None
+        self._queue: list[tuple[int, Callable[[], None]]] = []
+        self._filters: dict[bytes, bool] = {}
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a process is being started, or waits for its turn."""
+        return self.execution is not None or bool(self._queue)
+
+    def in_turn(self, launch: "Callable[[], None]") -> None:
+        """Calls ``launch`` when the spawner is free, or when it has waited too long."""
+        self._queue.append((after_ms(QUEUE_MS), launch))
+        self._advance()
+
+    def _advance(self) -> None:
+        queue = self._queue
+        while queue and (
+            self.execution is None or len(queue) > QUEUE_MAX or queue[0][0] <= monotonic_ns()
+        ):
+            queue.pop(0)[1]()
+
+    def start(
+        self, process: "ProcessOrder", context: "LaunchContext", execution: "ExecProcess"
+    ) -> bool:
+        """Has the spawner start an exec process; False if the caller has to fork it."""
+        is_exiting = self._pid and self._channel is None
+        if self.execution is not None or is_exiting or not self._may_share_memory(process):
+            return False
+        try:
+            os.pwrite(self._pid_fd, bytes(vfork.PID_BYTES), 0)
+            if not send_order(self._channel or self._fork(), process, context):
+                return False
+        except OSError as error:
+            self._log(f"cannot use the spawner: {error}")
+            return False
+        self.execution, self._status = execution, None
+        self._watch(after_ms(UNRESPONSIVE_MS))
+        return True
+
+    def _may_share_memory(self, process: "ProcessOrder") -> bool:
+        """Not if the container could trace the child. With ``suid_dumpable=1``, a change of user permits that."""
+        if not vfork.IS_SUPPORTED or process["capabilities"] & _CAP_SYS_PTRACE:
+            return False
+        seccomp = process["seccomp"]
+        if seccomp not in self._filters:
+            if len(self._filters) >= FILTERS_MAX:
+                self._filters.clear()
+            self._filters[seccomp] = vfork.works_under(seccomp)
+        return self._filters[seccomp] and read_text(_SUID_DUMPABLE) != "1\n"
+
+    def _fork(self) -> _socket.socket:
+        ours, theirs = _socket.socketpair(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
+        try:
+            self._pid = syscalls.clone(0)
+            if self._pid == 0:
+                become_spawner(theirs.fileno(), self._pid_fd)
+        except OSError:
+            ours.close()
+            raise
+        finally:
+            theirs.close()
+        self._channel = ours
+        self._loop.watch(ours.fileno(), lambda _: self._read(ours))
+        self._loop.call_at(_ALARM, after_ms(IDLE_MS), self._kill)
+        return ours
+
+    def _watch(self, give_up_ns: int) -> None:
+        def check() -> None:
+            if self._child() or monotonic_ns() >= give_up_ns:
+                self._kill()
+            self._watch(give_up_ns)
+            self._advance()
+
+        self._loop.call_at(_ALARM, after_ms(STALL_MS), check)
+
+    def _child(self) -> int:
+        return int.from_bytes(os.pread(self._pid_fd, vfork.PID_BYTES, 0), "little")
+
+    def _read(self, channel: _socket.socket) -> None:
+        try:
+            answer = channel.recv(1, _socket.MSG_DONTWAIT)
+        except ConnectionResetError:  # It has died with an unread order.
+            answer = b""
+        if answer:
+            self._finish()
+        else:
+            self._kill()
+
+    def _kill(self) -> None:
+        """Its order is finished when it has been reaped: until then it may still create the child."""
+        if self._pid:
+            os.kill(self._pid, _SIGKILL)
+        if self._channel is not None:
+            self._loop.forget(self._channel.fileno())
+            self._channel.close()
+            self._channel = None
+
+    def ended(self, pid: int, status: int) -> bool:
+        """Handles the exit of the spawner, or of a child that it has not reported yet; False for any other."""
+        if pid == self._pid:
+            self._pid = 0
+            self._kill()
+            self._finish()
+        elif self.execution is not None and pid == self._child():
+            self._status = status
+        else:
+            return False
+        return True
+
+    def _finish(self) -> None:
+        """The spawner has closed its copies of the order's descriptors."""
+        execution, self.execution = self.execution, None
+        self._loop.call_at(_ALARM, after_ms(IDLE_MS), self._kill)
+        if execution is not None:
+            execution.pid = self._child()
+            execution.started(execution, self._status if execution.pid else FAILURE_CODE << 8)
+        self._advance()
