@@ -249,13 +249,28 @@ def _allowed_ranges(library: ctypes.CDLL, tokens: Iterable[int], names: Collecti
 
 
 def _allow_if_in(ranges: Sequence[tuple[int, int]]) -> bytes:
-    """Allows the call if its loaded number is in one of the ranges."""
-    tests = _instruction(_JUMP, 1)
-    for first, last in ranges:
-        to_return = len(tests) // 8
-        tests = _instruction(_IF_AT_LEAST, first, to_return, 0) + tests
-        tests = _instruction(_IF_GREATER, last, 1, 0) + tests
-    return tests + _instruction(_RETURN, ALLOW)
+    """Allows the call if its loaded number is in one of the ranges.
+
+    It is a binary search: on each load, the kernel interprets the filter for every number to fill its cache.
+    """
+    bounds = [bound for first, last in ranges for bound in (first, last + 1)]
+
+    def search(low: int, high: int, to_return: int) -> bytes:
+        """One comparison for each of ``bounds[low:high]``. A number is allowed if it reaches an odd count of bounds."""
+        if low == high:
+            return b""
+        middle = (low + high) // 2
+        below, above = middle - low, high - middle - 1
+        allow = below + above + to_return
+        when_true = below if above else allow + middle % 2
+        when_false = 0 if below else allow + 1 - middle % 2
+        return (
+            _instruction(_IF_AT_LEAST, bounds[middle], when_true, when_false)
+            + search(low, middle, above + to_return)
+            + search(middle + 1, high, to_return)
+        )
+
+    return search(0, len(bounds), 0) + _instruction(_RETURN, ALLOW)
 
 
 def _ranges(numbers: Iterable[int]) -> Iterator[tuple[int, int]]:
