@@ -94,8 +94,11 @@ class Assembler:
         return BundlePaths(
             directory=str(self.records.directory(container_id)),
             merged=str(self._exec_root / "merged"),
-            etc=str(self._exec_root / "etc" / container_id),
+            etc=self._etc(container_id),
         )
+
+    def _etc(self, container_id: str) -> str:
+        return f"{self._exec_root}/etc/{container_id}"
 
     async def make(self, container: Container, image: ResolvedImage) -> Container:
         """Creates what outlives a run: directory, volumes, record. All of it or nothing.
@@ -251,7 +254,7 @@ class Assembler:
         """Prepares the /etc/hosts of a task's healthcheck."""
         from worker.containers.probe_hosts import write_probe_hosts  # noqa: PLC0415 - on first use
 
-        return write_probe_hosts(container, self.paths(container.id).etc)
+        return write_probe_hosts(container, self._etc(container.id))
 
     def update_link(self, container: Container, was: Container, target: Container) -> None:
         """Updates a container's /etc/hosts after the target of its legacy link has changed its address, or stopped."""

@@ -260,12 +260,14 @@ class HealthMonitor:
         if self._config.test[0] in KINDS:
             target = target_of(self._config.test)
             return await self._probe_backends.network(self._current().pid, target, timeout_seconds)
+        container = self._current()
+        shell = container.config.host.extra.get("Shell")
         return await self._probe_backends.runtime.exec(
-            self._current().id,
-            argv_of(self._config, json.loads(self._current().config.host.extra.get("Shell", "[]"))),
+            container.id,
+            argv_of(self._config, json.loads(shell) if shell else ()),
             timeout_seconds=timeout_seconds,
             output_max_bytes=OUTPUT_BYTES_MAX,
-            hosts=self._probe_backends.hosts(self._current()),
+            hosts=self._probe_backends.hosts(container),
         )
 
 

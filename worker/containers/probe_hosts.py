@@ -46,13 +46,15 @@ def _names(service: str, attachment: Attachment) -> Iterator[str]:
 
 
 def _is_needed(container: Container, service: str, attachments: Sequence[Attachment]) -> bool:
-    """The file adds half to the cost of a probe, so a task that keeps passing gets it only if it mentions a name."""
+    """The file adds to the cost of a probe, so a task that keeps passing gets it only if it mentions a name."""
     health, check = container.health, container.healthcheck
     if health.state is not Health.HEALTHY or health.failing_streak or check is None:
         return True
     texts = (*check.test, *(one.partition("=")[2] for one in container.env))
-    words = set(_WORD.findall(" ".join(texts).lower()))
-    return any(name.lower() in words for one in attachments for name in _names(service, one))
+    text = " ".join(texts).lower()
+    names = (name.lower() for one in attachments for name in _names(service, one))
+    candidates = {name for name in names if name in text}
+    return bool(candidates) and not candidates.isdisjoint(_WORD.findall(text))
 
 
 def write_probe_hosts(container: Container, etc: str) -> tuple[str, str] | None:

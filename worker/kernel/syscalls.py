@@ -96,6 +96,7 @@ _PR_CAPBSET_READ = 23
 _PR_CAPBSET_DROP = 24
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NO_NEW_PRIVS = 38
+_CAPABILITIES_MAX = 64
 _CAPABILITY_VERSION_3 = 0x20080522
 
 _SECCOMP_SET_MODE_FILTER = 1
@@ -247,6 +248,18 @@ def bounding_has(capability: int) -> bool:
 def bounding_drop(capability: int) -> None:
     """No program started from here on can have this capability."""
     _prctl("PR_CAPBSET_DROP", _PR_CAPBSET_DROP, capability)
+
+
+def limit_bounding_set(wanted: int) -> int:
+    """No program started from here on can have other capabilities; returns those of them that can still be had."""
+    left = 0
+    for number in range(_CAPABILITIES_MAX):
+        option = _PR_CAPBSET_READ if wanted >> number & 1 else _PR_CAPBSET_DROP
+        result = _LIBC.prctl(option, number, 0, 0, 0)
+        if result < 0 and ctypes.get_errno() == errno.EINVAL:
+            break  # The kernel knows no more.
+        left |= _check(result, "PR_CAPBSET_DROP") << number
+    return left
 
 
 def capabilities() -> tuple[int, int]:

@@ -83,13 +83,15 @@ class AppArmor:
         policy: Path = Path("/etc/apparmor.d"),
     ) -> None:
         self._abi = policy / _ABI
-        self._enabled = system / "module/apparmor/parameters/enabled"
+        self._is_enabled = _reads(system / "module/apparmor/parameters/enabled").startswith("Y")
         self._profiles = system / "kernel/security/apparmor/profiles"
         self._parser = parser or shutil.which(PARSER, path=f"{os.defpath}:{_PROGRAMS}") or ""
         self._has_right = bounding_has(_CAP_MAC_ADMIN) if has_right is None else has_right
         """swarmd may load profiles: the unit of a former release took that right away."""
         self._is_current = False
         """Whether what the kernel has is this version's profile."""
+        self._entry = ""
+        """The profile's directory in securityfs, which is cheaper to look for than its line among all profiles."""
         self._loading = asyncio.Lock()
 
     @property
@@ -98,7 +100,7 @@ class AppArmor:
 
         In a container AppArmor is its host's: the variable ``container`` says so, as to Docker.
         """
-        if os.environ.get(_CONTAINER) or not _reads(self._enabled).startswith("Y"):
+        if os.environ.get(_CONTAINER) or not self._is_enabled:
             return ""
         can_load = self._parser and self._has_right and self._profiles.exists()
         return DEFAULT_PROFILE if can_load else UNCONFINED
@@ -120,6 +122,8 @@ class AppArmor:
                 return
             await self._run_parser()
             self._is_current = True
+            entries = self._profiles.parent.glob(f"policy/profiles/{DEFAULT_PROFILE}.[0-9]*")
+            self._entry = str(next(entries, ""))
             log.info("AppArmor profile loaded", extra={"profile": DEFAULT_PROFILE})
 
     async def restore(self) -> None:
@@ -127,6 +131,8 @@ class AppArmor:
 
         A process that needs the profile is refused by the kernel without it.
         """
+        if not self._is_enabled or os.access(self._entry, os.F_OK):
+            return
         try:
             await self.load()
         except SystemFailureError as error:

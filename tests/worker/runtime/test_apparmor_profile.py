@@ -51,6 +51,19 @@ async def test_the_profile_is_loaded_once_and_again_when_it_is_gone(system: Path
     assert calls(system) == 2
 
 
+async def test_an_exec_looks_only_for_the_directory_of_the_profile(system: Path) -> None:
+    entry = system / "kernel/security/apparmor/policy/profiles/swarmd-default.7"
+    entry.mkdir(parents=True)
+    apparmor = AppArmor(system, parser=parser(system), has_right=True, policy=system)
+    await apparmor.restore()
+    (system / "kernel/security/apparmor/profiles").write_text("")
+    await apparmor.restore()
+    assert calls(system) == 1
+    entry.rmdir()
+    await apparmor.restore()
+    assert calls(system) == 2
+
+
 async def test_the_abi_is_pinned_where_the_host_has_it(system: Path) -> None:
     apparmor = AppArmor(system, parser=parser(system), has_right=True, policy=system)
     (system / "abi").mkdir()

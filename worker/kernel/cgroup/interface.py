@@ -96,7 +96,8 @@ RT_PERIOD, RT_RUNTIME = "cpu.rt_period_us", "cpu.rt_runtime_us"
 _SIGKILL = 9
 KILL_ROUNDS_MAX = 50
 _KILL_PAUSE_SECONDS = 0.002
-_READ_BYTES_MAX = 1 << 20
+_READ_BYTES_MAX = 4096
+"""Of one read. For a sysctl, the kernel allocates and clears as much."""
 
 
 class Limits:

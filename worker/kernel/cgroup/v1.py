@@ -166,7 +166,7 @@ class CgroupsV1:
     # -- processors --------------------------------------------------------------------------------
 
     def _has_cpuset(self, name: str) -> bool:
-        return bool(self._cpuset) and os.path.isdir(self._at(self._cpuset, name))
+        return bool(self._cpuset) and os.access(self._at(self._cpuset, name), os.F_OK)
 
     def _make_cpuset(self, name: str) -> None:
         """Creates a cpuset group with everything that the machine has, and moves the container's processes into it."""
@@ -194,11 +194,12 @@ class CgroupsV1:
         """A ``tasks`` file per controller; the unified group is where the process is born."""
         fds: list[int] = []
         born_in = -1
+        group = self._names.path(name)
         try:
             fds += (
-                os.open(f"{self._at(parent, name)}/{_OWN_THREAD}", os.O_WRONLY | os.O_CLOEXEC)
+                os.open(f"{parent}/{group}/{_OWN_THREAD}", os.O_WRONLY | os.O_CLOEXEC)
                 for parent in dict.fromkeys(self._places.values())
-                if self._has_group(parent, name)
+                if self._has_group(parent, group)
             )
             shown = self.shown
             if self._has_cpuset(name):
@@ -206,15 +207,15 @@ class CgroupsV1:
                 fds.append(os.open(path, os.O_WRONLY | os.O_CLOEXEC))
                 shown = (*shown, CPUSET)
             if self._unified:
-                born_in = os.open(self._at(self._unified, name), os.O_DIRECTORY | os.O_CLOEXEC)
+                born_in = os.open(f"{self._unified}/{group}", os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError:
             Entrance(fds, born_in, ()).close()
             raise
         return Entrance(fds, born_in, shown)
 
-    def _has_group(self, parent: str, name: str) -> bool:
+    def _has_group(self, parent: str, group: str) -> bool:
         """Whether its group is there; a container that 0.1.0 has started has none for block devices."""
-        return parent != self._places.get("blkio") or os.path.isdir(self._at(parent, name))
+        return parent != self._places.get("blkio") or os.access(f"{parent}/{group}", os.F_OK)
 
     def processes(self, name: str) -> list[int]:
         """Pids by the one hierarchy that every process of the group is in."""
@@ -264,7 +265,7 @@ class CgroupsV1:
     def _freezer_state(self, name: str) -> str:
         """The file; "" without a freezer, or once the group is gone."""
         path = f"{self.place('freezer', name)}/{_FREEZER_STATE}"
-        return path if os.path.exists(path) else ""
+        return path if os.access(path, os.F_OK) else ""
 
     def _set_frozen(self, name: str, state: str) -> None:
         path = self._freezer_state(name)

@@ -20,7 +20,6 @@ if TYPE_CHECKING:
 
 
 PASSWD_MAX_BYTES = 1 << 20
-CAPABILITIES_MAX = 64
 UMASK = 0o022
 CAP_SYS_ADMIN = 1 << 21
 _NULL = os.makedev(1, 3)
@@ -154,14 +153,7 @@ def take_identity(user: User, capabilities: int, *, kept: int = 0) -> int:
 
     Those of ``kept`` stay at hand, though not in force, until a program is executed. Gives what is in force.
     """
-    allowed = 0
-    for number in range(CAPABILITIES_MAX):
-        if not syscalls.bounding_has(number):
-            continue
-        if capabilities >> number & 1:
-            allowed |= 1 << number
-        else:
-            syscalls.bounding_drop(number)
+    allowed = syscalls.limit_bounding_set(capabilities)
     for fd in (0, 1, 2):
         give_away(fd, user.uid)
     os.setgroups(user.groups)

@@ -38,7 +38,7 @@ def resolve_user(user: str, more_groups: list[str], passwd: str, group: str) -> 
     if wanted_group:
         gid = _find_group(wanted_group, group)
     elif name:
-        groups = [number for number, members in _groups(group) if name in members]
+        groups = [number for number, members in _groups(group, name) if name in members]
     groups += [_find_group(wanted, group) for wanted in more_groups]
     return User(uid, gid, list(dict.fromkeys((gid, *groups)))[:GROUPS_MAX], home or "/")
 
@@ -46,7 +46,7 @@ def resolve_user(user: str, more_groups: list[str], passwd: str, group: str) -> 
 def _find_user(wanted: str, passwd: str) -> tuple[int, int, str, str]:
     """Uid, gid, home and name ("" for a number that the file does not have)."""
     number = _number(wanted)
-    for line in passwd.splitlines():
+    for line in _lines_with(wanted if number is None else str(number), passwd):
         fields = line.split(":")
         if len(fields) < 6:  # noqa: PLR2004 - name, password, uid, gid, comment, home
             continue
@@ -64,7 +64,7 @@ def _find_user(wanted: str, passwd: str) -> tuple[int, int, str, str]:
 
 def _find_group(wanted: str, group: str) -> int:
     number = _number(wanted)
-    for line in group.splitlines():
+    for line in _lines_with(wanted, group):
         fields = line.split(":")
         gid = _number(fields[2]) if len(fields) > 2 else None  # noqa: PLR2004 - name, password, gid
         if gid is not None and fields[0] == wanted:
@@ -74,14 +74,19 @@ def _find_group(wanted: str, group: str) -> int:
     return number
 
 
-def _groups(group: str) -> list[tuple[int, list[str]]]:
+def _groups(group: str, member: str) -> list[tuple[int, list[str]]]:
     found = []
-    for line in group.splitlines():
+    for line in _lines_with(member, group):
         fields = line.split(":")
         gid = _number(fields[2]) if len(fields) > 3 else None  # noqa: PLR2004 - and its members
         if gid is not None:
             found.append((gid, fields[3].strip().split(",")))
     return found
+
+
+def _lines_with(word: str, text: str) -> list[str]:
+    """Every healthcheck reads these files, so lines that cannot match are not parsed."""
+    return [line for line in text.splitlines() if word in line]
 
 
 def _number(text: str) -> int | None:
