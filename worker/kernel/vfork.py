@@ -4,10 +4,10 @@ Python cannot return twice from one call, as ``vfork`` does. Instead the interpr
 that one process suspends and the other resumes. ``clone3`` and ``execve`` run outside of it, in chains of libc calls
 that have stacks of their own (``makecontext``, ``uc_link``):
 
-    parent   suspend > clone3 . . . . . . . . . . . . . . . . . . . . . . . . . . . . . > sem_wait > resume
-    child                 > sem_wait > resume > Python code > suspend > sem_post > execve
+    parent   suspend > clone3 . . . . . . . . . . . . . . . . . . . . . . . . . . . > lock > resume
+    child                 > lock > resume > Python code > suspend > unlock > execve
 
-The semaphore is free only while the interpreter is suspended. If the child is killed before it has given the
+The mutex is free only while the interpreter is suspended. If the child is killed before it has given the
 interpreter back, the parent blocks forever rather than run on a half-changed heap. So the caller must be a disposable
 process with one thread and no signal handlers, which another process watches.
 """
@@ -40,8 +40,9 @@ _CONTEXT_BYTES = 8192
 """A ``ucontext_t`` has 968 bytes on x86-64, and 4560 on arm64."""
 _CONTEXT_HEAD = struct.Struct("8xPPiN")
 """uc_link and uc_stack."""
+_POINTER = struct.Struct("P")
 _STACK_BYTES = 8192
-_SEMAPHORE_BYTES = 32
+_MUTEX_BYTES = 48
 _ARGUMENTS = 16
 """Both processes return through the same frames. On x86-64, following ``uc_link`` overwrites the top of a call's
 stack: unused arguments lie there, in place of the return address."""
@@ -55,10 +56,10 @@ class _Context:
     def __init__(self) -> None:
         self.memory = ctypes.create_string_buffer(_CONTEXT_BYTES + _STACK_BYTES)
         self.address = ctypes.addressof(self.memory)
+        _LIBC.getcontext(self.memory)
 
     def calls(self, function: str, *arguments: int, then: "_Context") -> "_Context":
         """Sets the libc function that a switch to this context calls, and the context that follows it."""
-        _LIBC.getcontext(self.memory)
         stack = self.address + _CONTEXT_BYTES
         _CONTEXT_HEAD.pack_into(self.memory, 0, then.address, stack, 0, _STACK_BYTES)
         words = (*map(ctypes.c_ulong, arguments), *[0] * (_ARGUMENTS - len(arguments)))
@@ -76,13 +77,13 @@ class Vfork:
         if self._pid_address == -1:
             raise _error("mmap")
         self._identity = os.getpid(), os.getppid()
-        self._semaphore = ctypes.create_string_buffer(_SEMAPHORE_BYTES)
-        semaphore = ctypes.addressof(self._semaphore)
+        self._mutex = ctypes.create_string_buffer(_MUTEX_BYTES)
+        mutex = ctypes.addressof(self._mutex)
         self._arguments = ctypes.create_string_buffer(syscalls.clone_arguments(0, -1))
         clone3 = syscalls.SYS_CLONE3, ctypes.addressof(self._arguments), len(self._arguments) - 1
         self._python, self._last_call = _Context(), _Context()
-        self._acquire = _Context().calls("sem_wait", semaphore, then=self._python)
-        self._release = _Context().calls("sem_post", semaphore, then=self._last_call)
+        self._acquire = _Context().calls("pthread_mutex_lock", mutex, then=self._python)
+        self._release = _Context().calls("pthread_mutex_unlock", mutex, then=self._last_call)
         self._clone = _Context().calls("syscall", *clone3, then=self._acquire)
 
     @property
@@ -95,15 +96,21 @@ class Vfork:
         self._arguments.raw = syscalls.clone_arguments(
             _FLAGS, cgroup_fd, exit_signal=0, pid_address=self._pid_address
         )
-        _LIBC.sem_init(self._semaphore, 0, 1)
+        self._mutex.raw = bytes(_MUTEX_BYTES)
         if self._switch(self._clone):
             raise _error("clone3")
 
     def execve(self, path: str, argv: "Sequence[str]", variables: "Mapping[str, str]") -> None:
         """Returns in the parent, or raises in the child like ``os.execve``."""
-        texts = [path], argv, [f"{name}={value}" for name, value in variables.items()]
-        paths, *vectors = map(_vector, texts)
-        arguments = struct.unpack_from("P", paths)[0], *map(ctypes.addressof, vectors)
+        texts = (path, *argv, *(f"{name}={value}" for name, value in variables.items()))
+        path_bytes, *words = os.fsencode("\0".join(texts)).split(b"\0")
+        if len(words) >= len(texts):
+            raise ValueError("embedded null byte")
+        items = (path_bytes, *words[: len(argv)], None, *words[len(argv) :], None)
+        pointers = (ctypes.c_char_p * len(items))(*items)
+        vector = ctypes.addressof(pointers) + _POINTER.size
+        environment = vector + _POINTER.size * (len(argv) + 1)
+        arguments = *_POINTER.unpack_from(pointers), vector, environment
         self._last_call.calls("execve", *arguments, then=self._acquire)
         if self._switch(self._release) and self.is_child:
             raise _error("execve")
@@ -118,12 +125,6 @@ class Vfork:
         ctypes.set_errno(0)
         _LIBC.swapcontext(self._python.memory, context.memory)
         return ctypes.get_errno()
-
-
-def _vector(texts: "Sequence[str]") -> "ctypes.Array[ctypes.c_char_p]":
-    if "\0" in "".join(texts):
-        raise ValueError("embedded null byte")
-    return (ctypes.c_char_p * (len(texts) + 1))(*map(os.fsencode, texts))
 
 
 def _error(call: str) -> OSError:

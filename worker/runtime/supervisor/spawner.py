@@ -26,7 +26,8 @@ STALL_MS = 100
 """For a child to execute its program, which takes about 1 ms."""
 UNRESPONSIVE_MS = 10_000
 """For the spawner to create the child. No container can delay that, and to give up fails the request."""
-IDLE_MS = 10_000
+LIFETIME_MS = 5000
+"""A new spawner shares its pages with the supervisor again. It costs a fork, so a lone exec process gets none."""
 QUEUE_MS, QUEUE_MAX = 500, 1024
 """Beyond either, a healthcheck is forked without waiting for the spawner."""
 FILTERS_MAX = 32
@@ -41,7 +42,7 @@ class Spawner:
 
     def __init__(self, loop: EventLoop, log: "Callable[[str], None]") -> None:
         self._loop, self._log = loop, log
-        self._pid = 0
+        self._pid = self._expires_ns = self._lone_after_ns = 0
         self._channel: _socket.socket | None = None
         self._pid_fd = syscalls.memfd_create("spawned")
         self.execution: ExecProcess | None = None
@@ -71,8 +72,9 @@ class Spawner:
         self, process: "ProcessOrder", context: "LaunchContext", execution: "ExecProcess"
     ) -> bool:
         """Has the spawner start an exec process; False if the caller has to fork it."""
-        is_exiting = self._pid and self._channel is None
-        if self.execution is not None or is_exiting or not self._may_share_memory(process):
+        is_lone = monotonic_ns() > self._lone_after_ns
+        self._lone_after_ns = after_ms(LIFETIME_MS)
+        if self.execution is not None or is_lone or not self._may_share_memory(process):
             return False
         try:
             os.pwrite(self._pid_fd, bytes(vfork.PID_BYTES), 0)
@@ -109,7 +111,8 @@ class Spawner:
             theirs.close()
         self._channel = ours
         self._loop.watch(ours.fileno(), lambda _: self._read(ours))
-        self._loop.call_at(_ALARM, after_ms(IDLE_MS), self._kill)
+        self._expires_ns = after_ms(LIFETIME_MS)
+        self._loop.call_at(_ALARM, self._expires_ns, self._kill)
         return ours
 
     def _watch(self, give_up_ns: int) -> None:
@@ -138,6 +141,8 @@ class Spawner:
         """Its order is finished when it has been reaped: until then it may still create the child."""
         if self._pid:
             os.kill(self._pid, _SIGKILL)
+        if self.execution is None:
+            self._pid = 0
         if self._channel is not None:
             self._loop.forget(self._channel.fileno())
             self._channel.close()
@@ -158,7 +163,7 @@ class Spawner:
     def _finish(self) -> None:
         """The spawner has closed its copies of the order's descriptors."""
         execution, self.execution = self.execution, None
-        self._loop.call_at(_ALARM, after_ms(IDLE_MS), self._kill)
+        self._loop.call_at(_ALARM, self._expires_ns, self._kill)
         if execution is not None:
             execution.pid = self._child()
             execution.started(execution, self._status if execution.pid else FAILURE_CODE << 8)
