@@ -2,7 +2,8 @@
 
 CPU time is the whole machine's: daemon, supervisor, command and kernel. ``nsenter`` joins no cgroup, loads no seccomp
 filter and keeps all capabilities, so it is a lower bound. It runs at the rate of the probes, because work costs more
-after a pause than in a tight loop. The cost of the same tasks at rest is subtracted from both.
+after a pause than in a tight loop: evenly spaced, and in batches as probes run. The cost of the same tasks at rest is
+subtracted from all.
 """
 
 import contextlib
@@ -13,6 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from functools import partial
+from math import ceil
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +23,7 @@ from integration.bench.processes import memory_bytes, with_words
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.bench.service import IMAGE, WAITS_FOR_SIGTERM, archive_of_busybox
 from integration.support.host import ADDRESS, TODAY, Host, Release
+from worker.containers.health import BATCH_SECONDS
 
 TASKS, QUICK_TASKS = 100, 2
 SAMPLES, QUICK_SAMPLES = 5, 1
@@ -77,10 +80,11 @@ def _rows(engine: Engine, directory: str, samples: int) -> Iterator[Row]:
     for path in paths:  # This stops the probes. The freezer does not affect nsenter.
         engine.call("POST", f"{path}/pause")
     idle = min(_busy_cores(rest) for _ in range(samples))
-    entering = [_busy_cores(partial(_enter_each_second, pids)) for _ in range(samples)]
-    floor = Peer(name="nsenter", samples=[1000 * (one - idle) / len(pids) for one in entering])
     costs = [1000 * (one - idle) / rate for one in probing]
-    yield row("probes", "CPU time of a probe", "ms", costs, floor)
+    for name, batch in (("nsenter", 1), ("nsenter in batches", ceil(len(pids) * BATCH_SECONDS))):
+        entering = [_busy_cores(partial(_enter_each_second, pids, batch)) for _ in range(samples)]
+        floor = Peer(name=name, samples=[1000 * (one - idle) / len(pids) for one in entering])
+        yield row("probes", "CPU time of a probe", "ms", costs, floor)
     yield row("probes", f"memory with {len(paths)} probed tasks", "MiB", [memory])
 
     engine.call("POST", f"{paths[0]}/unpause")
@@ -109,11 +113,12 @@ def _probes_per_second(log: Sequence[dict[str, Any]]) -> float:
     return (len(log) - 1) / (last - first).total_seconds()
 
 
-def _enter_each_second(pids: list[int]) -> None:
+def _enter_each_second(pids: list[int], batch: int) -> None:
     begun = time.monotonic()
     for number, pid in enumerate(pids * SAMPLE_SECONDS, 1):
         _enter(pid)
-        time.sleep(max(0.0, begun + number / len(pids) - time.monotonic()))
+        if number % batch == 0 or number == len(pids) * SAMPLE_SECONDS:
+            time.sleep(max(0.0, begun + number / len(pids) - time.monotonic()))
 
 
 def _enter(pid: int) -> float:

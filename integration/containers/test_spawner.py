@@ -172,10 +172,12 @@ async def test_a_throttled_child_outlives_the_spawner(world, tmp_path):
     passwd = tmp_path / "passwd"
     passwd.touch()
     await start(world, "a", mounts=(BundleMount(target="/etc/passwd", source=str(passwd)),))
+    [spawner] = children(world, "swarmd-spawner")
     passwd.write_text("x:10:0:::\n" * 100_000)
-    await world.client.limit("a", CgroupLimits(cpu_quota_us=1000))
+    await world.client.limit("a", CgroupLimits(cpu_quota_us=1000, cpu_period_us=500_000))
     check = asyncio.create_task(probe(world, "a", "echo", "late"))
     await start(world, "b")
+    assert not await lives_after_a_while(spawner)
     assert not check.done()
     await world.client.limit("a", CgroupLimits())
     assert await check == (0, b"late\n")

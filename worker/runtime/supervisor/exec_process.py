@@ -25,6 +25,7 @@ class ExecProcess:
         "alarm",
         "console",
         "container_id",
+        "deadline_ns",
         "held",
         "is_answered",
         "is_late",
@@ -36,7 +37,6 @@ class ExecProcess:
         "report",
         "request",
         "started",
-        "timeout_ms",
     )
 
     def __init__(
@@ -54,7 +54,7 @@ class ExecProcess:
         self.request = request
         self.started = started
         """Called when the spawner has set the pid, with the wait status if the process has ended or never began."""
-        self.timeout_ms = 0
+        self.deadline_ns = 0
         self.is_spawned = is_spawned
         """Whether its client has its descriptors, is told its pid at the start and its code at the end."""
         self.output_max = output_max

@@ -70,8 +70,7 @@ class Execs:
         if execution.console >= 0:
             self._loop.watch(execution.console, lambda _: self._take_terminal(execution))
         execution.alarm = f"exec {execution.pid}"
-        deadline = after_ms(execution.timeout_ms)
-        self._loop.call_at(execution.alarm, deadline, lambda: self._expire(execution))
+        self._loop.call_at(execution.alarm, execution.deadline_ns, lambda: self._expire(execution))
 
     # -- health checks -----------------------------------------------------------------------------
 
@@ -81,7 +80,7 @@ class Execs:
         limit = min(order["output_max_bytes"], OUTPUT_MAX_BYTES)
         execution = ExecProcess(held.id, request, self._watch, output_max=limit, is_spawned=False)
         execution.held = held
-        execution.timeout_ms = min(order["timeout_ms"], TIMEOUT_MAX_MS)
+        execution.deadline_ns = after_ms(min(order["timeout_ms"], TIMEOUT_MAX_MS))
         self._launcher.collect(held, order, execution)
         if execution.pid:
             self._watch(execution)
@@ -137,7 +136,7 @@ class Execs:
             self._check_room(held.id)
             execution = ExecProcess(held.id, request, self._watch, output_max=0, is_spawned=True)
             execution.held = held
-            execution.timeout_ms = SETUP_SECONDS * 1000
+            execution.deadline_ns = after_ms(SETUP_SECONDS * 1000)
             self._launcher.spawn(held, order, descriptors, execution)
         finally:
             for fd in descriptors:

@@ -23,7 +23,9 @@ if TYPE_CHECKING:
     from worker.runtime.supervisor.exec_process import ExecProcess
 
 STALL_MS = 100
-"""For a child to execute its program, which takes about 1 ms."""
+"""A start takes about 1 ms. While one takes longer than this, other processes are forked."""
+ABANDON_MS = 1000
+"""For a child to execute its program. Much less would have an overloaded host replace its spawner at every start."""
 UNRESPONSIVE_MS = 10_000
 """For the spawner to create the child. No container can delay that, and to give up fails the request."""
 LIFETIME_MS = 5000
@@ -48,6 +50,7 @@ class Spawner:
         self.execution: ExecProcess | None = None
         """The one that is being started."""
         self._status: int | None = None
+        self._is_stalled = False
         self._queue: list[tuple[int, Callable[[], None]]] = []
         self._filters: dict[bytes, bool] = {}
 
@@ -64,7 +67,10 @@ class Spawner:
     def _advance(self) -> None:
         queue = self._queue
         while queue and (
-            self.execution is None or len(queue) > QUEUE_MAX or queue[0][0] <= monotonic_ns()
+            self.execution is None
+            or self._is_stalled
+            or len(queue) > QUEUE_MAX
+            or queue[0][0] <= monotonic_ns()
         ):
             queue.pop(0)[1]()
 
@@ -84,7 +90,8 @@ class Spawner:
             self._log(f"cannot use the spawner: {error}")
             return False
         self.execution, self._status = execution, None
-        self._watch(after_ms(UNRESPONSIVE_MS))
+        self._is_stalled = False
+        self._watch(min(after_ms(ABANDON_MS), execution.deadline_ns), after_ms(UNRESPONSIVE_MS))
         return True
 
     def _may_share_memory(self, process: "ProcessOrder") -> bool:
@@ -115,11 +122,13 @@ class Spawner:
         self._loop.call_at(_ALARM, self._expires_ns, self._kill)
         return ours
 
-    def _watch(self, give_up_ns: int) -> None:
+    def _watch(self, abandon_ns: int, give_up_ns: int) -> None:
         def check() -> None:
-            if self._child() or monotonic_ns() >= give_up_ns:
+            deadline_ns = abandon_ns if self._child() else give_up_ns
+            if self._status is not None or monotonic_ns() >= deadline_ns:
                 self._kill()
-            self._watch(give_up_ns)
+            self._is_stalled = True
+            self._watch(abandon_ns, give_up_ns)
             self._advance()
 
         self._loop.call_at(_ALARM, after_ms(STALL_MS), check)
