@@ -12,6 +12,7 @@ from worker.containers.health import (
     after_probe,
     argv_of,
     probe_of,
+    seconds_to_batch,
     seconds_to_next_probe,
 )
 from worker.containers.record import ContainerConfig, Health, HealthStatus, Probe
@@ -190,3 +191,19 @@ def test_a_label_beside_a_command_is_refused() -> None:
 
     with pytest.raises(InvalidInputError, match="cannot be combined"):
         container_of(config, ResolvedImage(id="i", layers=()), container_id="c" * 64, now=1.0)
+
+
+@pytest.mark.parametrize(
+    ("state", "streak", "seconds", "now", "due"),
+    [
+        (Health.HEALTHY, 0, 1, 100.0, 101.0),
+        (Health.HEALTHY, 0, 1, 100.01, 101.0625),
+        (Health.HEALTHY, 0, 1, 100.06, 101.0625),
+        (Health.HEALTHY, 0, 0.5, 100.01, 100.51),
+        (Health.HEALTHY, 1, 1, 100.01, 101.01),
+        (Health.STARTING, 0, 1, 100.01, 101.01),
+    ],
+)
+def test_only_routine_probes_wait_for_a_batch(state, streak, seconds, now, due):
+    status = HealthStatus(state=state, failing_streak=streak)
+    assert now + seconds_to_batch(status, seconds, now=now) == pytest.approx(due)

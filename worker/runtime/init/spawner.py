@@ -2,7 +2,6 @@
 
 import _socket  # ``socket`` adds a megabyte of enum and selectors
 import gc
-import marshal
 import os
 import struct
 
@@ -15,10 +14,11 @@ from worker.runtime.init.pipes import Stdio
 from worker.runtime.init.process import READY, REPORT_FD, load_filter
 from worker.runtime.init.programs import exec_refusal
 from worker.shim.errors import describe
+from worker.shim.frames import FrameReader, encode_frame
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Never
+    from typing import Any, Never
 
     from worker.runtime.order_types import ProcessOrder
 
@@ -32,7 +32,7 @@ def send_order(channel: _socket.socket, process: "ProcessOrder", context: Launch
     entrance, stdio = context.entrance, context.stdio
     named = (context.namespace_fd, context.report_fd, entrance.born_in, stdio.console_fd)
     numbers = (*named, *stdio.streams, *entrance.to_join)
-    message = marshal.dumps((dict(process), numbers, context.nofile, context.hosts))  # type: ignore[arg-type]  # plain values
+    message = encode_frame((process, numbers, context.nofile, context.hosts))
     if len(message) > ORDER_BYTES_MAX:
         return False
     fds = [fd for fd in numbers if fd >= 0]
@@ -42,7 +42,8 @@ def send_order(channel: _socket.socket, process: "ProcessOrder", context: Launch
 
 
 def _decode(message: bytes, rights: bytes) -> "tuple[ProcessOrder, LaunchContext]":
-    process, numbers, nofile, hosts = marshal.loads(message)  # noqa: S302 - from our parent
+    orders: Any = FrameReader().feed(message)
+    [(process, numbers, nofile, hosts)] = orders
     received = iter(memoryview(rights).cast("i"))
     fds = [next(received) if number >= 0 else -1 for number in numbers]
     pidfd, report_fd, born_in, console_fd, stdin, stdout, stderr, *to_join = fds
