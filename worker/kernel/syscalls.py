@@ -26,7 +26,7 @@ _LIBC.signal.restype = ctypes.c_void_p
 _SYS_OPEN_TREE = 428
 _SYS_MOVE_MOUNT = 429
 _SYS_PIDFD_OPEN = 434
-_SYS_CLONE3 = 435
+SYS_CLONE3 = 435
 _SYS_CLOSE_RANGE = 436
 _SYS_OPENAT2 = 437
 _SYS_MOUNT_SETATTR = 442
@@ -96,6 +96,7 @@ _PR_CAPBSET_READ = 23
 _PR_CAPBSET_DROP = 24
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NO_NEW_PRIVS = 38
+_CAPABILITIES_MAX = 64
 _CAPABILITY_VERSION_3 = 0x20080522
 
 _SECCOMP_SET_MODE_FILTER = 1
@@ -122,9 +123,16 @@ def clone(flags: int, *, cgroup_fd: int = -1) -> int:
 
     ``cgroup_fd`` is a directory of the unified hierarchy that the child is born in.
     """
+    arguments = clone_arguments(flags, cgroup_fd)
+    return _check(_LIBC.syscall(SYS_CLONE3, arguments, ctypes.c_size_t(len(arguments))), "clone3")
+
+
+def clone_arguments(
+    flags: int, cgroup_fd: int, *, exit_signal: int = _SIGCHLD, pid_address: int = 0
+) -> bytes:
+    """A ``struct clone_args``."""
     flags |= 0 if cgroup_fd < 0 else _CLONE_INTO_CGROUP
-    arguments = struct.pack("<11Q", flags, 0, 0, 0, _SIGCHLD, 0, 0, 0, 0, 0, max(cgroup_fd, 0))
-    return _check(_LIBC.syscall(_SYS_CLONE3, arguments, ctypes.c_size_t(len(arguments))), "clone3")
+    return struct.pack("<Q16xQQ40xQ", flags, pid_address, exit_signal, max(cgroup_fd, 0))
 
 
 def pidfd_open(pid: int) -> int:
@@ -240,6 +248,18 @@ def bounding_has(capability: int) -> bool:
 def bounding_drop(capability: int) -> None:
     """No program started from here on can have this capability."""
     _prctl("PR_CAPBSET_DROP", _PR_CAPBSET_DROP, capability)
+
+
+def limit_bounding_set(wanted: int) -> int:
+    """No program started from here on can have other capabilities; returns those of them that can still be had."""
+    left = 0
+    for number in range(_CAPABILITIES_MAX):
+        option = _PR_CAPBSET_READ if wanted >> number & 1 else _PR_CAPBSET_DROP
+        result = _LIBC.prctl(option, number, 0, 0, 0)
+        if result < 0 and ctypes.get_errno() == errno.EINVAL:
+            break  # The kernel knows no more.
+        left |= _check(result, "PR_CAPBSET_DROP") << number
+    return left
 
 
 def capabilities() -> tuple[int, int]:
