@@ -57,3 +57,31 @@ def test_the_end_of_a_child(tmp_path, end):
             parent.kill()
         assert (os.waitstatus_to_exitcode(status), parent.communicate()[0]) == ENDS[end]
         assert parent.returncode == min(ENDS[end][0], 0)
+
+
+SELF_TEST = """
+import os
+from worker.kernel import vfork
+vfork.SELF_TEST_SECONDS_MAX = {}
+{}
+print(vfork.passes_self_test(os.memfd_create("pid")))
+try:
+    print(os.waitpid(-1, os.WNOHANG))
+except ChildProcessError:
+    pass
+"""
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        "",
+        "vfork.Vfork.clone = lambda *_: os.kill(os.getpid(), 9)",
+        "vfork.Vfork.exit = lambda *_: os.kill(os.getpid(), 9)",
+        "vfork.Vfork.exit = lambda *_: vfork._LIBC.pause()",
+    ],
+    ids=["none", "parent dies", "child dies", "child hangs"],
+)
+def test_the_self_test_finds_a_fault_and_leaves_no_process(fault):
+    command = [sys.executable, "-c", SELF_TEST.format(1 if fault else 30, fault)]
+    assert subprocess.check_output(command, text=True, timeout=60).split() == [str(not fault)]

@@ -76,6 +76,14 @@ def check_apparmor(host: Machine) -> None:
     host.run(f"swarmctl run --rm {profile} | grep -E '^(swarmd|docker)-default .enforce.'")
     for unconfined in ("--security-opt apparmor=unconfined", "--privileged"):
         host.run(f"swarmctl run --rm {unconfined} {profile} | grep ^unconfined")
+    check = "grep -q default..enforce /proc/self/attr/current"
+    host.run(
+        f"swarmctl run -d --name probed --health-cmd '{check}' --health-interval 500ms hello:1"
+    )
+    host.run_until("grep -sx swarmd-spawner /proc/[0-9]*/comm | grep spawner")
+    codes = "swarmctl inspect -f '{{range .State.Health.Log}}{{.ExitCode}}{{end}}' probed"
+    host.run_until(f"{codes} | grep -x 00000")
+    host.run("swarmctl rm -f probed")
     # Each has the capability: it is AppArmor that denies.
     may_mount = "--cap-add SYS_ADMIN --security-opt seccomp=unconfined"
     mount = "hello:1 mount -t tmpfs none /tmp"

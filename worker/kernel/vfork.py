@@ -33,6 +33,8 @@ _ARCHITECTURE, _NEEDED_CALLS = {
 IS_SUPPORTED = bool(_ARCHITECTURE) and hasattr(_LIBC, "gnu_get_libc_version")
 
 PID_BYTES = 4
+SELF_TEST_SECONDS_MAX = 2
+_SIGKILL = 9
 _CLONE_VM, _CLONE_VFORK, _CLONE_PARENT, _CLONE_PARENT_SETTID = 0x100, 0x4000, 0x8000, 0x100000
 _FLAGS = _CLONE_VM | _CLONE_VFORK | _CLONE_PARENT | _CLONE_PARENT_SETTID
 _PROT_READ_WRITE, _MAP_SHARED = 3, 1
@@ -125,6 +127,43 @@ class Vfork:
         ctypes.set_errno(0)
         _LIBC.swapcontext(self._python.memory, context.memory)
         return ctypes.get_errno()
+
+
+def child_pid(pid_fd: int) -> int:
+    """The pid that the kernel has written to the file."""
+    return int.from_bytes(os.pread(pid_fd, PID_BYTES, 0), "little")
+
+
+def passes_self_test(pid_fd: int) -> bool:
+    """Tries each switch of context in a fork: they depend on details of the C library. Blocks for about 2 ms.
+
+    Raises:
+        OSError: it cannot fork.
+    """
+    os.pwrite(pid_fd, bytes(PID_BYTES), 0)
+    if (pid := syscalls.clone(0)) == 0:
+        try:
+            os._exit(0 if _switches(pid_fd) else 1)
+        finally:
+            os._exit(1)
+    _, status = os.waitpid(pid, 0)
+    if child := child_pid(pid_fd):
+        os.kill(child, _SIGKILL)
+        os.waitpid(child, 0)
+    return status == 0
+
+
+def _switches(pid_fd: int) -> bool:
+    syscalls.unblock_all_signals()
+    _LIBC.alarm(SELF_TEST_SECONDS_MAX)
+    sibling = Vfork(pid_fd)
+    sibling.clone(-1)
+    try:
+        sibling.execve("", ("",), {})
+    except FileNotFoundError:
+        sibling.exit(0)
+        return not sibling.is_child
+    return False
 
 
 def _error(call: str) -> OSError:

@@ -53,6 +53,7 @@ class Spawner:
         self._is_stalled = False
         self._queue: list[tuple[int, Callable[[], None]]] = []
         self._filters: dict[bytes, bool] = {}
+        self._works: bool | None = None
 
     @property
     def is_busy(self) -> bool:
@@ -83,6 +84,8 @@ class Spawner:
         if self.execution is not None or is_lone or not self._may_share_memory(process):
             return False
         try:
+            if not self._passes_self_test():
+                return False
             os.pwrite(self._pid_fd, bytes(vfork.PID_BYTES), 0)
             if not send_order(self._channel or self._fork(), process, context):
                 return False
@@ -93,6 +96,14 @@ class Spawner:
         self._is_stalled = False
         self._watch(min(after_ms(ABANDON_MS), execution.deadline_ns), after_ms(UNRESPONSIVE_MS))
         return True
+
+    def _passes_self_test(self) -> bool:
+        """Without it, an unknown C library could fail every healthcheck of the node."""
+        if self._works is None:
+            self._works = vfork.passes_self_test(self._pid_fd)
+            if not self._works:
+                self._log("vfork has failed its self-test: exec processes are forked")
+        return self._works
 
     def _may_share_memory(self, process: "ProcessOrder") -> bool:
         """Not if the container could trace the child. With ``suid_dumpable=1``, a change of user permits that."""
@@ -134,7 +145,7 @@ class Spawner:
         self._loop.call_at(_ALARM, after_ms(STALL_MS), check)
 
     def _child(self) -> int:
-        return int.from_bytes(os.pread(self._pid_fd, vfork.PID_BYTES, 0), "little")
+        return vfork.child_pid(self._pid_fd)
 
     def _read(self, channel: _socket.socket) -> None:
         try:
