@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.lab.programs import run
+from integration.support.loop_disks import loop_disk
 from tests.support.clone_copies import NAMES, clone, create_sources, restores
 from tests.support.file_trees import describe, fill_with_every_kind, mutate
 from tests.support.volume_nodes import eventually, volume_nodes
@@ -34,19 +34,11 @@ for number in itertools.count(1):
 @pytest.fixture(params=["ext4", "xfs"])
 def disk(request, tmp_path):
     """Mounts a new file system of some MiB."""
-    mkfs, image, path = f"mkfs.{request.param}", tmp_path / "image", tmp_path / "disk"
-    if not shutil.which(mkfs):
-        pytest.skip(f"{mkfs} is not installed")
 
     def mount(megabytes):
-        with image.open("wb") as file:
-            file.truncate(megabytes * MIB)
-        cleanup.callback(image.unlink)
-        run(mkfs, "-q", image)
-        path.mkdir()
-        run("mount", "-o", "loop", image, path)
-        cleanup.callback(run, "umount", "-l", path)
-        return path
+        return cleanup.enter_context(
+            loop_disk(request.param, megabytes, tmp_path / "image", tmp_path / "disk")
+        )
 
     mount.has_reflinks = request.param == "xfs"
     with ExitStack() as cleanup:

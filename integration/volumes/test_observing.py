@@ -26,6 +26,7 @@ from common.system.descriptors import closing_fd
 from integration.support import kinds_of_writes
 from integration.support.host import wait_for
 from integration.support.kinds_of_writes import SIZE
+from integration.support.loop_disks import loop_disk
 from worker.kernel.fs import pending_writes
 from worker.kernel.fs.file_ranges import punch_hole
 from worker.kernel.fs.paths import sync_filesystem
@@ -35,13 +36,7 @@ from worker.volumes.transfer.index import Index
 from worker.volumes.transfer.tree_sync import sync_tree
 
 OLD, NEW = b"o" * SIZE, b"n" * SIZE
-DISKS = {
-    "ext4": (48, "mkfs.ext4", "-b4096", "-Elazy_itable_init=0,lazy_journal_init=0"),
-    "xfs": (300, "mkfs.xfs"),
-    "xfs-without-reflink": (300, "mkfs.xfs", "-mreflink=0"),
-    "btrfs": (128, "mkfs.btrfs"),
-}
-"""The size in MiB, and the command."""
+MEGABYTES = {"ext4": 48, "xfs": 300, "xfs-without-reflink": 300, "btrfs": 128}
 BLOCKED_SECONDS = float(os.environ.get("BLOCKED_SECONDS", "0.25"))
 """A pass that takes longer is assumed to wait for the write. If it does not, the test only proves less."""
 CLOCK_REALTIME_COARSE = 5
@@ -60,19 +55,14 @@ IN_CHANGES = 0x3CE
 )
 def disk(request, tmp_path_factory):
     """A thinly provisioned disk: an image in a pool of its own."""
-    megabytes, mkfs, *options = DISKS[request.param]
-    if not shutil.which(mkfs):
-        pytest.skip(f"{mkfs} is not installed")
+    megabytes = MEGABYTES[request.param]
     pool, path = tmp_path_factory.mktemp("pool"), tmp_path_factory.mktemp("disk")
     with ExitStack() as cleanup:
         run("mount", "-t", "tmpfs", "-o", f"size={megabytes + 1}m", "pool", pool)
         cleanup.callback(run, "umount", "-l", pool)
-        with (pool / "image").open("wb") as image:
-            image.truncate(megabytes * 1024**2)
-            run(mkfs, "-q", *options, image.name)
-            os.posix_fallocate(image.fileno(), 0, megabytes * 1024**2)
-        run("mount", "-o", "loop", pool / "image", path)
-        cleanup.callback(run, "umount", "-l", path)
+        cleanup.enter_context(
+            loop_disk(request.param, megabytes, pool / "image", path, is_sparse=False)
+        )
         yield SimpleNamespace(kind=request.param, path=path, pool=pool)
 
 
