@@ -21,6 +21,7 @@ from worker.volumes.transfer.inodes import HELD, reopen
 MARGIN_NS: Final = 2 * 10**9
 """For file systems that store whole seconds."""
 _TICK_SECONDS: Final = 0.02
+_POLL_SECONDS: Final = 0.001
 _CLOCK_REALTIME_COARSE: Final = 5
 """File times are never behind this clock."""
 _UTIME_NOW: Final = 2**30 - 1
@@ -53,8 +54,11 @@ def find_risks(directory: str) -> Risks:
 
 def next_tick() -> int:
     """Waits for a time that is later than the change times so far, and not later than any to come."""
-    time.sleep(_TICK_SECONDS)
-    return time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
+    began_ns = time.time_ns()
+    # The second comparison ends the wait if the clock is set back.
+    while (tick_ns := time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)) <= began_ns <= time.time_ns():
+        time.sleep(_POLL_SECONDS)
+    return tick_ns
 
 
 def settle(directory: str, previous_ns: int = 0) -> int:

@@ -1,10 +1,12 @@
-"""System calls on ranges of a file that Python's standard library lacks: fallocate, sync_file_range and reflinks."""
+"""System calls on ranges of a file that Python's standard library lacks: fallocate, writeback, FIEMAP and reflinks."""
 
 import ctypes
 import errno
 import fcntl
 import os
 import struct
+
+from common.system.descriptors import closing_fd
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
@@ -13,6 +15,11 @@ _PUNCH_HOLE_KEEP_SIZE = 0x03
 _SYNC_FILE_RANGE_WRITE = 0x02
 _SYNC_FILE_RANGE_WRITE_AND_WAIT = 0x07
 _FICLONERANGE = 0x4020940D
+_FS_IOC_FIEMAP = 0xC020660B
+_FIEMAP_FLAG_SYNC = 1
+_FIEMAP = struct.Struct("QQIIII")
+"""Start, length, flags, extents found, room for extents, reserved."""
+_EXTENT_BYTES = 56
 
 
 def punch_hole(file: int, offset: int, length: int) -> None:
@@ -40,6 +47,49 @@ def reflink(source: int, target: int, offset: int = 0, length: int = 0) -> None:
         OSError: as ioctl_ficlonerange(2) says.
     """
     fcntl.ioctl(target, _FICLONERANGE, struct.pack("qQQQ", source, offset, length, offset))
+
+
+def open_unlinked(directory: int) -> int:
+    """Creates a file without a name.
+
+    Raises:
+        OSError: as open(2) says of O_TMPFILE.
+    """
+    return os.open(".", os.O_TMPFILE | os.O_RDWR, 0o600, dir_fd=directory)
+
+
+def has_reflinks(directory: int) -> bool:
+    """Whether new files in a directory can share blocks."""
+    try:
+        with (
+            closing_fd(open_unlinked(directory)) as one,
+            closing_fd(open_unlinked(directory)) as other,
+        ):
+            reflink(one, other)
+    except OSError:
+        return False
+    return True
+
+
+def count_extents(file: int, limit: int) -> int:
+    """The number of a file's extents on the disk; stops counting at a positive ``limit``.
+
+    Raises:
+        OSError: the file system lacks FIEMAP, or the disk failed.
+    """
+    request = bytearray(_FIEMAP.size + limit * _EXTENT_BYTES)
+    _FIEMAP.pack_into(request, 0, 0, 2**64 - 1, 0, 0, limit, 0)
+    fcntl.ioctl(file, _FS_IOC_FIEMAP, request)
+    return int(_FIEMAP.unpack_from(request)[3])
+
+
+def flush(file: int) -> None:
+    """Like ``write_back``, for the file of another process: it leaves an error to that one's next fsync.
+
+    Raises:
+        OSError: the file system lacks FIEMAP, or the disk failed.
+    """
+    fcntl.ioctl(file, _FS_IOC_FIEMAP, _FIEMAP.pack(0, 1, _FIEMAP_FLAG_SYNC, 0, 0, 0))
 
 
 def start_writeback(file: int) -> None:

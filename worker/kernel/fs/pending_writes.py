@@ -12,6 +12,7 @@ import struct
 from typing import Final
 
 from common.system.descriptors import closing_fd
+from worker.kernel.fs.file_ranges import flush
 from worker.kernel.fs.filesystems import BTRFS, EXT4, XFS, magic_of
 from worker.kernel.fs.writers import Writers, find_writers
 
@@ -19,9 +20,6 @@ SLOW_WRITE_NS: Final = 600 * 10**9
 """For this long after its change time, a file is read again if its barrier may have missed a write."""
 EXT4_CHECKED_UNTIL: Final = (7, 3)
 """The latest Linux that is known to wait in ``_move_no_extents``. Raise it once test_observing.py passes."""
-_FS_IOC_FIEMAP: Final = 0xC020660B
-_FIEMAP_FLAG_SYNC: Final = 1
-_COUNT_FIRST_EXTENT: Final = struct.pack("QQIIII", 0, 1, _FIEMAP_FLAG_SYNC, 0, 0, 0)
 _EXT4_IOC_MOVE_EXT: Final = 0xC028660F
 _MOVE_EXTENT: Final = struct.Struct("IIQQQQ")
 """Reserved, donor, start, donor's start, length, moved length."""
@@ -64,9 +62,7 @@ class PendingWrites:
             if is_direct and not self._wait_for_direct(file, status):
                 return False
             self._wait_for_buffered(file, status)
-            # Writeback write-protects the pages of shared mappings. Unlike fsync and sync_file_range, this call
-            # leaves an error to the application's next fsync.
-            fcntl.ioctl(file, _FS_IOC_FIEMAP, _COUNT_FIRST_EXTENT)
+            flush(file)  # writeback write-protects the pages of shared mappings
         except OSError:  # a failing or full disk is no reason to stop copying it
             return False
         return True

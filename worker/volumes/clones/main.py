@@ -8,25 +8,22 @@ import json
 import os
 import socket
 import sys
-import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 sys.path.append(str(Path(__file__).resolve().parents[3]))
 
-from typing_extensions import override
-
 from common.errors import SystemFailureError
 from common.system.descriptors import closing_fd
 from common.system.stopwatch import Stopwatch, now
-from worker.kernel.fs.file_ranges import reflink, write_back
+from worker.kernel.fs.file_ranges import has_reflinks, reflink, write_back
 from worker.volumes.rounds import Rounds
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, segments
+from worker.volumes.transfer.freeze_sender import FreezeSender
 from worker.volumes.transfer.process import CONTROL, run_helper, say
-from worker.volumes.transfer.sender import Sender
 from worker.volumes.transfer.space import SpaceGuard
 from worker.volumes.transfer.tree_sync import sync_tree
 from worker.volumes.transfer.writer import PACED_BYTES, TreeWriter
@@ -46,7 +43,7 @@ class _Target:
 
     def __init__(self, name: str, source: int, root: int, space: SpaceGuard) -> None:
         self._name, self._writer = name, TreeWriter(root, space.spend)
-        self.has_reflinks = os.fstat(source).st_dev == os.fstat(root).st_dev and _has_reflinks(root)
+        self.has_reflinks = os.fstat(source).st_dev == os.fstat(root).st_dev and has_reflinks(root)
         self.is_frozen = self._was_slow = False
         self._cached_bytes = self._total_bytes = self._done_bytes = 0
 
@@ -102,23 +99,13 @@ class _Target:
                 yield segment
 
 
-def _has_reflinks(directory: int) -> bool:
-    path = f"/proc/self/fd/{directory}"
-    with tempfile.TemporaryFile(dir=path) as one, tempfile.TemporaryFile(dir=path) as other:
-        try:
-            reflink(one.fileno(), other.fileno())
-        except OSError:
-            return False
-    return True
-
-
 class LocalCopy(Rounds):
     """Copies the trees at ``paths`` into the empty directories ``staged``. The daemon calls each step."""
 
     def __init__(
         self, paths: Mapping[str, str], staged: Mapping[str, str], headroom_bytes: int
     ) -> None:
-        self._staged, self._digests = staged, dict[str, bytes]()
+        self._staged = staged
         roots = {name: os.open(path, inodes.DIRECTORY) for name, path in staged.items()}
         self._space = SpaceGuard(next(iter(roots.values())), headroom_bytes)
         self._targets: dict[str, _Target] = {}
@@ -127,7 +114,7 @@ class LocalCopy(Rounds):
             source = os.open(path, inodes.DIRECTORY | os.O_NOFOLLOW)
             target = self._targets[name] = _Target(name, source, roots[name], self._space)
             reflinks = target if target.has_reflinks else None
-            senders[name] = Sender(source, target, sends_renames=True, reflinks=reflinks)
+            senders[name] = FreezeSender(source, target, group_size=len(paths), reflinks=reflinks)
         super().__init__(paths, senders)
 
     def begin(self) -> None:
@@ -143,17 +130,14 @@ class LocalCopy(Rounds):
 
     def commit(self, digests: Mapping[str, str]) -> None:
         """Compares the copies with a standby's digests, except for reflinks, and makes them durable."""
+        if digests:
+            self._run_thawed_round()
         for name, digest in digests.items():
             if not self._targets[name].has_reflinks and self._digests[name].hex() != digest:
                 raise SystemFailureError(f"the standby of volume {name} has a checksum mismatch")
         for path in self._staged.values():
             sync_tree(Path(path))
         self._space.require(0, 0)
-
-    @override
-    def _run_round(self, *, is_final: bool, is_frozen: bool = False) -> None:
-        for name, sender in self._senders.items():
-            self._digests[name] = sender.run_pass(is_final=is_final, is_frozen=is_frozen)
 
 
 def _serve(_connection: socket.socket) -> None:

@@ -22,7 +22,7 @@ class SourceSession:
         self._helper = helper
 
     async def run(
-        self, step: Literal["begin", "copy", "spool", "pause", "finish", "commit"]
+        self, step: Literal["begin", "copy", "prepare", "spool", "pause", "finish", "commit"]
     ) -> bool:
         """Calls a method of ``SyncSender``, and returns its result."""
         await self._helper.send_line(step=step)

@@ -128,6 +128,7 @@ class StandbySource(StandbyAttempt):
         # The changes that pile up during a wait would lengthen the freeze.
         if await self._freezer.wait(names, FREEZE_LIMITS) and await session.catch_up(self._clock):
             return
+        await session.run("prepare")
         self._has_frozen = True
         async with self._freezer.freeze(names, FREEZE_LIMITS, self._note_thawed):
             await session.run("spool")

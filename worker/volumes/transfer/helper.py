@@ -18,7 +18,7 @@ from worker.volumes.transfer.space import DISK_FULL_EXIT_CODE, DiskFullError
 _PIECE_BYTES: Final = 256 * 1024
 _SOCKET_BUFFER_BYTES: Final = 2 * 1024 * 1024
 _SO_SNDBUFFORCE: Final = 32
-_MALLOC: Final = {
+MALLOC: Final = {
     "MALLOC_ARENA_MAX": "1",
     "MALLOC_MMAP_THRESHOLD_": str(4 << 20),
     "MALLOC_TRIM_THRESHOLD_": str(8 << 20),
@@ -129,7 +129,7 @@ async def start_helper(program: Path, *arguments: str, scratch: Path) -> AsyncIt
                 stdin=their_data.fileno(),
                 stdout=their_control.fileno(),
                 stderr=PIPE,
-                env={**_MALLOC, "SQLITE_TMPDIR": str(scratch)},
+                env={**MALLOC, "SQLITE_TMPDIR": str(scratch)},
                 start_new_session=True,
             )
         try:

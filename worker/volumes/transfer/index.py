@@ -141,6 +141,16 @@ class Index:
             yield entry.name, entry
             entry = next(entries, None)
 
+    def new_names(self, parent: int, directory: int) -> Iterator[bytes]:
+        """Yields the names in an open directory that have no entry, in any order."""
+        query = "SELECT name FROM entries WHERE parent = ? LIMIT ?"
+        known = {name for (name,) in self._db.execute(query, (parent, NAMES_IN_MEMORY_MAX))}
+        with os.scandir(directory) as found:
+            for one in found:
+                name = one.name.encode(errors="surrogateescape")
+                if name not in known and self.get(parent, name) is None:
+                    yield name
+
     def entries(self, parent: int) -> Iterator[Entry]:
         """Reads in pages, so that the caller may change the entries up to the last one that it got."""
         last = b""

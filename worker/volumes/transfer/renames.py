@@ -4,6 +4,7 @@ The inode number is only a hint. The file is then read and compared like any cha
 """
 
 import os
+from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
@@ -15,9 +16,11 @@ FILES_MAX: Final = 10_000
 """Of one directory. Further files are sent again if they are renamed."""
 
 
-def find_renames(index: Index, parent: int, directory: int) -> dict[bytes, Entry]:
+def find_renames(
+    index: Index, parent: int, directory: int, candidates: Iterable[Entry]
+) -> dict[bytes, Entry]:
     """The entries by their new names. No new name is in the index, so no rename depends on another."""
-    large = islice(filter(_is_large_file, index.entries(parent)), FILES_MAX)
+    large = islice(filter(_is_large_file, candidates), FILES_MAX)
     known = {inodes.inode_of(entry.stamp): entry for entry in large}
     if not known:
         return {}

@@ -8,7 +8,7 @@ import math
 import os
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cached_property
@@ -38,7 +38,7 @@ SETTLE_SECONDS: Final = 2.0
 """A file that changed this shortly before a pass is read again in the next one: timestamps are coarse."""
 REPORT_SECONDS: Final = 0.2
 _STEPS_PER_CLOCK_READ: Final = 64
-_DIRECTORY_STAMP: Final = b"d"
+DIRECTORY_STAMP: Final = b"d"
 _LINK_STAMP: Final = b"l"
 """Of a further name of a file; its entry has the id of the first name."""
 _STAMP: Final = re.compile(rb"l|d?\d{1,20}( -?\d{1,30}){4}")
@@ -81,7 +81,9 @@ class _ChangedError(ConflictError):
 
 
 @dataclass(slots=True)
-class _Directory:
+class Directory:
+    """An open directory; ``path`` ends with a slash."""
+
     descriptor: int
     id: int
     name: bytes
@@ -102,11 +104,11 @@ class Sender:
         reflinks: Reflinks | None = None,
     ) -> None:
         self._reflinks = reflinks
-        self._top = _Directory(root, TOP, b"", b"")
+        self._top = Directory(root, TOP, b"", b"")
         self._output, self._index, self._watch = output, index or Index(), Stopwatch()
         self._settling, self._sends_renames = settling, sends_renames
         self.writes = PendingWrites(root)
-        self._open: list[_Directory] = []
+        self._open: list[Directory] = []
         self._entered = 0
         """How many of the open directories the target has entered."""
         self._pending_open: wire.Open | None = None
@@ -187,7 +189,7 @@ class Sender:
         return is_settled
 
     def _wait_for_writes(
-        self, parent: _Directory, name: bytes, file: int, status: os.stat_result
+        self, parent: Directory, name: bytes, file: int, status: os.stat_result
     ) -> bool:
         """Precedes the read of a regular file that has not just changed; returns whether that is settled."""
         if not self.writes.settle(file, name, status):
@@ -242,7 +244,7 @@ class Sender:
 
     # ------------------------------------------------------------------------------------ entries
 
-    def _visit(self, parent: _Directory, name: bytes, old: Entry | None) -> None:
+    def _visit(self, parent: Directory, name: bytes, old: Entry | None) -> None:
         self._step()
         try:
             status = os.stat(name, dir_fd=parent.descriptor, follow_symlinks=False)
@@ -258,19 +260,25 @@ class Sender:
             return
         if entry != old:
             self._index.put(parent.id, entry)
-        self._tree.update(b"%b/%b" % (name, entry.summary))
+        self._note_visited(parent, entry, status)
 
-    def _remove(self, parent: _Directory, old: Entry | None) -> None:
+    def _note_visited(self, _parent: Directory, entry: Entry, _status: os.stat_result, /) -> None:
+        self._digest_entry(entry)
+
+    def _digest_entry(self, entry: Entry) -> None:
+        self._tree.update(b"%b/%b" % (entry.name, entry.summary))
+
+    def _remove(self, parent: Directory, old: Entry | None) -> None:
         if old is not None:
             self._send(wire.Remove(old.name))
             self._index.remove(parent.id, old.name)
 
-    def _directory(self, parent: _Directory, name: bytes, old: Entry | None) -> Entry | None:
+    def _directory(self, parent: Directory, name: bytes, old: Entry | None) -> Entry | None:
         descriptor = _open_directory(parent.descriptor, name, len(self._open))
         if descriptor is None:
             return None
         with closing_fd(descriptor):
-            if old is not None and not old.stamp.startswith(_DIRECTORY_STAMP):
+            if old is not None and not old.stamp.startswith(DIRECTORY_STAMP):
                 self._remove(parent, old)
                 old = None
             status = os.fstat(descriptor)
@@ -278,13 +286,12 @@ class Sender:
             metadata = inodes.read_metadata(descriptor, status)
             summary = inodes.summarize(metadata, b"")
             number = old.id if old else self._index.new_id()
-            directory = _Directory(descriptor, number, name, parent.path + name + b"/")
+            directory = Directory(descriptor, number, name, parent.path + name + b"/")
             self._open.append(directory)
             self._tree.update(b"/")
-            stamp = _DIRECTORY_STAMP + inodes.stamp_of(status)
-            if self._sends_renames and old is not None and old.stamp != stamp:
-                self._send_renames(directory)
-            for child, entry in self._index.listing(number, descriptor):
+            stamp = DIRECTORY_STAMP + inodes.stamp_of(status)
+            self._enter(directory, is_changed=old is not None and old.stamp != stamp)
+            for child, entry in self._listing(directory):
                 self._visit(directory, child, entry)
             if self._entered == len(self._open) or not _is_current(old, summary, status):
                 self._send(wire.Leave(metadata), metadata.xattr_bytes)
@@ -292,14 +299,26 @@ class Sender:
             self._open.pop()
         return Entry(name, number, stamp, is_settled=False, summary=summary)
 
-    def _send_renames(self, directory: _Directory) -> None:
-        for name, entry in find_renames(self._index, directory.id, directory.descriptor).items():
+    def _enter(self, directory: Directory, *, is_changed: bool) -> None:
+        if self._sends_renames and is_changed:
+            self._send_renames(directory)
+
+    def _listing(self, directory: Directory) -> Iterable[tuple[bytes, Entry | None]]:
+        return self._index.listing(directory.id, directory.descriptor)
+
+    def _rename_candidates(self, directory: Directory) -> Iterable[Entry]:
+        return self._index.entries(directory.id)
+
+    def _send_renames(self, directory: Directory) -> None:
+        candidates = self._rename_candidates(directory)
+        found = find_renames(self._index, directory.id, directory.descriptor, candidates)
+        for name, entry in found.items():
             self._send(wire.Rename(name, entry.name), len(entry.name))
             self._index.remove(directory.id, entry.name)
             self._index.put(directory.id, entry._replace(name=name, is_settled=False))
 
     def _file(
-        self, parent: _Directory, name: bytes, status: os.stat_result, old: Entry | None
+        self, parent: Directory, name: bytes, status: os.stat_result, old: Entry | None
     ) -> Entry | None:
         """Handles anything but a directory; None if it has disappeared."""
         self._scanned.files += 1
@@ -316,7 +335,7 @@ class Sender:
         return entry
 
     def _hard_link(
-        self, parent: _Directory, name: bytes, old: Entry | None, first_id: int, path: bytes
+        self, parent: Directory, name: bytes, old: Entry | None, first_id: int, path: bytes
     ) -> Entry:
         summary = inodes.summarize_link(path)
         entry = Entry(name, first_id, _LINK_STAMP, is_settled=False, summary=summary)
@@ -326,7 +345,7 @@ class Sender:
         self._send(wire.HardLink(name, path), len(path))
         return entry
 
-    def _read(self, parent: _Directory, name: bytes, old: Entry | None) -> Entry | None:
+    def _read(self, parent: Directory, name: bytes, old: Entry | None) -> Entry | None:
         try:
             held = inodes.open_entry(parent.descriptor, name, inodes.HELD)
         except FileNotFoundError:
@@ -336,7 +355,7 @@ class Sender:
             if stat.S_ISDIR(status.st_mode):  # it was replaced just now: the next pass copies it
                 return None
             stamp, is_settled = inodes.stamp_of(status), self._note_settled(status)
-            if old is not None and old.stamp.startswith((_DIRECTORY_STAMP, _LINK_STAMP)):
+            if old is not None and old.stamp.startswith((DIRECTORY_STAMP, _LINK_STAMP)):
                 self._remove(parent, old)
                 old = None
             if not stat.S_ISREG(status.st_mode):
@@ -351,7 +370,7 @@ class Sender:
         return Entry(name, number, stamp, is_settled, summary)
 
     def _special(
-        self, parent: _Directory, name: bytes, held: int, status: os.stat_result, old: Entry | None
+        self, parent: Directory, name: bytes, held: int, status: os.stat_result, old: Entry | None
     ) -> tuple[int, bytes]:
         metadata = inodes.read_metadata(f"/proc/self/fd/{held}", status)
         target = os.readlink(b"", dir_fd=held) if stat.S_ISLNK(status.st_mode) else b""
@@ -363,7 +382,7 @@ class Sender:
         return self._index.new_id(), summary
 
     def _small(
-        self, parent: _Directory, name: bytes, file: int, status: os.stat_result, old: Entry | None
+        self, parent: Directory, name: bytes, file: int, status: os.stat_result, old: Entry | None
     ) -> tuple[int, bytes]:
         data = read_small(file, status.st_size)
         metadata, checksum = inodes.read_metadata(file, status), xxh3_128_digest(data)
@@ -376,7 +395,7 @@ class Sender:
         return self._index.new_id(), summary
 
     def _large(
-        self, parent: _Directory, name: bytes, file: int, status: os.stat_result, old: Entry | None
+        self, parent: Directory, name: bytes, file: int, status: os.stat_result, old: Entry | None
     ) -> tuple[int, bytes]:
         """Sends the blocks that differ from the index, which the target writes in place."""
         if old is not None and not self._can_update(old):
@@ -385,7 +404,7 @@ class Sender:
         number = old.id if old else self._index.new_id()
         opening = self._pending_open = wire.Open(name, status.st_size, is_new=old is None)
         is_shared = old is None and self._share(number, file, status)
-        digest = b"" if is_shared else self._send_segments(number, file, status.st_size)
+        digest = b"" if is_shared else self._send_segments(number, segments(file, status.st_size))
         metadata = inodes.read_metadata(file, status)
         summary = inodes.summarize(metadata, digest)
         if self._pending_open is not opening or not _is_current(old, summary, status):
@@ -409,10 +428,10 @@ class Sender:
             self._index.put_segment(number, segment.offset, segment.layout, segment.checksums)
         return True
 
-    def _send_segments(self, number: int, file: int, size: int) -> bytes:
+    def _send_segments(self, number: int, content: Iterator[Segment]) -> bytes:
         digest, indexed = ContentDigest(), self._index.segments(number)
         old = next(indexed, None)
-        for segment in segments(file, size):
+        for segment in content:
             while old is not None and old[0] < segment.offset:
                 self._punch(number, old[0])
                 old = next(indexed, None)
@@ -449,31 +468,33 @@ class Sender:
 
     # -------------------------------------------------------------------------------- after a pass
 
-    def _check_unchanged(self, parent: _Directory, name: bytes, entry: Entry | None) -> None:
+    def _check_unchanged(self, parent: Directory, name: bytes, entry: Entry | None) -> None:
         self._step()
         try:
             status = os.stat(name, dir_fd=parent.descriptor, follow_symlinks=False)
         except FileNotFoundError:
             status = None
-        if entry is None or status is None or not self._is_unchanged(entry, status):
+        if not self._is_unchanged(entry, status):
             raise _ChangedError(
                 f"{inodes.shown(parent.path + name)} changed during the final copy",
                 hint="stop the process that writes to the volume, then try again",
             )
-        if stat.S_ISDIR(status.st_mode):
+        if entry and status and stat.S_ISDIR(status.st_mode):
             descriptor = inodes.open_entry(parent.descriptor, name, inodes.DIRECTORY)
             with closing_fd(descriptor):
-                directory = _Directory(descriptor, entry.id, name, parent.path + name + b"/")
-                for child, below in self._index.listing(entry.id, descriptor):
+                directory = Directory(descriptor, entry.id, name, parent.path + name + b"/")
+                for child, below in self._listing(directory):
                     self._check_unchanged(directory, child, below)
 
-    def _is_unchanged(self, entry: Entry, status: os.stat_result) -> bool:
+    def _is_unchanged(self, entry: Entry | None, status: os.stat_result | None) -> bool:
+        if entry is None or status is None:
+            return False
         if entry.stamp == _LINK_STAMP:
             first = self._index.first_name(status)
             return first is not None and first[0] == entry.id
         stamp = inodes.stamp_of(status)
         return stamp == entry.stamp or inodes.is_unmodified(
-            entry.stamp.removeprefix(_DIRECTORY_STAMP), stamp
+            entry.stamp.removeprefix(DIRECTORY_STAMP), stamp
         )
 
 

@@ -2,7 +2,7 @@
 
 import os
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import IO, Final
@@ -17,7 +17,8 @@ from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer
 from worker.volumes.standbys.helper.trees import open_indexes
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.sender import Sender
+from worker.volumes.transfer.freeze_sender import FreezeSender
+from worker.volumes.transfer.snapshots import Snapshots
 from worker.volumes.transfer.space import SpaceGuard
 
 _PIECE_BYTES: Final = 256 * 1024
@@ -29,17 +30,24 @@ class SyncSender(Rounds):
     def __init__(
         self, target: Peer, paths: Mapping[str, str], scratch: Path, cleanup: ExitStack
     ) -> None:
-        """``scratch`` is the directory of the indexes and the spool."""
+        """``scratch`` is the directory of the indexes, the snapshots and the spool."""
         self._target, self._scratch, self._cleanup = target, scratch, cleanup
         self._indexes = cleanup.enter_context(open_indexes(scratch, paths))
-        self._space = SpaceGuard(self._open(scratch))
+        directory = self._open(scratch)
+        self._space, self._snapshots = SpaceGuard(directory), Snapshots(directory)
+        cleanup.callback(self._snapshots.forget_reads)
         self._output = CompressingOutput(target.write)
         senders = {
-            name: Sender(self._open(paths[name]), self._output, index, sends_renames=True)
+            name: FreezeSender(
+                self._open(paths[name]),
+                self._output,
+                index,
+                group_size=len(paths),
+                snapshots=self._snapshots,
+            )
             for name, index in self._indexes.items()
         }
         super().__init__(paths, senders)
-        self._digests: dict[str, bytes] = {}
         self._spool: IO[bytes] | None = None
 
     def _open(self, directory: str | Path) -> int:
@@ -50,8 +58,12 @@ class SyncSender(Rounds):
         for index in self._indexes.values():
             match_index(self._target, index, self._space)
 
+    def prepare(self) -> None:
+        """Directly precedes the freeze."""
+        self._snapshots.prepare()
+
     def spool(self) -> None:
-        """Writes the final round to an unlinked file. It does not use the connection."""
+        """Writes the frozen round to an unlinked file. It does not use the connection."""
         spool = self._cleanup.enter_context(tempfile.TemporaryFile(dir=self._scratch))  # noqa: SIM115
 
         def write(data: bytes) -> None:
@@ -70,19 +82,22 @@ class SyncSender(Rounds):
         self._run_round(is_final=True)
 
     def commit(self) -> None:
-        """Sends the spool, and completes the sync. Until the target confirms it, the stored indexes are unchanged."""
+        """Sends the spool and the snapshots. Until the target confirms it, the stored indexes are unchanged."""
         if self._spool is not None:
             self._spool.seek(0)
             while data := self._spool.read(_PIECE_BYTES):
                 self._target.write(data)
             self._spool.close()
+            self._output.write = self._target.write
+            self._run_thawed_round()
         self._target.send(CommitRounds())
         self._target.expect(wire.Confirm)
         for name, index in self._indexes.items():
             index.commit(self._digests[name])
 
     @override
-    def _run_round(self, *, is_final: bool, is_frozen: bool = False) -> None:
+    def _round(self) -> Iterator[tuple[str, FreezeSender]]:
+        self._snapshots.forget_reads()
         for name, sender in self._senders.items():
             self._output.send(Round(name))
-            self._digests[name] = sender.run_pass(is_final=is_final, is_frozen=is_frozen)
+            yield name, sender
