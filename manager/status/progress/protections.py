@@ -12,6 +12,7 @@ from common.model.volume import VolumeCopy, VolumeMove
 from common.operation import OperationState, Row, Status
 from common.services.disconnect import is_leased
 from common.services.standby_labels import lease_of
+from common.text.sizes import size
 from common.text.wording import named
 from manager.data.moves.colocation import disagreements, plan_colocations
 from manager.data.protection.checks import placed_groups
@@ -28,6 +29,8 @@ from manager.volumes.standbys import copied_group, is_available, lacking_volumes
 
 STALLED_SECONDS: Final = 120.0
 """How long it may wait while nothing is being copied; after that the wait fails, and the leader keeps trying."""
+LARGE_BYTES: Final = 3 * 10**9
+"""A sync reads this much from the page cache in half a second, the freeze that the default interval allows."""
 _DONE, _FAILED = OperationState.SUCCEEDED, OperationState.FAILED
 
 
@@ -46,9 +49,9 @@ def protection_status(state: State, query: Query, now: float) -> Status:
     status = status._replace(rows=tuple(rows))
     left = [row for row in rows if row.state is not _DONE]
     if not left:
-        return status._replace(
-            state=_DONE, warnings=tuple(disagreements(preview, preview.covered, now))
-        )
+        warnings = [*disagreements(preview, preview.covered, now)]
+        warnings += (text for group in groups for text in _about_size(preview, group))
+        return status._replace(state=_DONE, warnings=tuple(warnings))
     deadline = max([query.since, *(at for one in groups for at in _progress(preview, one, now))])
     deadline += STALLED_SECONDS
     failed = next((row for row in left if row.state is _FAILED or now >= deadline), None)
@@ -57,6 +60,17 @@ def protection_status(state: State, query: Query, now: float) -> Status:
             state=_FAILED, reason=f"{failed.name}: {failed.error or failed.text}"
         )
     return status._replace(look_again_at=deadline)
+
+
+def _about_size(state: State, group: VolumeGroup) -> Iterator[str]:
+    """The size is known only after the first sync, whose freeze says little about those under load."""
+    found = max((one.target.size_bytes for one in _standbys(state, group)), default=0)
+    if found > LARGE_BYTES:
+        yield (
+            f"the standby of {named('volume', group.names)} has {size(found)}: on ext4, if the files that are being "
+            f"written exceed about {size(LARGE_BYTES)}, each sync pauses the writers for over half a second and the "
+            "interval grows; XFS and Btrfs avoid that unless the writes are scattered"
+        )
 
 
 def _of_group(state: State, group: VolumeGroup, now: float, *, must_move: bool) -> Row:
