@@ -34,6 +34,7 @@ MODULES: Mapping[str, str] = {
     "volumes": "integration.bench.volumes",
     "backup": "integration.bench.backup",
     "standby": "integration.bench.standby",
+    "standby-sizes": "integration.bench.standby_sizes",
     "clone": "integration.bench.clone",
     "drill": "integration.bench.drill",
 }
