@@ -4,20 +4,19 @@ Threads would gain nothing, because each of the many short system calls hands ov
 """
 
 import os
-import pickle
 import signal
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from typing import IO, Final, TypeVar
 
 T = TypeVar("T")
-R = TypeVar("R")
 PROCESSES_MAX: Final = 8
 ITEMS_PER_PROCESS_MIN: Final = 8
 """An item should take a few milliseconds, as a fork does."""
+_LENGTH_BYTES: Final = 4
 
 
-def parallel_map(function: Callable[[T], R], items: Sequence[T]) -> Iterator[R]:
+def parallel_map(function: Callable[[T], bytes], items: Sequence[T]) -> Iterator[bytes]:
     """Like ``map``, for a function without side effects, in a process without threads.
 
     What a child does not deliver is computed here. So errors are raised as usual, and a killed child costs only time.
@@ -29,14 +28,17 @@ def parallel_map(function: Callable[[T], R], items: Sequence[T]) -> Iterator[R]:
     with ExitStack() as cleanup:
         pipes = [_fork(map(function, items[first::count]), cleanup) for first in range(count)]
         for position, item in enumerate(items):
-            try:
-                result = pickle.load(pipes[position % count])  # noqa: S301 - from our own child
-            except (EOFError, pickle.UnpicklingError):
-                result = function(item)
-            yield result
+            result = _receive(pipes[position % count])
+            yield function(item) if result is None else result
 
 
-def _fork(results: Iterator[object], cleanup: ExitStack) -> IO[bytes]:
+def _receive(pipe: IO[bytes]) -> bytes | None:
+    header = pipe.read(_LENGTH_BYTES)
+    result = pipe.read(length := int.from_bytes(header))
+    return result if len(header) + len(result) == _LENGTH_BYTES + length else None
+
+
+def _fork(results: Iterator[bytes], cleanup: ExitStack) -> IO[bytes]:
     """If the parent is killed, the child ends at its next write."""
     ours, theirs = os.pipe()
     pipe = cleanup.enter_context(os.fdopen(ours, "rb"))
@@ -46,7 +48,7 @@ def _fork(results: Iterator[object], cleanup: ExitStack) -> IO[bytes]:
             try:
                 pipe.close()
                 for result in results:
-                    pickle.dump(result, output)
+                    output.write(len(result).to_bytes(_LENGTH_BYTES) + result)
                     output.flush()
             finally:
                 os._exit(0)

@@ -1,13 +1,14 @@
 """A stat cache: what a pass saw of each name, so that one ``lstat`` a name finds what has changed since."""
 
-import marshal
 import os
+from collections.abc import Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Final
 
 import zstandard
 
+from common.encoding.codec import pack_plain, unpack_plain
 from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import GONE, open_beneath
 from worker.volumes.transfer.parallel import parallel_map
@@ -21,11 +22,11 @@ _stamp_fields: Final = attrgetter("st_ino", "st_ctime_ns", "st_size", "st_mtime_
 
 Changes = dict[bytes, set[bytes]]
 """Names by the path of their directory, which ends with a slash. The root is the name "." under the path b""."""
-_Names = list[tuple[bytes, tuple[int, ...] | None]]
+_Names = list[tuple[bytes, Sequence[int]]]
 
 
 class StatCache:
-    """Compressed in memory, at about 20 bytes a name: forked processes cannot read the index."""
+    """Compressed in memory, because forked processes cannot read the index."""
 
     def __init__(self, bytes_max: int) -> None:
         self._room, self._compressor = bytes_max, zstandard.ZstdCompressor(level=1)
@@ -39,7 +40,9 @@ class StatCache:
             self._room = -1
             return
         self._unknown += status is None
-        self._batch.setdefault(directory, []).append((name, status and _stamp_fields(status)))
+        self._batch.setdefault(directory, []).append(
+            (name, _stamp_fields(status) if status else ())
+        )
         self._count += 1
         if self._count % BATCH_NAMES == 0:
             self._end_batch()
@@ -47,7 +50,9 @@ class StatCache:
     def _end_batch(self) -> None:
         if self._room >= 0:
             # The copy frees the library's buffer, which has the uncompressed size.
-            packed = bytes(memoryview(self._compressor.compress(marshal.dumps(self._batch))))
+            packed = bytes(
+                memoryview(self._compressor.compress(pack_plain([*self._batch.items()])))
+            )
             self._batches.append(packed)
             self._room -= len(packed)
         self._batch = {}
@@ -64,7 +69,7 @@ class StatCache:
         found: Changes = {}
         room = CHANGES_BYTES_MAX
         for batch in parallel_map(partial(_changes_in, root), self._batches):
-            for path, names in batch.items():
+            for path, names in unpack_plain(batch):
                 found.setdefault(path, set()).update(names)
                 room -= len(path) + _CHANGE_BYTES * len(names)
             if room < 0:
@@ -72,13 +77,10 @@ class StatCache:
         return found
 
 
-def _changes_in(root: int, batch: bytes) -> Changes:
-    directories = marshal.loads(zstandard.decompress(batch))  # noqa: S302 - written above
-    return {
-        path: changed
-        for path, names in directories.items()
-        if (changed := _changed_names(root, path, names))
-    }
+def _changes_in(root: int, batch: bytes) -> bytes:
+    directories = unpack_plain(zstandard.decompress(batch))
+    found = ((path, _changed_names(root, path, names)) for path, names in directories)
+    return pack_plain([(path, [*names]) for path, names in found if names])
 
 
 def _changed_names(root: int, path: bytes, names: _Names) -> set[bytes]:
@@ -92,7 +94,7 @@ def _changed_names(root: int, path: bytes, names: _Names) -> set[bytes]:
     with closing_fd(directory):
         for name, expected in names:
             try:
-                if expected is None or _stamp_fields(os.lstat(name, dir_fd=directory)) != expected:
+                if _stamp_fields(os.lstat(name, dir_fd=directory)) != tuple(expected):
                     changed.add(name)
             except FileNotFoundError:
                 changed.add(name)

@@ -9,7 +9,7 @@ import pytest
 from worker.volumes.transfer.parallel import parallel_map
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
-ITEMS = range(50)
+ITEMS = [bytes(size) for size in range(50)]
 
 
 @pytest.fixture(autouse=True)
@@ -18,8 +18,8 @@ def three_cpus(monkeypatch):
 
 
 def test_each_cpu_has_a_process_that_ends_with_the_map():
-    results = parallel_map(lambda _: (os.getpid(), bytes(100_000)), ITEMS)
-    pids = {next(results)[0] for _ in range(6)}
+    results = parallel_map(lambda _: b"%100000d" % os.getpid(), ITEMS)
+    pids = {int(next(results)) for _ in range(6)}
     results.close()
     assert [Path(f"/proc/{pid}").exists() for pid in pids] == [False] * 3
 
@@ -28,16 +28,16 @@ def test_the_work_of_a_killed_process_is_repeated():
     parent = os.getpid()
 
     def work(item):
-        if item == 20 and os.getpid() != parent:
+        if len(item) == 20 and os.getpid() != parent:
             signal.raise_signal(signal.SIGKILL)
         return item
 
-    assert list(parallel_map(work, ITEMS)) == list(ITEMS)
+    assert list(parallel_map(work, ITEMS)) == ITEMS
 
 
 def test_an_error_is_raised():
     with pytest.raises(ZeroDivisionError):
-        list(parallel_map(lambda item: 1 / (item - 20), ITEMS))
+        list(parallel_map(lambda item: b"%f" % (1 / (len(item) - 20)), ITEMS))
 
 
 def test_it_works_at_the_limit_of_processes(monkeypatch):
@@ -45,4 +45,4 @@ def test_it_works_at_the_limit_of_processes(monkeypatch):
         raise BlockingIOError
 
     monkeypatch.setattr(os, "fork", fork)
-    assert list(parallel_map(abs, ITEMS)) == list(ITEMS)
+    assert list(parallel_map(bytes, ITEMS)) == ITEMS
