@@ -15,6 +15,7 @@ from integration.bench import (
     names,
     routes,
     routes_options,
+    rollout,
     runtime,
     sharing,
     swarmctl,
@@ -47,6 +48,14 @@ def test_one_leader_and_its_agents_are_measured() -> None:
     assert all(row.value >= 0 for row in rows)
     rate = next(row.value for row in rows if row.name.endswith("assignment rate"))
     assert rate > 0
+
+
+@pytest.mark.exhaustive
+def test_a_rollout_with_simulated_agents_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(QUICK_VARIABLE, "1")
+    rows = {row.unit: row.value for row in rollout.measure()}
+    assert rows.keys() == {"s", "ms/task", "per step"}
+    assert min(rows.values()) > 0
 
 
 @pytest.mark.exhaustive
