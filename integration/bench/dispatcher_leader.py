@@ -57,6 +57,7 @@ from integration.bench.fresh_process import pss_bytes
 from integration.bench.told import obey
 from manager.api.cluster_api import ManagerEndpoints
 from manager.node import Manager
+from manager.orchestrator import transitions
 from manager.raft.membership import RaftStatus
 from manager.raft.storage.open_storage import Storage
 from manager.raft.transport.tls_links import TlsLinks
@@ -238,13 +239,9 @@ class Leader:
             old = self.manager.store.state.services[service_id]
             template = old.spec.task_template
             forced = replace(template, force_update=template.force_update + 1)
-            new = replace(
-                old,
-                spec=replace(old.spec, task_template=forced),
-                previous_spec=old.spec,
-                previous_spec_version=old.spec_version,
-                update_status=None,
-            )
+            spec = replace(old.spec, task_template=forced)
+            tasks = self.manager.store.state.tasks_of_service(service_id)
+            new = transitions.updated(old, spec, tasks, self._clock.now())
             try:
                 await self.manager.store.propose([Update(object=new)])
             except StaleVersionError:
