@@ -4,7 +4,8 @@ It names no route: its rules look everything up in maps (``maps.py``), and its b
 changes only with the swarm's settings, with ``Extras``, or when the pool grows.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from common.protocol.network_records import HostRecord, RouterRecord
@@ -58,6 +59,7 @@ SCRIPTS: Final = {
 }
 """By file name, in the order of loading. All threads share them: the queue needs that, and HAProxy 2.6 cannot mix
 shared scripts with those of one thread in a request."""
+_HTTP_RULES: Final = ("http-request ", "http-response ")
 _CIPHERS: Final = tuple(
     f"ECDHE-{key}-{cipher}"
     for cipher in ("AES128-GCM-SHA256", "AES256-GCM-SHA384", "CHACHA20-POLY1305")
@@ -112,19 +114,31 @@ def config_text(
         (f"backend {rate_limits.TABLE}", rate_limits.table_backend()),
         (f"backend {grpc_errors.TABLE}", grpc_errors.table_backend()),
     ]
-    for backend in backends:
-        for name, is_grpc in zip(backend.twins, (False, True), strict=True):
-            lines = task_backend(
-                machine, backend, is_grpc=is_grpc, may_be_sticky=extras.sticky_cookies
-            )
-            sections.append((f"backend {name}", lines))
-    sections = [
-        (title, (*log_format.lines_for(title, logs_all=settings.has_access_log), *lines))
-        for title, lines in sections
-    ]
+    logged = partial(log_format.lines_for, logs_all=settings.has_access_log)
+    sections = [(title, (*logged(title), *lines)) for title, lines in sections]
+    pool = [*backends]
+    for is_grpc in (False, True):
+        own = partial(task_backend, machine, is_grpc=is_grpc, may_be_sticky=extras.sticky_cookies)
+        titled = ((f"backend {one.twins[is_grpc]}", one) for one in pool)
+        alike = ((title, (*logged(title), *own(one))) for title, one in titled)
+        sections += _with_shared_rules(machine, "grpc" if is_grpc else "http", alike)
     return "".join(
         f"{title}\n" + "".join(f"  {line}\n" for line in lines) for title, lines in sections
     )
+
+
+def _with_shared_rules(
+    machine: Machine, name: str, backends: Iterable[tuple[str, Sequence[str]]]
+) -> Iterator[tuple[str, Sequence[str]]]:
+    """Moves the HTTP rules, which are the same in all these backends, to their defaults: each copy takes memory."""
+    if machine.version < (2, 6):
+        yield from backends
+        return
+    for number, (title, lines) in enumerate(backends):
+        if not number:
+            rules = (line for line in lines if line.startswith(_HTTP_RULES))
+            yield f"defaults {name}", (*_defaults(machine), *rules)
+        yield title, [line for line in lines if not line.startswith(_HTTP_RULES)]
 
 
 def _global(machine: Machine, admin_socket: str, more_bytes: int) -> Iterator[str]:
