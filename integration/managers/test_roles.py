@@ -70,6 +70,11 @@ class Writer:
             self._over.set()
             self._thread.join()
 
+    def wait_for_writes(self) -> None:
+        """How many fit between two changes depends on the machine."""
+        wanted = len(self.acked) + len(HOSTS)
+        wait_for("acknowledged writes", lambda: len(self.acked) >= wanted)
+
     def _run(self) -> None:
         hosts = itertools.cycle(self._cluster.hosts.values())
         for number in itertools.count():
@@ -113,8 +118,10 @@ def test_every_manager_in_turn_is_demoted_and_promoted_under_load(cluster: Clust
         for name in ("m1", "m2", "m3"):
             w1.ctl("node", "demote", name)
             becomes(cluster[name], "worker", w1)
+            writer.wait_for_writes()
             w1.ctl("node", "promote", name)
             becomes(cluster[name], "manager", w1)
+            writer.wait_for_writes()
         m1.ctl("node", "demote", "w1")
         becomes(w1, "worker", m1)
     labels = cluster["m2"].engine.get(f"/services/{SERVICE}")["Spec"]["Labels"]
