@@ -2,7 +2,7 @@
 
 from enum import Enum, auto
 
-from common.labels.table import MAX_ERROR_RATE, PREFIX, ROUTE
+from common.labels.table import MAX_ERROR_RATE, ROUTE
 from common.model.service import Service
 from common.services.scaling import autoscale_of, is_asleep, sleep_after_seconds
 
@@ -24,8 +24,6 @@ def measures_of(service: Service) -> tuple[Measure, ...]:
         return ()
     if is_asleep(service):
         return (Measure.QUEUED_REQUESTS,)
-    if not any(name.startswith(PREFIX) for name in spec.labels):
-        return ()
     autoscale, is_judged = autoscale_of(spec), MAX_ERROR_RATE.value_in(spec.labels) is not None
     # Whatever the target, a scale-down spares the tasks with requests.
     scales_by_traffic = autoscale and (autoscale.requests or ROUTE.name in spec.labels)
