@@ -21,21 +21,27 @@ Extent = tuple[int, int]
 
 
 @dataclass(slots=True)
-class Segment:
-    """An aligned part of a file that is not all hole."""
+class SegmentSummary:
+    """An aligned part of a file that is not all hole, without its data."""
 
     offset: int
-    data: bytes
-    """With zeros for its holes."""
     extents: list[Extent]
-    """The ranges of ``data`` that are not holes."""
+    """Its ranges that are not holes."""
     checksums: bytes
     """One for each block."""
+    is_zero: bool
 
     @property
     def layout(self) -> bytes:
         """The extents in a form for the index."""
         return b"%r" % self.extents
+
+
+@dataclass(slots=True)
+class Segment(SegmentSummary):
+    """The same with its data, which has zeros for the holes."""
+
+    data: bytes
 
     def changed_extents(self, checksums: bytes) -> Iterator[Extent]:
         """The ranges of data in the blocks that do not have these checksums."""
@@ -57,9 +63,9 @@ class ContentDigest:
     def __init__(self) -> None:
         self._hash = xxh3_128()
 
-    def add(self, segment: Segment) -> None:
+    def add(self, segment: SegmentSummary) -> None:
         """Adds the next segment."""
-        if not _ZEROS.startswith(segment.data):
+        if not segment.is_zero:
             self._hash.update(b"%d %b" % (segment.offset, segment.checksums))
 
     def digest(self) -> bytes:
@@ -76,17 +82,23 @@ def read_small(file: int, size: int) -> bytes:
 
 def segments(file: int, size: int) -> Iterator[Segment]:
     """Reads the first ``size`` bytes of a file; what is missing because it has shrunk reads as zeros."""
+    for offset, extents in layouts(file, size):
+        yield read_segment(file, offset, extents, size)
+
+
+def layouts(file: int, size: int) -> Iterator[tuple[int, list[Extent]]]:
+    """The offset and the extents of each segment."""
     offset = 0
     extents: list[Extent] = []
     for start, end in data_extents(file, size):
         for base in range(start - start % SEGMENT_BYTES, end, SEGMENT_BYTES):
             if extents and base != offset:
-                yield _read_segment(file, offset, extents, size)
+                yield offset, extents
                 extents = []
             offset = base
             extents.append((max(start - base, 0), min(end - base, SEGMENT_BYTES)))
     if extents:
-        yield _read_segment(file, offset, extents, size)
+        yield offset, extents
 
 
 def data_extents(file: int, size: int) -> Iterator[Extent]:
@@ -110,7 +122,8 @@ def _seek(file: int, offset: int, whence: int) -> int | None:
         return None
 
 
-def _read_segment(file: int, offset: int, extents: list[Extent], size: int) -> Segment:
+def read_segment(file: int, offset: int, extents: list[Extent], size: int) -> Segment:
+    """Reads one of the ``layouts`` of a file."""
     parts, position = [], 0
     for start, end in extents:
         if start > position:
@@ -122,4 +135,4 @@ def _read_segment(file: int, offset: int, extents: list[Extent], size: int) -> S
     checksums = [
         xxh3_128_digest(view[at : at + BLOCK_BYTES]) for at in range(0, len(data), BLOCK_BYTES)
     ]
-    return Segment(offset, data, extents, b"".join(checksums))
+    return Segment(offset, extents, b"".join(checksums), _ZEROS.startswith(data), data)

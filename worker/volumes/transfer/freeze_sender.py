@@ -17,8 +17,9 @@ from xxhash import xxh3_128
 
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, segments
+from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, SegmentSummary, segments
 from worker.volumes.transfer.index import NAMES_IN_MEMORY_MAX, TOP, Entry, Index
+from worker.volumes.transfer.parallel_content import summaries
 from worker.volumes.transfer.sender import DIRECTORY_STAMP, Directory, Operations, Reflinks, Sender
 from worker.volumes.transfer.snapshots import Snapshots
 from worker.volumes.transfer.stat_cache import Changes, StatCache
@@ -161,13 +162,19 @@ class FreezeSender(Sender):
             return old.id, old.summary
         return super()._large(parent, name, file, status, old)
 
+    @override
+    def _content(self, file: int, size: int, *, is_new: bool) -> Iterator[SegmentSummary]:
+        if self._frozen_ns and not is_new:
+            return summaries(file, size)
+        return segments(file, size)
+
     def _send_deferred(self, deferred: _Deferred) -> None:
         ancestors, parent_id, entry, metadata, file = deferred
         size = metadata.size
         for directory, _ in ancestors:
             self._output.send(wire.Enter(directory))
         self._output.send(wire.Open(entry.name, size, is_new=False))
-        digest = self._send_segments(entry.id, _uncached_segments(file, size))
+        digest = self._send_segments(entry.id, file, size, _uncached_segments(file, size))
         self._output.send(wire.Close(metadata, digest), metadata.xattr_bytes)
         for _, above in reversed(ancestors):
             self._output.send(wire.Leave(above), above.xattr_bytes)

@@ -16,13 +16,17 @@ ITEMS_PER_PROCESS_MIN: Final = 8
 _LENGTH_BYTES: Final = 4
 
 
+def process_count(items: int) -> int:
+    """How many processes would share that many items. None is forked for less than two."""
+    return min(len(os.sched_getaffinity(0)), PROCESSES_MAX, items // ITEMS_PER_PROCESS_MIN)
+
+
 def parallel_map(function: Callable[[T], bytes], items: Sequence[T]) -> Iterator[bytes]:
     """Like ``map``, for a function without side effects, in a process without threads.
 
     What a child does not deliver is computed here. So errors are raised as usual, and a killed child costs only time.
     """
-    count = min(len(os.sched_getaffinity(0)), PROCESSES_MAX, len(items) // ITEMS_PER_PROCESS_MIN)
-    if count <= 1:
+    if (count := process_count(len(items))) <= 1:
         yield from map(function, items)
         return
     with ExitStack() as cleanup:

@@ -28,6 +28,8 @@ from worker.volumes.transfer.content import (
     BLOCK_BYTES,
     ContentDigest,
     Segment,
+    SegmentSummary,
+    read_segment,
     read_small,
     segments,
 )
@@ -404,13 +406,17 @@ class Sender:
         number = old.id if old else self._index.new_id()
         opening = self._pending_open = wire.Open(name, status.st_size, is_new=old is None)
         is_shared = old is None and self._share(number, file, status)
-        digest = b"" if is_shared else self._send_segments(number, segments(file, status.st_size))
+        content = self._content(file, status.st_size, is_new=old is None)
+        digest = b"" if is_shared else self._send_segments(number, file, status.st_size, content)
         metadata = inodes.read_metadata(file, status)
         summary = inodes.summarize(metadata, digest)
         if self._pending_open is not opening or not _is_current(old, summary, status):
             self._send(wire.Close(metadata, digest), metadata.xattr_bytes)
         self._pending_open = None
         return number, summary
+
+    def _content(self, file: int, size: int, *, is_new: bool) -> Iterator[SegmentSummary]:  # noqa: ARG002 - for subclasses
+        return segments(file, size)
 
     def _can_update(self, old: Entry) -> bool:
         """Not if it was small or no regular file; nor a reflink whose blocks are not in the index."""
@@ -428,18 +434,22 @@ class Sender:
             self._index.put_segment(number, segment.offset, segment.layout, segment.checksums)
         return True
 
-    def _send_segments(self, number: int, content: Iterator[Segment]) -> bytes:
+    def _send_segments(
+        self, number: int, file: int, size: int, content: Iterator[SegmentSummary]
+    ) -> bytes:
         digest, indexed = ContentDigest(), self._index.segments(number)
         old = next(indexed, None)
-        for segment in content:
+        for found in content:
+            segment, known = found, (b"", b"")
             while old is not None and old[0] < segment.offset:
                 self._punch(number, old[0])
                 old = next(indexed, None)
             if old is not None and old[0] == segment.offset:
-                self._send_segment(number, segment, old[1], old[2])
-                old = next(indexed, None)
-            else:
-                self._send_segment(number, segment, b"", b"")
+                known, old = old[1:], next(indexed, None)
+            if known != (segment.layout, segment.checksums):
+                if not isinstance(segment, Segment):
+                    segment = read_segment(file, segment.offset, segment.extents, size)
+                self._send_segment(number, segment, *known)
             digest.add(segment)
             self._scanned.data_bytes += sum(end - start for start, end in segment.extents)
             self._step()
@@ -457,10 +467,8 @@ class Sender:
             if layout and segment.extents != [(0, len(segment.data))]:
                 self._send(wire.Punch(segment.offset))
             changed = segment.extents
-        elif checksums != segment.checksums:
-            changed = list(segment.changed_extents(checksums))
         else:
-            return
+            changed = list(segment.changed_extents(checksums))
         for start, end in changed:
             data = segment.data[start:end]
             self._send(wire.Write(segment.offset + start, data, xxh3_128_digest(data)), len(data))

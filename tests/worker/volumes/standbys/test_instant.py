@@ -9,7 +9,16 @@ from common.errors import ConflictError
 from integration.support.exhaustive import IS_EXHAUSTIVE
 from tests.support.file_trees import mutate
 from tests.worker.volumes.standbys.test_helper import NAMES, overwrite, pair, settle
-from worker.volumes.transfer import freeze_sender, index, sender, stat_cache
+from worker.kernel.fs.file_ranges import punch_hole
+from worker.volumes.transfer import (
+    content,
+    freeze_sender,
+    index,
+    parallel,
+    parallel_content,
+    sender,
+    stat_cache,
+)
 
 __all__ = ["pair", "settle"]
 LIMITS = (
@@ -57,6 +66,63 @@ def check_random_syncs(pair, settle, seed):
 @pytest.mark.parametrize("seed", range(100 if IS_EXHAUSTIVE else 4))
 def test_random_writes_yield_the_tree_of_the_freeze(pair, settle, seed):
     check_random_syncs(pair, settle, seed)
+
+
+@pytest.fixture
+def parallel_reads(monkeypatch):
+    """Three processes share each file of a few segments."""
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2})
+    monkeypatch.setattr(parallel, "ITEMS_PER_PROCESS_MIN", 1)
+    monkeypatch.setattr(parallel_content, "ITEM_SEGMENTS", 2)
+    monkeypatch.setattr(parallel_content, "ITEMS_MAX", 3)
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+@pytest.mark.usefixtures("parallel_reads")
+@pytest.mark.parametrize("seed", range(50 if IS_EXHAUSTIVE else 2))
+def test_parallel_reads_find_writes_zeros_holes_and_new_sizes(pair, seed):
+    rng, path, unit = random.Random(seed), pair.db / "table", content.SEGMENT_BYTES
+    path.write_bytes(rng.randbytes(14 * unit + 5))
+
+    def change():
+        with path.open("r+b") as file:
+            for _ in range(3):
+                at, length = rng.randrange(14 * unit), rng.choice((1, 8192, 2 * unit))
+                match rng.randrange(4):
+                    case 0:
+                        os.pwrite(file.fileno(), rng.randbytes(length), at)
+                    case 1:
+                        os.pwrite(file.fileno(), bytes(length), at)
+                    case 2:
+                        punch_hole(file.fileno(), at, length)
+                    case _:
+                        file.truncate(rng.randrange(10 * unit, 16 * unit))
+
+    for _ in range(5):
+        pair.run_sync(change)
+        assert pair.copy() == pair.original()
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+@pytest.mark.usefixtures("parallel_reads")
+def test_the_sender_reads_only_the_changed_segments_during_a_freeze(pair, monkeypatch):
+    path, offsets = pair.db / "table", []
+    path.write_bytes(b"x" * 12 * content.SEGMENT_BYTES)
+
+    def counted(file, offset, *rest):
+        offsets.append(offset)
+        return content.read_segment(file, offset, *rest)
+
+    with pair.connected() as source:
+        source.copy()
+        source.prepare()
+        with path.open("r+b") as file:
+            os.pwrite(file.fileno(), b"y", 7 * content.SEGMENT_BYTES + 1)
+        monkeypatch.setattr(parallel_content, "read_segment", counted)
+        monkeypatch.setattr(sender, "read_segment", counted)
+        source.spool()
+    assert offsets == [7 * content.SEGMENT_BYTES]
+    assert pair.copy() == pair.original()
 
 
 @pytest.fixture

@@ -1,0 +1,34 @@
+"""Computes the checksums of a large file on several CPUs, so that the sender reads only the segments that differ."""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from common.encoding.codec import pack_plain, unpack_plain
+from worker.volumes.transfer.content import Extent, SegmentSummary, layouts, read_segment
+from worker.volumes.transfer.parallel import parallel_map, process_count
+
+ITEM_SEGMENTS: Final = 32
+ITEMS_MAX: Final = 128
+"""For one set of processes: 1 GiB."""
+_Item = list[tuple[int, list[Extent]]]
+
+
+def summaries(file: int, size: int) -> Iterator[SegmentSummary]:
+    """Like ``segments``. Those that another process has read lack their data."""
+    remaining = layouts(file, size)
+    all_items = iter(lambda: [*islice(remaining, ITEM_SEGMENTS)], [])
+    while items := [*islice(all_items, ITEMS_MAX)]:
+        if process_count(len(items)) <= 1:
+            yield from (read_segment(file, *layout, size) for item in items for layout in item)
+            continue
+        results = parallel_map(partial(_summarize, file, size), items)
+        for item, result in zip(items, results, strict=True):
+            for layout, (checksums, is_zero) in zip(item, unpack_plain(result), strict=True):
+                yield SegmentSummary(*layout, checksums, is_zero)
+
+
+def _summarize(file: int, size: int, item: _Item) -> bytes:
+    read = (read_segment(file, *layout, size) for layout in item)
+    return pack_plain([(one.checksums, one.is_zero) for one in read])
