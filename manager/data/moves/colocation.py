@@ -6,6 +6,7 @@ from typing import Final
 
 from common.model.node import Node, Role, node_name
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.volume import MoveCause, MovePhase, VolumeCopy
 from common.text.wording import and_more, named
 from manager.cluster.quorum import can_be_lost
@@ -39,7 +40,7 @@ from manager.volumes.groups import (
 from manager.volumes.histories import history_id
 from manager.volumes.inventory import InBackup, Inventory
 from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
-from manager.volumes.standbys import complete_standby
+from manager.volumes.standbys import complete_standby, created_empty_at
 
 ATTEMPTS_MAX: Final = 3
 SETTLE_SECONDS: Final = 10.0
@@ -115,9 +116,10 @@ def why_separate(groups: Sequence[Sequence[Service]]) -> str:
 
 
 def why_split(state: State, services: Sequence[Service], now: float) -> str:
-    """Why the volumes of one group are on several nodes; "" if they are not."""
-    if len({copy.node_id for copy in _copies(state, services)}) <= 1:
-        return ""
+    """Why a failover would take the volumes of one group from different instants; "" if it would not."""
+    copies = _copies(state, services)
+    if len({copy.node_id for copy in copies}) <= 1:
+        return _why_synced_apart(state, copies)
     plan = _plan(state, services, now)
     first, *others = (
         f"{named('volume', part.names)} on {name_of_node(state, part.node_id)}"
@@ -127,6 +129,27 @@ def why_split(state: State, services: Sequence[Service], now: float) -> str:
     if plan.blocked:
         return f"{text}, and cannot move to one node: {plan.blocked}"
     return f"{text}, until they have moved to {name_of_node(state, plan.target_id)}"
+
+
+def _why_synced_apart(state: State, copies: Sequence[VolumeCopy]) -> str:
+    """Volumes that have just come together still fail over to the standbys that they had before."""
+    standbys = {one.id: one for copy in copies if (one := complete_standby(state, copy))}
+    lacking = {key: _older_volumes_outside(one, copies) for key, one in standbys.items()}
+    if not standbys or not all(lacking.values()):
+        return ""
+    first = min(standbys.values(), key=lambda one: one.names)
+    inside = sorted({copy.name for copy in copies}.intersection(first.names))
+    return (
+        f"{named('volume', inside)} can disagree with {named('volume', lacking[first.id])} "
+        "after a failover, until one standby has them all"
+    )
+
+
+def _older_volumes_outside(standby: Standby, copies: Iterable[VolumeCopy]) -> list[str]:
+    """The others did not exist at its instant, so a failover rightly starts them empty."""
+    older = (one for one in copies if one.is_created and created_empty_at(one) <= standby.data_at)
+    inside = (one.name for one in (*standby.volumes, *standby.joining))
+    return sorted({one.name for one in older}.difference(inside))
 
 
 def by_group(services: Iterable[Service]) -> list[list[Service]]:

@@ -26,6 +26,7 @@ from tests.support.standby_site import FAILOVER, site
 
 DB = ["a data 1", "a wal 1"]
 GIB = 1024**3
+UNTIL_SYNCED = "after a failover, until one standby has them all"
 
 
 @asynccontextmanager
@@ -125,6 +126,7 @@ async def test_a_volume_that_is_newer_than_the_standby_starts_empty(service):
         else:
             await deploy(one, new="log")
         await until(one, lambda: any(each.joining for each in one.state.standbys.values()))
+        assert split(one) == []
         await lose(one)
         assert one.rows() == {"1@w2": DB}
         assert set(hosts(one).values()) == {"w2"}
@@ -146,6 +148,9 @@ async def test_a_volume_with_older_data_waits_and_holds_up_no_other():
         await one.made.write("c")
         await one.advance(20)
         assert standbys(one) == [(("archive", "data", "wal"), False), (("data", "wal"), True)]
+        assert split(one) == [
+            f"volumes data and wal can disagree with volume archive {UNTIL_SYNCED}"
+        ]
 
         await lose(one)
         assert "c data 1" in one.rows()["1@w2"]
@@ -196,6 +201,8 @@ async def test_labels_fail_over_while_the_protection_changes(is_turned_on):
         await one.made.write("b")
         await one.advance(70)
         assert len(one.state.standbys) == 3
+        apart = f"volumes data and wal can disagree with volume files {UNTIL_SYNCED}"
+        assert split(one) == [apart] * is_turned_on
 
         await lose(one)
         assert "b data 1" in one.rows()["1@w2"]
