@@ -22,7 +22,13 @@ from manager.status.problems.problem import (
 )
 from manager.store.filtered import FilteredState
 from manager.store.state import State
-from manager.volumes.claims import has_data, is_decided_against, is_missing, is_node_ready
+from manager.volumes.claims import (
+    has_data,
+    is_decided_against,
+    is_missing,
+    is_node_ready,
+    name_of_node,
+)
 from manager.volumes.old_copies import old_copies
 from manager.volumes.problems import services_of
 
@@ -63,7 +69,7 @@ def incident_of(state: State, facts: Facts) -> Incident:
         *_services(of_type[ObjectType.SERVICE], Severity.WARNING, "is degraded"),
         *_volumes([one for one in others if one.kind != FAILOVER_IMPOSSIBLE]),
         *_restarts({key: hosts for key, hosts in facts.restarts.items() if key not in switched}),
-        *_kept(facts, old),
+        *_kept(state, facts, old),
     ]
     subject = f"{facts.name} is down: " if reasons else ""  # alone, it follows the state
     reasons += _node(of_type[ObjectType.NODE], of_type[ObjectType.SWARM], subject)
@@ -158,11 +164,14 @@ def _restarts(restarts: Mapping[str, set[str]]) -> Iterator[str]:
         yield f"{and_more(services)} restarted on {targets}"
 
 
-def _kept(facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[str]:
+def _kept(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[str]:
     named_already = {one.id for one in old}
-    names = {one.name for one in facts.left_behind if one.id not in named_already}
-    if names:
-        yield f"earlier data is also kept as {named('volume', sorted(names))}"
+    by_node = defaultdict[str, set[str]](set)
+    for copy in facts.left_behind:
+        if copy.id not in named_already:
+            by_node[name_of_node(state, copy.node_id)].add(copy.name)
+    for node, names in sorted(by_node.items()):
+        yield f"earlier data is also kept on {node} as {named('volume', sorted(names))}"
 
 
 def _node(of_node: Sequence[Problem], of_swarm: Sequence[Problem], subject: str) -> Iterator[str]:

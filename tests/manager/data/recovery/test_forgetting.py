@@ -8,6 +8,7 @@ from common.errors import ConflictError
 from common.model.node import NodeState
 from common.model.service import Global
 from manager.data.recovery import forgetting
+from manager.status.problems.survey import Survey
 from manager.store.changes import Delete, Update
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.manager.data.recovery.test_node_recovery import site as site_with_backups
@@ -61,6 +62,10 @@ async def test_one_command_covers_what_its_failover_has_set_aside():
     async with site(FAILOVER) as one:
         await fail_over(one)
         await fail_over(one, "w2")
+        survey = Survey(one.state, {}, one.made.clock.now(), has_quorum=True)
+        list(survey.steps())
+        [incident] = (each for each in survey.incidents if each.name == "w2")
+        assert "also kept on w1 as volumes data-replaced-" in "; ".join(incident.reasons)
         assert await forget(one, "w2") == [
             "data-replaced@w1",
             "data@w2",
