@@ -193,6 +193,7 @@ class Dispatcher:
             self._clock,
             self._touch,
             self._liveness.extra_seconds,
+            self.records.is_router,
         )
 
     async def _follow(self, watch: Watch) -> Never:

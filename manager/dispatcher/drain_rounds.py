@@ -6,7 +6,7 @@ message per node covers any number of tasks.
 
 import math
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,6 +24,8 @@ class _Round:
     nodes: set[str]
     """Nodes that may still open connections to the tasks, besides ``_unknown_nodes``."""
     until: float
+    routed_until: float
+    """The later deadline while a router is awaited; the same if the tasks have no route."""
 
 
 class DrainRounds:
@@ -57,7 +59,14 @@ class DrainRounds:
         self._unknown_nodes.discard(node_id)
         return self._let_go(list(self._rounds))
 
-    def begin(self, task_ids: Iterable[str], node_ids: Iterable[str], now: float) -> None:
+    def begin(
+        self,
+        task_ids: Iterable[str],
+        node_ids: Iterable[str],
+        now: float,
+        *,
+        has_routes: bool = False,
+    ) -> None:
         """Starts a round: holds the tasks until these nodes acknowledge.
 
         A task that is draining already starts over: it was in use again in between.
@@ -70,7 +79,8 @@ class DrainRounds:
         for task_id in tasks:
             self.forget(task_id)
         self.last_round += 1
-        self._rounds[self.last_round] = _Round(tasks, nodes, now + DRAIN_SECONDS_MAX)
+        routed_until = now + (UNKNOWN_NODE_SECONDS_MAX if has_routes else DRAIN_SECONDS_MAX)
+        self._rounds[self.last_round] = _Round(tasks, nodes, now + DRAIN_SECONDS_MAX, routed_until)
         self._round_of.update(dict.fromkeys(tasks, self.last_round))
         for node_id in nodes:
             awaited = self._awaited.setdefault(node_id, deque())
@@ -107,13 +117,18 @@ class DrainRounds:
             if not self._rounds[number].tasks:
                 del self._rounds[number]
 
-    def overdue(self, now: float) -> list[str]:
-        """Tasks that timed out: they may stop now."""
-        late = [number for number, one in self._rounds.items() if one.until <= now]
+    def overdue(self, now: float, is_router: Callable[[str], bool] = lambda _: False) -> list[str]:
+        """Tasks that timed out: they may stop now. The proxy of an awaited router still sends them requests."""
+        awaits_router = now < self._unknown_until and any(map(is_router, self._unknown_nodes))
+        late = [
+            number
+            for number, one in self._rounds.items()
+            if (one.routed_until if awaits_router else one.until) <= now
+        ]
         return [task_id for number in late for task_id in self._end(number)]
 
     def next_at(self) -> float | None:
-        """The next timeout."""
+        """The next timeout. It has passed while a round waits for a router."""
         return next((one.until for one in self._rounds.values()), None)
 
     def _let_go(self, numbers: Iterable[int]) -> list[str]:

@@ -7,13 +7,14 @@ from typing import Final, Never
 
 from common.model.node import is_down
 from common.model.task import Task, TaskState
+from common.routes.labels import routed_ports
 from common.system.clock import Clock
 from manager.dispatcher.drain_rounds import DrainRounds
 from manager.dispatcher.session import Session
 from manager.store.state import State
 
 LOOK_SECONDS: Final = 1.0
-"""How often a round is checked while lag postpones its timeout."""
+"""How often a round is checked while lag or a router postpones its timeout."""
 _log = logging.getLogger(__name__)
 
 
@@ -27,6 +28,7 @@ class EndpointDrain:
         clock: Clock,
         free: Callable[[str], None],
         extra_seconds: Callable[[], float],
+        is_router: Callable[[str], bool],
     ) -> None:
         """``followers`` gives the sessions that use some networks; ``free`` is called with tasks that may stop.
 
@@ -34,7 +36,7 @@ class EndpointDrain:
         """
         self._sessions, self._followers = sessions, followers
         self._clock, self._free, self._extra_seconds = clock, free, extra_seconds
-        self._table = DrainRounds()
+        self._table, self._is_router = DrainRounds(), is_router
         self._begun = asyncio.Event()
 
     @property
@@ -51,16 +53,17 @@ class EndpointDrain:
 
     def begin(self, tasks: Iterable[Task]) -> None:
         """Starts to drain these tasks on all nodes that use their networks."""
-        groups: dict[frozenset[str], list[str]] = {}
+        groups: dict[tuple[frozenset[str], bool], list[str]] = {}
         for task in tasks:
             session = self._sessions.get(task.node_id)
             is_too_late = session is not None and session.has_sent_stop(task.id)
             if task.networks and task.status.state is TaskState.RUNNING and not is_too_late:
                 networks = frozenset(attachment.network_id for attachment in task.networks)
-                groups.setdefault(networks, []).append(task.id)
-        for networks, task_ids in groups.items():
+                has_routes = bool(routed_ports(task.service_labels))
+                groups.setdefault((networks, has_routes), []).append(task.id)
+        for (networks, has_routes), task_ids in groups.items():
             nodes = (session.node_id for session in self._followers(networks))
-            self._table.begin(task_ids, nodes, self._clock.monotonic())
+            self._table.begin(task_ids, nodes, self._clock.monotonic(), has_routes=has_routes)
             self._begun.set()
 
     def is_draining(self, task_id: str) -> bool:
@@ -92,15 +95,15 @@ class EndpointDrain:
                 await self._begun.wait()
                 continue
             await self._clock.sleep(max(0.0, next_at - self._clock.monotonic()))
-            extra = self._extra_seconds()
-            late = self._table.overdue(self._clock.monotonic() - extra)
+            now = self._clock.monotonic()
+            late = self._table.overdue(now - self._extra_seconds(), self._is_router)
             if late:
                 _log.info(
                     "stopping %d tasks although some nodes have not confirmed that they drained them",
                     len(late),
                 )
             self._free_all(late)
-            if extra:
+            if (next_at := self._table.next_at()) is not None and next_at <= now:
                 await self._clock.sleep(LOOK_SECONDS)
 
     def _free_all(self, task_ids: Iterable[str]) -> None:

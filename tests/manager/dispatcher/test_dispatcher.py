@@ -47,6 +47,7 @@ from common.protocol.messages import (
     TaskReport,
 )
 from common.protocol.network_records import EndpointRecord, Record, ServiceRecord, record_key
+from manager.dispatcher.assignments.network_records import RecordTable
 from manager.dispatcher.assignments.record_batches import (
     LATER_SECONDS,
     PAUSE_SECONDS_MAX,
@@ -1016,6 +1017,28 @@ async def test_a_node_that_is_gone_delays_no_task(world: World) -> None:
         await own.channel.send(Applied(number=last_number(news)))
         other.channel.close()
         assert tasks(await own.hear()) == [("t1", TaskState.SHUTDOWN)]
+
+
+@pytest.mark.parametrize("has_left", [True, False], ids=["its session ends", "a new leader"])
+async def test_a_task_with_a_route_outlasts_the_restart_of_a_router(world, monkeypatch, has_left):
+    monkeypatch.setattr(RecordTable, "is_router", lambda _, node_id: node_id == "n2")
+    await with_network(world)
+    routed = replace(placed("t3", "n1").object, service_labels={"swarmd.route": "shop.test:80"})
+    await world.store.propose([Create(object=routed)])
+    async with world.leading():
+        own = await world.knock("n1", protocol=4)
+        await own.hear()
+        if has_left:
+            router = await world.knock("n2", protocol=4)
+            await router.channel.send(Applied(number=last_number(await router.hear())))
+            router.channel.close()
+        await world.want("t3", TaskState.SHUTDOWN)
+        await own.channel.send(Applied(number=last_number(await own.hear())))
+        await world.clock.advance(DRAIN_SECONDS_MAX + 5)
+        assert tasks(await own.hear()) == []
+        router = await world.knock("n2", protocol=4)
+        await router.channel.send(Applied(number=last_number(await router.hear())))
+        assert tasks(await own.hear()) == [("t3", TaskState.SHUTDOWN)]
 
 
 async def test_every_node_hears_at_once_of_an_ingress_network_that_is_made(world: World) -> None:

@@ -106,6 +106,24 @@ def test_who_never_says_what_it_uses_holds_up_the_first_minute_alone() -> None:
     assert withdrawals.acknowledge("b", withdrawals.last_round) == ["t3"]
 
 
+def test_tasks_with_routes_wait_a_minute_for_a_router_however_often_it_leaves() -> None:
+    rounds = DrainRounds()
+    rounds.await_return("router", now=0.0)
+    rounds.begin(["routed"], [], now=0.0, has_routes=True)
+    rounds.begin(["other"], [], now=0.0)
+    assert rounds.overdue(DRAIN_SECONDS_MAX, "router".__eq__) == ["other"]
+    rounds.await_return("router", now=50.0)
+    assert rounds.overdue(UNKNOWN_NODE_SECONDS_MAX - 1, "router".__eq__) == []
+    assert rounds.overdue(UNKNOWN_NODE_SECONDS_MAX, "router".__eq__) == ["routed"]
+
+
+def test_tasks_with_routes_wait_no_longer_for_other_nodes_or_a_connected_router() -> None:
+    rounds = DrainRounds()
+    rounds.expect(["worker"], now=0.0)
+    rounds.begin(["routed"], ["router"], now=0.0, has_routes=True)
+    assert rounds.overdue(DRAIN_SECONDS_MAX, "router".__eq__) == ["routed"]
+
+
 def test_a_router_without_a_session_is_waited_for_until_it_returns_or_is_down() -> None:
     rounds = DrainRounds()
     rounds.begin(["t1"], ["a", "router"], now=0.0)
