@@ -133,11 +133,11 @@ def published(records: Collection[Record]) -> ServicePorts:
 
     own = service.ports if service else ()
     has = {(port.protocol, port.published_port) for port in own}
+    old = (endpoint for endpoint in serving if endpoint.ports and endpoint.ports != own)
     former = {
         place: port
-        for endpoint in serving
-        if endpoint.ports and endpoint.ports != own
-        for port in endpoint.ports
+        for endpoint in sorted(old, key=lambda one: one.task_id)  # all nodes choose the same
+        for port in endpoint.ports or ()
         if (place := (port.protocol, port.published_port)) not in has
     }
     result = ServicePorts(tuple(made(own)), tuple(made(former.values())))

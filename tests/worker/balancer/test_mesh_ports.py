@@ -17,7 +17,7 @@ from common.protocol.network_records import (
     record_key,
 )
 from tests.support.steps import steps
-from worker.balancer.mesh_ports import MeshPorts
+from worker.balancer.mesh_ports import MeshPorts, published
 from worker.balancer.routing_mesh import RoutingMesh
 from worker.balancer.table import PortFault, PublishedPort
 
@@ -74,6 +74,14 @@ def test_going_by_changes_ends_where_starting_anew_ends(
         anew.update(told, told.keys())
         assert (kept.ingress_networks, kept.all()) == (anew.ingress_networks, anew.all())
         before = dict(told)
+
+
+def test_former_ports_do_not_depend_on_the_order_of_the_records():
+    old = [
+        task(name, "web", "ing", 1, (PortConfig(target_port=target, published_port=port),))
+        for name, target, port in (("a", 80, 8080), ("b", 81, 8080), ("c", 80, 8081))
+    ]
+    assert published(old) == published(old[::-1])
 
 
 async def test_the_backends_of_many_ports_are_computed_outside_of_the_event_loop() -> None:
