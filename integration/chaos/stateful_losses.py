@@ -86,6 +86,8 @@ def remove_node_and_recover(swarm: Deployment) -> None:
     """The database starts empty, and the backup of that must not displace the one of the real data."""
     returns = swarm.rng.random() < 0.5
     _prepare_loss(swarm)
+    if all((one.data_root / "volumes" / VOLUME).exists() for one in swarm.cluster.hosts.values()):
+        _remove_move_sources(swarm)  # an empty start needs a node without a stale copy
     node, lost = _switch_off(swarm)
     _remove_node(swarm, node)
     empty_on = swarm.query("select current_setting('app.node')")
