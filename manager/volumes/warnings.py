@@ -109,10 +109,12 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
         loss = loss_of(state, inventory, copy) if records_histories(state) else None
         advice = f"; {recovery_advice(state, loss, now)}" if loss else ""
         if copy.name in empty:
-            start = f"when {and_more(empty[copy.name])} starts on another node"
+            names = empty[copy.name]
+            start = f"when {and_more(names)} start{'s' * (len(names) == 1)} on another node"
             found.append(f"{_loss(state, copy)} {start}{advice}")
         elif services and copy.is_created:
-            found.append(f"{and_more(services)} waits for volume {copy.name}{advice}")
+            verb = "wait" if services[1:] else "waits"
+            found.append(f"{and_more(services)} {verb} for volume {copy.name}{advice}")
         elif loss is not None:
             found.append(f"the data of volume {copy.name} stays on {node_name(node)}{advice}")
         elif (
