@@ -38,7 +38,8 @@ def check_routes(
         ConflictError: the swarm cannot have wildcards yet.
     """
     _check_ports(state, spec, before)
-    routes = known_routes(spec.labels)
+    if not (routes := known_routes(spec.labels)):
+        return
     had = {route.name for route in plain_routes(before.spec.labels)} if before else set()
     added = [route for route in routes if route.name not in had]
     has_wildcard = any(is_wildcard(route.host) for route in routes)

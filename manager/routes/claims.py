@@ -209,6 +209,8 @@ class ClaimLoop:
         else:
             services = [one for one in (old, new) if isinstance(one, Service)]
             names = [name for one in services for name in hosts_of(one)]
+        if not names:
+            return ()
         waiting = (one for one in wildcards_over(names) if state.services_with_host(one))
         return [*names, *waiting]
 

@@ -75,6 +75,8 @@ def _settings(route: Route) -> set[str]:
 
 def missed_loss_seconds(cluster: Cluster | None, spec: ServiceSpec) -> float:
     """The loss that a failover must accept, if the service's limit is lower; else 0.0."""
+    if VOLUME_FAILOVER_MAX_LOSS.name not in spec.labels:
+        return 0.0
     interval, loss = standby_seconds(spec.labels), max_loss_seconds(spec.labels)
     if interval is None or loss is None or cluster is None:
         return 0.0

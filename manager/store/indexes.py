@@ -336,7 +336,8 @@ def networks_of(service: Service) -> Iterable[str]:
 
 def hosts_of(service: Service) -> Iterable[str]:
     """The host names of a service's routes."""
-    return {route.host for route in plain_routes(service.spec.labels)}
+    routes = plain_routes(service.spec.labels)
+    return {route.host for route in routes} if routes else ()
 
 
 def wildcards_over(hosts: Iterable[str]) -> Iterable[str]:

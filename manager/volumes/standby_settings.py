@@ -100,8 +100,6 @@ def _failover_service_id(state: State, copy: VolumeCopy, services: list[Service]
 def inherited_standby_warnings(state: State, service: Service) -> Iterator[str]:
     """For a service that takes over volumes, and lacks the labels that an earlier one had."""
     copies, labels, name = list(_inherited(state, service)), service.spec.labels, service.spec.name
-    if not copies:
-        return
     standby, loss = VOLUME_STANDBY.flag, VOLUME_FAILOVER_MAX_LOSS.flag
     seconds = min((copy.standby_seconds for copy in copies), default=0.0)
     unasked = sorted({copy.name for copy in copies if not _is_asked_for(state, copy)})

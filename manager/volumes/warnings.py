@@ -16,7 +16,12 @@ from common.model.volume import StaleReason, VolumeCopy
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
 from common.services.scaling import most_replicas
-from common.services.service_volumes import NamedVolume, follows_volumes, volumes_of_service
+from common.services.service_volumes import (
+    NamedVolume,
+    follows_volumes,
+    mounts_volumes,
+    volumes_of_service,
+)
 from common.services.standby_labels import accepted_loss_of
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
 from common.text.wording import and_more
@@ -151,11 +156,14 @@ def unrecovered_warnings(state: State, copies: Iterable[VolumeCopy]) -> list[str
 
 def data_warnings(state: State, service: Service) -> list[str]:
     """What a deploy says about the service's data, even if it changes nothing."""
-    names = sorted({copy.name for copy in state.volumes.of_service(service.spec.name)})
-    copies = (copy for name in names for copy in state.volumes.named(name))
-    unrecovered = unrecovered_warnings(state, copies)
-    unrecovered += inherited_standby_warnings(state, service)
-    return [*unrecovered, *deploy_warnings(state, service), *quorum_warnings(state, service)]
+    found: list[str] = []
+    if claimed := state.volumes.of_service(service.spec.name):
+        names = sorted({copy.name for copy in claimed})
+        copies = (copy for name in names for copy in state.volumes.named(name))
+        found += unrecovered_warnings(state, copies)
+    if mounts_volumes(service.spec.task_template):
+        found += inherited_standby_warnings(state, service)
+    return [*found, *deploy_warnings(state, service), *quorum_warnings(state, service)]
 
 
 def _loss(state: State, copy: VolumeCopy) -> str:
