@@ -194,13 +194,16 @@ def error_of(state: State, task: Task, waiting: str) -> str:
 
 
 def log_tasks(tasks: Iterable[Task]) -> tuple[str, ...]:
-    """Of the tasks that had a container: failed ones first, then the newest."""
-    started = (
+    """Of the tasks that had a container: the newest failed ones, or else the newest.
+
+    Below the error of a task that has printed nothing, the log of an intact one would pass for its own.
+    """
+    started = [
         task
         for task in tasks
         if task.status.container_status is not None and task.status.container_status.container_id
-    )
-    best = nlargest(LOG_TASKS_MAX, started, key=lambda task: (has_failed(task), age(task)))
+    ]
+    best = nlargest(LOG_TASKS_MAX, [*filter(has_failed, started)] or started, key=age)
     return tuple(task.id for task in best)
 
 
