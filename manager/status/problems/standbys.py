@@ -167,7 +167,7 @@ class StandbyCheck:
             usual = syncs.usual_freeze_seconds(self._state, group)
             suitable = usual / syncs.frozen_share_max(group)
             advice = (
-                f"set --standby {exact_span(max(suitable, shortest))} or more, "
+                f"set --standby {exact_span(max(suitable, shortest))} or more with `swarmctl service update`, "
                 "or use the database's own replication"
                 if suitable > interval
                 else f"it shrinks again within {FREEZES_KEPT} syncs"
