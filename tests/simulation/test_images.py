@@ -54,14 +54,15 @@ async def test_what_runs_goes_on_until_the_new_image_has_come(seed: int) -> None
         order=UpdateOrder.START_FIRST,
     )
     replicas = rng.randint(1, REPLICAS_MAX)
+    # They name the images, so equal ones would start no update.
+    first_outage, outage = rng.sample(range(1, OUTAGE_SECONDS_MAX + 1), 2)
     async with world(seed=seed, nodes=("m1", "m2", "m3"), behaviour=agents) as cluster:
-        web = service(replicas, image=f"late:{rng.randint(1, OUTAGE_SECONDS_MAX)}", version=0)
+        web = service(replicas, image=f"late:{first_outage}", version=0)
         await cluster.store.propose([Create(object=web)])
         await cluster.clock.advance(OUTAGE_SECONDS_MAX + 10)
         check_settled(cluster)
         async with asyncio.TaskGroup() as group:
             watching = group.create_task(watch_for_early_stops(cluster))
-            outage = rng.randint(1, OUTAGE_SECONDS_MAX)
             await cluster.change_spec(
                 "web", task_template=template(f"late:{outage}"), update_config=config
             )
