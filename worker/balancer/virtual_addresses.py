@@ -126,7 +126,8 @@ class VirtualAddresses:
             for key in changed:
                 kind, _, rest = key.partition("/")
                 network_id = rest.partition("/")[0]
-                if kind == "network" or (kind != "node" and self._needs_table(network_id)):
+                is_member = kind in ("service", "endpoint")
+                if kind == "network" or (is_member and self._needs_table(network_id)):
                     self._pending.setdefault(network_id, set()).add(key)
             await self._reconcile()
 

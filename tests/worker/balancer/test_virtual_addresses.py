@@ -5,7 +5,14 @@ import pytest
 from common.errors import SystemFailureError
 from common.model.container_spec import Driver
 from common.model.network import Network, NetworkSpec
-from common.protocol.network_records import NetworkRecord, ServiceRecord, record_key
+from common.protocol.network_records import (
+    CertificateRecord,
+    HostRecord,
+    NetworkRecord,
+    RouterRecord,
+    ServiceRecord,
+    record_key,
+)
 from worker.balancer.virtual_addresses import VirtualAddresses
 
 NETWORK = NetworkRecord(
@@ -24,3 +31,16 @@ async def test_they_wait_for_a_network_only_where_it_can_be() -> None:
     assert await barred.differences() == []
     for made in (waiting, barred):
         made.close()
+
+
+async def test_the_records_of_routes_are_not_taken_for_networks():
+    routes = (
+        RouterRecord(),
+        HostRecord(host="shop.test", routes=()),
+        CertificateRecord(host="shop.test", pem=b""),
+    )
+    records, opened = {record_key(record): record for record in (NETWORK, *routes)}, []
+    addresses = VirtualAddresses(opened.append)
+    await addresses.sync(records, records.keys())
+    addresses.close()
+    assert opened == ["net"]
