@@ -29,7 +29,7 @@ from manager.volumes.standbys import copied_group, is_available, lacking_volumes
 
 STALLED_SECONDS: Final = 120.0
 """How long it may wait while nothing is being copied; after that the wait fails, and the leader keeps trying."""
-LARGE_BYTES: Final = 3 * 10**9
+LARGE_BYTES: Final = 2_500_000_000
 """A sync reads this much from the page cache in half a second, the freeze that the default interval allows."""
 _DONE, _FAILED = OperationState.SUCCEEDED, OperationState.FAILED
 

@@ -94,7 +94,9 @@ async def test_it_warns_of_volumes_that_are_too_large_for_a_short_freeze():
         large = replace(standby, target=replace(standby.target, size_bytes=10**10))
         await found.world.store.propose([Update(object=large)])
         [warning] = status(found).warnings
-        assert "has 10GB: on ext4, if the files that are being written exceed about 3GB" in warning
+        assert (
+            "has 10GB: on ext4, if the files that are being written exceed about 2.5GB" in warning
+        )
 
 
 async def test_it_plans_the_moves_and_succeeds_with_one_standby_for_all_volumes():
