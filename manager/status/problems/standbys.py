@@ -130,6 +130,8 @@ class StandbyCheck:
         if not standbys or not is_available(state, best := standbys[0]):
             reasons = [*map(self._progress, standbys), targets.why_unplaced(state, group)]
             reasons += self._avoided(standbys)
+            if not any(reasons):
+                reasons = ["the first copy has not started yet"]
             yield _problem(group, "standby-missing", "no standby", *reasons)
             return
         host, age = name_of_node(state, best.target_id), self._now - best.data_at

@@ -9,11 +9,13 @@ from common.model.engine_json import parse
 from common.model.node import Availability, NodeState
 from common.model.placement import Placement
 from common.model.standby import StandbyProgress
+from manager.data.standbys import placement
 from manager.data.standbys.assignments import standby_assignments
 from manager.dispatcher.progress_reports import standby_updates
 from manager.images.grants import needs_image
 from manager.status.metrics.swarm_series import SwarmSeries
 from manager.store.changes import Update
+from manager.store.decision import Decision
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.stories.volume_commands import mount_of
 from tests.support.standby_site import FAILOVER, STANDBY, site
@@ -91,6 +93,14 @@ async def test_a_missing_standby_is_a_problem_with_its_cause():
         assert one.deploy_warnings() == ()
     async with site(on="node.hostname==w1") as one:
         assert "w2: the constraints of service db exclude it" in one.reasons()["standby-missing"]
+
+
+async def test_a_standby_that_is_not_placed_yet_has_a_reason_too(monkeypatch):
+    monkeypatch.setattr(placement, "place", lambda *_: Decision())
+    async with site() as one:
+        assert one.reasons() == {
+            "standby-missing": "the first copy has not started yet; this also applies to volume wal"
+        }
 
 
 @pytest.mark.parametrize("host", ["w1", "w2"])
