@@ -34,7 +34,8 @@ class Demultiplexer:
                 break
             payload = bytes(buffer[_HEADER_BYTES : _HEADER_BYTES + length])
             if buffer[0] == SYSTEM_ERROR:
-                raise StreamError(f"reading the output failed: {payload.decode(errors='replace')}")
+                reason = payload.decode(errors="replace").removeprefix("Error grabbing logs: ")
+                raise StreamError(f"reading the output failed: {reason}")
             yield buffer[0], payload
             del buffer[: _HEADER_BYTES + length]
 

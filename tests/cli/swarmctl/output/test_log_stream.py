@@ -28,6 +28,10 @@ BROKEN = {
         frame(3, b"no such file"),
         "reading the output failed: no such file",
     ),
+    "an error with Docker's prefix": (
+        frame(3, b"Error grabbing logs: node n1 is gone"),
+        "reading the output failed: node n1 is gone",
+    ),
 }
 
 
