@@ -6,6 +6,7 @@ import os
 import socket
 import ssl
 import subprocess
+import tempfile
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -21,13 +22,14 @@ WRITE_SECONDS_MAX = 5.0
 """While hosts are lost: a longer request to a dead host would count as downtime after the site is back."""
 READ_SECONDS_MAX = 60.0
 GIT_SECONDS_MAX = 60.0
+TRACE_LINES = 30
 
 
 class RefusedError(Exception):
     """The site answered with an error."""
 
 
-FAILURES = (RefusedError, OSError, http.client.HTTPException, subprocess.TimeoutExpired)
+FAILURES = (RefusedError, OSError, http.client.HTTPException)
 """What a client gets while the site is down."""
 
 
@@ -122,22 +124,22 @@ class Site:
             "user.name": "test",
             "user.email": f"test@{self.name}",
         }
-        done = run(
-            *inside(self._outside.namespace),
-            *(
-                "git",
-                *(word for item in settings.items() for word in ("-c", "{}={}".format(*item))),
-            ),
-            *arguments,
-            check=False,
-            seconds=GIT_SECONDS_MAX,
-            input=text,
-            env={
+        options = (word for item in settings.items() for word in ("-c", "{}={}".format(*item)))
+        command = (*inside(self._outside.namespace), "git", *options, *arguments)
+        with tempfile.NamedTemporaryFile("r", errors="replace") as trace:
+            env = {
                 "PATH": os.environ["PATH"],
                 "GIT_CONFIG_NOSYSTEM": "1",
                 "GIT_TERMINAL_PROMPT": "0",
-            },
-        )
+                "GIT_TRACE": trace.name,
+                "GIT_TRACE_CURL": trace.name,
+                "GIT_TRACE_CURL_NO_DATA": "1",
+            }
+            try:
+                done = run(*command, check=False, seconds=GIT_SECONDS_MAX, input=text, env=env)
+            except subprocess.TimeoutExpired as error:
+                last = "".join(trace.readlines()[-TRACE_LINES:])
+                raise TimeoutError(f"git hangs after:\n{last}") from error
         if done.returncode:
             raise RefusedError(f"git: {done.stderr.strip()}")
         return done.stdout.strip()
