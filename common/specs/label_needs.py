@@ -35,8 +35,6 @@ def check_needs(spec: ServiceSpec, stage: Stage, cluster: Cluster | None = None)
         InvalidInputError: a label cannot work for this service.
         ConflictError: the swarm cannot have it yet.
     """
-    if not spec.labels:
-        return
     if found := next(_unmet(spec, lambda need: need.stage is stage, cluster), None):
         raise found.error
 

@@ -117,7 +117,7 @@ class DrainRounds:
             if not self._rounds[number].tasks:
                 del self._rounds[number]
 
-    def overdue(self, now: float, is_router: Callable[[str], bool] = lambda _: False) -> list[str]:
+    def overdue(self, now: float, is_router: Callable[[str], bool]) -> list[str]:
         """Tasks that timed out: they may stop now. The proxy of an awaited router still sends them requests."""
         awaits_router = now < self._unknown_until and any(map(is_router, self._unknown_nodes))
         late = [

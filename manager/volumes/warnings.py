@@ -115,7 +115,8 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
         advice = f"; {recovery_advice(state, loss, now)}" if loss else ""
         if copy.name in empty:
             names = empty[copy.name]
-            start = f"when {and_more(names)} start{'s' * (len(names) == 1)} on another node"
+            verb = "start" if names[1:] else "starts"
+            start = f"when {and_more(names)} {verb} on another node"
             found.append(f"{_loss(state, copy)} {start}{advice}")
         elif services and copy.is_created:
             verb = "wait" if services[1:] else "waits"

@@ -32,8 +32,6 @@ class StandbyPlacementLoop:
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """The sources of the affected standbys and copies. A sync that succeeds again changes no placement."""
-        if isinstance(changed.new, Service) and not (state.copies or state.standbys):
-            return ()
         match changed.old, changed.new:
             case Standby() as old, Standby() as new if _outline(old) == _outline(new):
                 return ()

@@ -46,8 +46,8 @@ def test_nobody_is_waited_for_longer_than_the_bound() -> None:
     withdrawals.begin(["t1"], ["a"], now=0.0)
     withdrawals.begin(["t2"], ["a"], now=0.5)
     assert withdrawals.next_at() == DRAIN_SECONDS_MAX
-    assert withdrawals.overdue(DRAIN_SECONDS_MAX - 0.1) == []
-    assert withdrawals.overdue(DRAIN_SECONDS_MAX) == ["t1"]
+    assert withdrawals.overdue(DRAIN_SECONDS_MAX - 0.1, lambda _: False) == []
+    assert withdrawals.overdue(DRAIN_SECONDS_MAX, lambda _: False) == ["t1"]
     assert withdrawals.acknowledge("a", 1) == []
     assert withdrawals.is_draining("t2")
 
@@ -91,7 +91,7 @@ def test_nor_do_they_wait_for_those_for_longer() -> None:
     withdrawals = DrainRounds()
     withdrawals.expect(["a"], now=0.0)
     withdrawals.begin(["t1"], [], now=0.0)
-    assert withdrawals.overdue(DRAIN_SECONDS_MAX) == ["t1"]
+    assert withdrawals.overdue(DRAIN_SECONDS_MAX, lambda _: False) == ["t1"]
     assert withdrawals.node_in_sync("a") == []
 
 
