@@ -30,8 +30,7 @@ def find_label(name: str, target: Target) -> Label | None:
 
 def service_rows(labels: Mapping[str, str]) -> dict[str, Label]:
     """The row of each known label of a service."""
-    rows = ((name, find_label(name, Target.SERVICE)) for name in labels)
-    return {name: row for name, row in rows if row is not None}
+    return {name: row for name in labels if (row := find_label(name, Target.SERVICE))}
 
 
 def is_setting(name: str) -> bool:

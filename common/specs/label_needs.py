@@ -52,8 +52,9 @@ def can_have(spec: ServiceSpec, rows: Collection[Label]) -> bool:
 def _unmet(
     spec: ServiceSpec, is_checked: Callable[[Requirement], bool], cluster: Cluster | None
 ) -> Iterator[Unmet]:
-    rows = sorted(service_rows(spec.labels).items(), key=lambda one: _POSITION[one[1].name])
-    for name, row in rows:
+    if not (rows := service_rows(spec.labels)):
+        return
+    for name, row in sorted(rows.items(), key=lambda one: _POSITION[one[1].name]):
         for need in filter(is_checked, row.needs):
             if found := _violation(need, name, row, spec, cluster):
                 words = {"label": name, "flag": row.flag, "found": found, **need._asdict()}

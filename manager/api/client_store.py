@@ -98,7 +98,7 @@ class ClientStore:
 
     def with_network_ids(self, spec: ServiceSpec, engine: LocalEngine) -> ServiceSpec:
         """As ``parse.references.with_network_ids``, among the networks that the client may use."""
-        if self.caller.is_confined:
+        if self.caller.is_confined and (spec.task_template.networks or spec.networks):
             from manager.security.policy.admission import check_network_references  # noqa: PLC0415
 
             check_network_references(self._store.state, self.caller, spec)

@@ -216,9 +216,9 @@ class Services:
             raise _name_taken(spec.name)
         spec = store.with_network_ids(spec, self._engine)
         check_features(state, spec)
-        unsaved = Service(id="", spec=spec)
-        store.unfiltered(lambda whole: checked(whole, None, unsaved, merge), PORT_OR_DEPENDENCY)
-        return transitions.created(self._new_id(), spec, self._clock.now(), image, store.author())
+        new = transitions.created(self._new_id(), spec, self._clock.now(), image, store.author())
+        store.unfiltered(lambda whole: checked(whole, None, new, merge), PORT_OR_DEPENDENCY)
+        return new
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /services/{id}/update``."""

@@ -28,7 +28,7 @@ from manager.security.policy.images import ImageClaim, follows_own_tag, image_cl
 from manager.security.policy.ownership import GRANT_OF, Ownership, owner_of
 from manager.security.policy.rules import Subject, subject_of
 from manager.security.policy.scope import controls
-from manager.security.policy.specs import check_spec, is_allowed
+from manager.security.policy.specs import check_spec, is_allowed, refusals_of
 from manager.services.stacks.history import history_of, numbered, saved_spec, services_of
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.kinds import KINDS, StoredObject
@@ -243,9 +243,7 @@ def _check_service(
     before = old if isinstance(old, Service) else None
     if before is None or not _only_scales(before, new):
         subject = subject_of(ownership, new)
-        refusals: list[ForbiddenError] = []
-        with collected(refusals):
-            check_spec(subject, new.spec)
+        refusals = refusals_of(subject, new.spec)
         with collected(refusals):
             yield from image_claims(subject, new, before or _source_of(ownership, new))
         raise_combined(refusals)
