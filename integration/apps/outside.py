@@ -6,7 +6,6 @@ import os
 import socket
 import ssl
 import subprocess
-import tempfile
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -22,14 +21,13 @@ WRITE_SECONDS_MAX = 5.0
 """While hosts are lost: a longer request to a dead host would count as downtime after the site is back."""
 READ_SECONDS_MAX = 60.0
 GIT_SECONDS_MAX = 60.0
-TRACE_LINES = 30
 
 
 class RefusedError(Exception):
     """The site answered with an error."""
 
 
-FAILURES = (RefusedError, OSError, http.client.HTTPException)
+FAILURES = (RefusedError, OSError, http.client.HTTPException, subprocess.TimeoutExpired)
 """What a client gets while the site is down."""
 
 
@@ -119,27 +117,29 @@ class Site:
         """Runs git without the user's settings and proxies, and returns its output."""
         settings = {
             "http.curloptResolve": f"{self.name}:443:{','.join(self._outside.addresses)}",
+            # Debian 12's libcurl can sleep through the end of an HTTP/2 response (curl's pull request 11937).
+            "http.version": "HTTP/1.1",
             "http.sslCAInfo": self._outside.ca,
             "http.extraHeader": f"Authorization: {self.headers['Authorization']}",
             "user.name": "test",
             "user.email": f"test@{self.name}",
         }
-        options = (word for item in settings.items() for word in ("-c", "{}={}".format(*item)))
-        command = (*inside(self._outside.namespace), "git", *options, *arguments)
-        with tempfile.NamedTemporaryFile("r", errors="replace") as trace:
-            env = {
+        done = run(
+            *inside(self._outside.namespace),
+            *(
+                "git",
+                *(word for item in settings.items() for word in ("-c", "{}={}".format(*item))),
+            ),
+            *arguments,
+            check=False,
+            seconds=GIT_SECONDS_MAX,
+            input=text,
+            env={
                 "PATH": os.environ["PATH"],
                 "GIT_CONFIG_NOSYSTEM": "1",
                 "GIT_TERMINAL_PROMPT": "0",
-                "GIT_TRACE": trace.name,
-                "GIT_TRACE_CURL": trace.name,
-                "GIT_TRACE_CURL_NO_DATA": "1",
-            }
-            try:
-                done = run(*command, check=False, seconds=GIT_SECONDS_MAX, input=text, env=env)
-            except subprocess.TimeoutExpired as error:
-                last = "".join(trace.readlines()[-TRACE_LINES:])
-                raise TimeoutError(f"git hangs after:\n{last}") from error
+            },
+        )
         if done.returncode:
             raise RefusedError(f"git: {done.stderr.strip()}")
         return done.stdout.strip()
