@@ -168,18 +168,20 @@ class StandbyCheck:
         if shortest > SLOW_FACTOR * interval:
             usual = syncs.usual_freeze_seconds(self._state, group)
             suitable = usual / syncs.frozen_share_max(group)
-            advice = (
-                f"set --standby {exact_span(max(suitable, shortest))} or more with `swarmctl service update`, "
-                "or use the database's own replication"
-                if suitable > interval
-                else f"it shrinks again within {FREEZES_KEPT} syncs"
-            )
+            if suitable > interval:
+                cause = f"freezes of its writers (usually {usual:.2f}s a sync)"
+                advice = (
+                    f"set --standby {exact_span(max(suitable, shortest))} or more with `swarmctl service update`, "
+                    "or use the database's own replication"
+                )
+            else:
+                cause = "earlier freezes of its writers"
+                advice = f"it shrinks again within {FREEZES_KEPT} syncs"
             yield _problem(
                 group,
                 "standby-slow",
                 "standby interval extended",
-                f"freezes of its writers (usually {usual:.2f}s a sync) have lengthened the interval "
-                f"from {exact_span(interval)} to {exact_span(shortest)}: {advice}",
+                f"{cause} have lengthened the interval from {exact_span(interval)} to {exact_span(shortest)}: {advice}",
             )
 
     def _impossible_failover(self, group: VolumeGroup) -> Iterator[Problem]:
@@ -191,10 +193,11 @@ class StandbyCheck:
             is_own, why = node.id == group.node_id, self._visible(result.reason)
             if node.keeps_quorum and not (is_own and self._is_ready_for_failover(group)):
                 continue
+            needed = " or ".join(sorted({one.name for one, _ in found if not one.keeps_quorum}))
             reason = (
                 f"it might not fail over if its node were lost: {why}"
                 if is_own
-                else f"service {result.name} would stop if node {node.name} were lost: {why}"
+                else f"service {result.name} would stop if node {needed} were lost: {why}"
             )
             problem = _problem(group, FAILOVER_IMPOSSIBLE, "no failover", reason)
             if unfiltered(self._state) is self._state:

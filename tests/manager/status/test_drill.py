@@ -100,7 +100,7 @@ async def test_status_reports_a_quorum_that_the_data_depends_on():
         assert surveyed(one, managers(one, "w1", "w2", "w3")) == []
         [problem] = surveyed(one, managers(one, "w2", "w3"))
         assert not problem.is_note
-        assert problem.reasons[0].startswith("service db would stop if node w2 were lost")
+        assert problem.reasons[0].startswith("service db would stop if node w2 or w3 were lost")
         assert problem.command == f"swarmctl node drill {one.ids['w2']}"
         [problem] = surveyed(one, managers(one, "w1", "w2", "w3", unreachable="w3"))
         assert "the remaining managers would have no quorum" in problem.reasons[0]

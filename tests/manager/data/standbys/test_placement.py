@@ -61,7 +61,9 @@ async def test_one_slow_freeze_is_spread_over_ten_intervals():
         await one.advance(70)
         one.agents.frozen_seconds = 0.0
         await one.advance(200)
-        assert "from 1m to 1m41s: it shrinks again" in one.reasons()["standby-slow"]
+        assert one.reasons()["standby-slow"].startswith(
+            "earlier freezes of its writers have lengthened the interval from 1m to 1m41s: it shrinks again"
+        )
         await one.advance(900)
         intervals = [round(b - a) for a, b in pairwise(one.agents.freezes)]
         assert (intervals, one.reasons()) == ([60, *[100] * 10, 60], {})
