@@ -5,6 +5,7 @@ import contextlib
 import json
 import re
 import subprocess
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +16,7 @@ from integration.support.host import wait_for
 from integration.support.lone_router import lone_router, send
 from integration.support.routes.application import IMAGE
 from integration.support.routes.swarm import SHOP, Site, routed_swarm
+from manager.api.reports import OwnReports
 
 MANAGERS = ("m1", "m2", "m3")
 
@@ -111,12 +113,13 @@ async def test_a_follower_that_is_behind_gets_a_routers_requests_in_pages(tmp_pa
         lone.put(RouterRecord(has_access_log=has_access_log))
         lone.serve("shop", "shop.test", [])
         await lone.sync()
-        log, seen = await lone.router.log.requests(RequestQuery()), []
+        reports = OwnReports(None, SimpleNamespace(monitor=lone.router.log))
+        log, seen = await reports.requests(RequestQuery()), []
         for number in range(5):
             assert (await send("shop.test", f"/{number}"))[0] == 503
         while len(seen) < 5:
             await asyncio.sleep(0.01)
-            log = await lone.router.log.requests(RequestQuery(count_max=2, after=log.cursor))
+            log = await reports.requests(RequestQuery(count_max=2, after=log.cursor))
             assert not log.is_cut
             seen += (one.path for one in log.requests)
     assert seen == [f"/{number}" for number in range(5)]

@@ -44,7 +44,7 @@ class OwnReports:
             0 <= query.count_max <= REQUESTS_MAX
             and (query.seconds is None or query.seconds >= 0)
             and len(query.statuses) <= STATUS_RANGES_MAX
-            and re.fullmatch("[0-9]{0,20}", query.after)
+            and re.fullmatch(r"([0-9]{1,20}(\+[0-9]{1,20})?)?", query.after)
         )
         if not is_valid:
             raise InvalidInputError("invalid request query")
