@@ -38,10 +38,9 @@ def test_an_old_worker_gets_no_data_until_it_is_upgraded() -> None:
         assert new.page(PORT) == written
 
         switch(old, TODAY)
-        wait_for(
-            "the standby",
-            lambda: "standby (as of" in manager.ctl("volume", "ls", "--all-nodes").stdout,
-        )
+        listing = "volume", "ls", "--all-nodes"
+        wait_for("w1 to reconnect", lambda: manager.ctl(*listing, check=False).returncode == 0)
+        wait_for("the standby", lambda: "standby (as of" in manager.ctl(*listing).stdout)
         cluster.power_cut("w2")
         wait_for("w2 to be down", lambda: "w2" not in Cluster.ready(manager))
         manager.ctl("node", "recover", "--yes", "w2")
