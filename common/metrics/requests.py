@@ -1,9 +1,11 @@
 """What a router knows of single requests, and how a manager asks for it. Encoded like ``reports``."""
 
+import re
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final
+from typing import Final, NamedTuple
 
+from common.errors import InvalidInputError
 from common.routes.hosts import is_host_name, patterns_of
 
 REQUESTS_MAX: Final = 1000
@@ -49,6 +51,24 @@ class LoggedRequest:
     response_bytes: int = 0
     reason: str = ""
     """One of a few fixed phrases, where the status does not say what went wrong."""
+
+
+class Cursor(NamedTuple):
+    """Where a report ended: its last request, and for how long no other had followed that."""
+
+    last_id: int
+    idle_seconds: int
+
+    def __str__(self) -> str:
+        return f"{self.last_id}+{self.idle_seconds}"
+
+    @classmethod
+    def parse(cls, text: str) -> "Cursor":
+        """An empty text is the beginning. Raises ``InvalidInputError``."""
+        match = re.fullmatch(r"([0-9]{1,20})(?:\+([0-9]{1,20}))?", text or "0")
+        if match is None:
+            raise InvalidInputError("invalid request query")
+        return cls(*map(int, match.groups("0")))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,6 +1,5 @@
 """``GET /swarmd/reports/…``: this node's reports, for the managers. Loaded on first use."""
 
-import re
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -9,7 +8,14 @@ from aiohttp import web
 from common.encoding.codec import CodecError, decode, encode
 from common.errors import InvalidInputError
 from common.metrics.reports import HistoryQuery, HistoryReport, MetricsReport, UsageReport
-from common.metrics.requests import REQUESTS_MAX, Latencies, LatencyQuery, RequestLog, RequestQuery
+from common.metrics.requests import (
+    REQUESTS_MAX,
+    Cursor,
+    Latencies,
+    LatencyQuery,
+    RequestLog,
+    RequestQuery,
+)
 from common.metrics.series import INTERVALS_MAX
 from manager.api.interfaces import LocalEngine, SwarmNode
 
@@ -44,10 +50,10 @@ class OwnReports:
             0 <= query.count_max <= REQUESTS_MAX
             and (query.seconds is None or query.seconds >= 0)
             and len(query.statuses) <= STATUS_RANGES_MAX
-            and re.fullmatch(r"([0-9]{1,20}(\+[0-9]{1,20})?)?", query.after)
         )
         if not is_valid:
             raise InvalidInputError("invalid request query")
+        Cursor.parse(query.after)
         return await self._monitor.requests(query)
 
     async def latencies(self, query: LatencyQuery) -> Latencies:

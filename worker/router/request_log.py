@@ -10,6 +10,7 @@ from typing import Final
 
 from common.metrics.requests import (
     PATH_CHARACTERS_MAX,
+    Cursor,
     Latencies,
     LatencyQuery,
     LoggedRequest,
@@ -138,7 +139,8 @@ class RequestLogger:
         """The newest requests that match."""
         now, files, last_id = self._clock.now(), self._files, self._last_id
         since = 0.0 if query.seconds is None else max(now - query.seconds, 0.0)
-        after, reported_at = _parse_cursor(query.after)
+        after, idle_before = Cursor.parse(query.after)
+        reported_at = after / MICROSECONDS + idle_before
         ids = range(max(int(since * MICROSECONDS), after + 1), last_id + 1)
         idle_seconds = max(int(now - last_id / MICROSECONDS), 0)
         entries, is_cut = self._recent.select(query, ids)
@@ -162,7 +164,7 @@ class RequestLogger:
         has_gap = self._socket is not None and ids.start <= self._first_id <= last_id
         return RequestLog(
             requests=tuple(one.aged(now) for one in entries[omitted:]),
-            cursor=f"{last_id}+{idle_seconds}",
+            cursor=str(Cursor(last_id, idle_seconds)),
             is_cut=is_cut or omitted > 0,
             has_all=files is not None and not self._has_failed,
             at=now,
@@ -227,12 +229,6 @@ class RequestLogger:
             self._recent.note_loss(None, last_id)
         else:
             self._has_failed = False
-
-
-def _parse_cursor(text: str) -> tuple[int, float]:
-    """The last id of a report, and the time up to which no request followed it."""
-    last_id, _, idle_seconds = text.partition("+")
-    return int(last_id or 0), float(last_id or 0) / MICROSECONDS + float(idle_seconds or 0)
 
 
 def _request_of(line: Line, service_id: str, task_id: str) -> LoggedRequest:
