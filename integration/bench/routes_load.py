@@ -61,9 +61,12 @@ def sample(proxies: Mapping[str, Proxy], seconds: int, method: str) -> dict[str,
                 used[name] += processes.cpu_seconds(proxies[name].pids)
                 of_daemons[name] += processes.cpu_seconds(proxies[name].daemons)
         reports = {name: client.communicate()[0] for name, client in clients.items()}
-    return {
-        name: Sample(_requests(reports[name]), used[name], of_daemons[name]) for name in proxies
-    }
+    requests = {name: _requests(report) for name, report in reports.items()}
+    # wrk's time also runs while it is stopped: on a busy machine, it can end during the handshakes.
+    if not all(requests.values()):
+        assert seconds < EXIT_SECONDS, f"a proxy has answered no request: {requests}"
+        return sample(proxies, 2 * seconds, method)
+    return {name: Sample(requests[name], used[name], of_daemons[name]) for name in proxies}
 
 
 def _wrk(proxy: Proxy, seconds: int, method: str) -> list[str]:
