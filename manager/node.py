@@ -98,6 +98,7 @@ class Manager:
                 rng=rng,
                 lag=self._lag,
                 on_leadership=self._leads,
+                on_members=self._members_changed,
                 on_removed=self._is_removed,
             ),
         )
@@ -283,6 +284,10 @@ class Manager:
 
     async def _manifest_of(self, name: Reference, registry_auth: str) -> tuple[str, bytes]:
         return await self.ask_registry(name, registry_auth)
+
+    def _members_changed(self) -> None:
+        """A worker that learned of new managers only with its next heartbeat could lose the last one it knows."""
+        self._notify_nodes(self.store.state.nodes)
 
     def _is_removed(self) -> None:
         self.on_removed()

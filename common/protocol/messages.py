@@ -210,7 +210,7 @@ class SessionRefused:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeTold:
-    """The role and the trusted roots of the node. Sent after ``SessionOpened``, and whenever they change."""
+    """The node's role, trusted roots and managers. Sent after ``SessionOpened``, and whenever they change."""
 
     role: Role
     """The role that its certificate must have."""
@@ -218,6 +218,8 @@ class NodeTold:
     """The root certificates to trust (PEM, one or more)."""
     issuer: bytes
     """The public key of the CA that must have issued its certificate (DER, SubjectPublicKeyInfo)."""
+    managers: tuple[str, ...] = ()
+    """As in ``SessionOpened``. Empty up to release 0.3.0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

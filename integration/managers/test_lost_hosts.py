@@ -150,3 +150,23 @@ def test_at_default_settings_requests_fail_for_less_than_three_seconds() -> None
         print(worker, leader)
         assert max(worker.values()) < FAILED_SECONDS_MAX
         assert max(leader.values()) < FAILED_SECONDS_MAX
+
+
+def test_a_worker_finds_managers_that_joined_after_its_last_heartbeat():
+    with lab(f"swarmd-j{os.getpid()}", (*MANAGERS, *WORKERS)) as cluster:
+        cluster.start()
+        cluster.form(("m1",), WORKERS, NEVER_DOWN)
+        first, second, worker = cluster["m1"], cluster["m2"], cluster["w1"]
+        for name in MANAGERS[1:]:
+            cluster.join(name, first.engine.get("/swarm")["JoinTokens"]["Manager"], first)
+        wait_for("all to be Ready", lambda: cluster.ready(first) == set(cluster.hosts))
+        cluster.power_cut("m1")
+        worker.stop()  # otherwise only its next heartbeat would end the session
+        worker.start()
+        worker.import_hello("1")
+        wait_for("a new leader", lambda: cluster.leader(("m2",)) != "m1")
+        second.ctl(
+            "service", "create", "--detach", "--no-resolve-image", "--name=web",
+            "--constraint=node.role==worker", "hello:1",
+        )  # fmt: skip
+        second.wait_running("web")

@@ -494,9 +494,10 @@ class Dispatcher:
             self.confirmations.rounds.confirm(session.node_id, last_round)
 
     def node_told(self, node_id: str) -> NodeTold | None:
-        """The desired role and certificate of a node."""
+        """The desired role and certificate of a node, and its managers."""
         node = self._store.state.nodes.get(node_id)
-        return None if node is None else self._node_told(node)
+        told = None if node is None else self._node_told(node)
+        return None if told is None else replace(told, managers=self.managers())
 
     def when_leading(self, do: Callable[[], None]) -> None:
         """Calls ``do`` once it is confirmed that this manager led at the time of this call; drops it otherwise."""

@@ -50,6 +50,8 @@ class RaftDependencies:
     """Of this process; each turn is a measurement."""
     on_leadership: Callable[[bool], None] = _nothing
     """Called with True when this member leads and has applied all earlier entries; with False at the end."""
+    on_members: Callable[[], None] = lambda: None
+    """Called when the members or their addresses may have changed."""
     on_removed: Callable[[], None] = lambda: None
     """Called once when this member was removed permanently."""
     fail_stop: FailStop = stop_process

@@ -296,6 +296,7 @@ class RaftLoop:
     def _members_changed(self) -> None:
         self.replication.members_changed()
         self.set_peers()
+        self._deps.on_members()
         self.wake()
 
     def set_peers(self) -> None:

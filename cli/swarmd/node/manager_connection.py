@@ -107,10 +107,9 @@ class ObservedChannel:
     async def receive(self) -> Message:
         """The next message."""
         message = await self._channel.receive()
+        if isinstance(message, (SessionOpened, HeartbeatTaken, NodeTold)) and message.managers:
+            self._on_managers(message.managers)
         match message:
-            case SessionOpened(managers=managers) | HeartbeatTaken(managers=managers):
-                if managers:
-                    self._on_managers(managers)
             case SessionRefused(reason=reason, is_final=True):
                 self._on_rejected(reason)
             case NodeTold():

@@ -172,7 +172,7 @@ OPENED = SessionOpened(session_id="s", heartbeat_period_seconds=5.0, managers=("
 TAKEN = HeartbeatTaken(heartbeat_period_seconds=5.0, managers=("c",))
 UNTOLD = HeartbeatTaken(heartbeat_period_seconds=5.0)
 NOT_NOW = SessionRefused(reason="this manager is not the leader")
-TOLD = NodeTold(role=Role.MANAGER, trust=b"roots", issuer=b"key")
+TOLD = NodeTold(role=Role.MANAGER, trust=b"roots", issuer=b"key", managers=("b", "c"))
 NEVER = SessionRefused(reason="not part of this swarm", is_final=True)
 
 
@@ -187,6 +187,6 @@ async def test_what_is_said_of_the_swarm_is_overheard() -> None:
     for message in messages:
         await theirs.send(message)
         assert await overheard.receive() == message
-    assert managers == [("a", "b"), ("c",)]
+    assert managers == [("a", "b"), ("b", "c"), ("c",)]
     assert rejection == ["not part of this swarm"]
     assert told == [TOLD]
