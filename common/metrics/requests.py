@@ -59,7 +59,8 @@ class Cursor(NamedTuple):
     last_id: int
     idle_seconds: int
 
-    def __str__(self) -> str:
+    def text(self) -> str:
+        """As in reports and queries."""
         return f"{self.last_id}+{self.idle_seconds}"
 
     @classmethod

@@ -164,7 +164,7 @@ class RequestLogger:
         has_gap = self._socket is not None and ids.start <= self._first_id <= last_id
         return RequestLog(
             requests=tuple(one.aged(now) for one in entries[omitted:]),
-            cursor=str(Cursor(last_id, idle_seconds)),
+            cursor=Cursor(last_id, idle_seconds).text(),
             is_cut=is_cut or omitted > 0,
             has_all=files is not None and not self._has_failed,
             at=now,
