@@ -82,13 +82,12 @@ unit() {
     PYTHONHASHSEED=0 "$venv/bin/pytest" -q "$@"
 }
 
-# One process, which fills the gaps that the clusters leave. With this priority it ends shortly before they do.
+# They fill the gaps that the clusters leave. A single process would leave a core idle if the clusters end first.
 lint_and_unit_beside_clusters() {
     lint
     status=0
-    PYTHONHASHSEED=0 nice -n -3 "$venv/bin/pytest" -q --durations 5 >"$report/unit" 2>&1 || status=$?
+    unit >"$report/unit" 2>&1 || status=$?
     echo
-    say "unit tests"
     cat "$report/unit"
     return $status
 }
