@@ -3,7 +3,7 @@
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from common.network.data_path import stand_in_text
@@ -45,8 +45,10 @@ class RouteTable:
         """Of tasks with routes, by key."""
         self._serving: dict[str, dict[_Ports, dict[str, list[str]]]] = {}
         """The addresses of those that may get requests: by service, ports and key. Few tasks differ in their ports."""
-        self._not_serving: dict[str, EndpointRecord] = {}
-        """The others, by key."""
+        self._stopping: dict[str, EndpointRecord] = {}
+        """Those that may have got requests, and get no more, by key."""
+        self._is_current = False
+        """Whether it knows every task that the proxy may have connections to: saved records can be outdated."""
         self._routes: defaultdict[str, dict[tuple[str, str], int]] = defaultdict(dict)
         """By service, the port of each host and path."""
         self._canaries: dict[str, frozenset[str]] = {}
@@ -60,7 +62,7 @@ class RouteTable:
 
     def update(self, records: Mapping[str, Record], changed: Collection[str]) -> Touched:
         """Takes in changed records."""
-        touched, was_serving = Touched(), dict[str, bool]()
+        touched, was_queued, with_changed_tasks = Touched(), dict[str, bool](), set[str]()
         settings = records.get(ROUTER_KEY)
         # Saved records have no certificates. The agent returns to them when the node's role changes.
         is_saved = isinstance(settings, RouterRecord) and settings.is_saved
@@ -71,23 +73,40 @@ class RouteTable:
             kind, _, name = key.partition("/")
             record = records.get(key)
             if kind == "host":
-                self._put_host(name, record if isinstance(record, HostRecord) else None, touched)
+                host = record if isinstance(record, HostRecord) else None
+                for served in host.routes if host else ():
+                    was_queued.setdefault(served.service_id, self.is_queued(served.service_id))
+                self._put_host(name, host, touched)
             elif kind == "certificate" and not is_saved:
                 self._put_certificate(name, record, touched)
             elif kind == "endpoint":
                 for one in (self._endpoints.get(key), record):
-                    if isinstance(one, EndpointRecord) and one.service_id not in was_serving:
-                        was_serving[one.service_id] = one.service_id in self._serving
+                    if isinstance(one, EndpointRecord):
+                        was_queued.setdefault(one.service_id, self.is_queued(one.service_id))
+                        with_changed_tasks.add(one.service_id)
                 self._put_endpoint(key, record, touched)
-        for service_id, had_tasks in was_serving.items():
-            touched.upstreams.update(self._upstreams_of(service_id))
-            is_turned = service_id in self._awaited and had_tasks != (service_id in self._serving)
-            if is_turned or service_id in self._canaries:
-                touched.hosts.update(host for host, _ in self._routes[service_id])
+        self._is_current = not is_saved
+        self._touch_services(was_queued, with_changed_tasks, touched)
         return touched
+
+    def _touch_services(
+        self, was_queued: Mapping[str, bool], with_changed_tasks: Collection[str], touched: Touched
+    ) -> None:
+        """All hosts of a service queue alike, even if the records of some come with a later message."""
+        for service_id in with_changed_tasks:
+            touched.upstreams.update(self._upstreams_of(service_id))
+        for service_id, before in was_queued.items():
+            has_canaries = service_id in with_changed_tasks and service_id in self._canaries
+            if has_canaries or before != self.is_queued(service_id):
+                touched.hosts.update(host for host, _ in self._routes.get(service_id, ()))
 
     def _put_host(self, name: str, record: HostRecord | None, touched: Touched) -> None:
         before = self.hosts.pop(name, None)
+        if record is not None and before is not None and _only_expects_tasks(before, record):
+            self.hosts[name] = record
+            for served in record.routes:
+                self._awaited.add(served.service_id)
+            return
         for served in before.routes if before else ():
             touched.upstreams.update(self._upstreams_of(served.service_id))
             del self._routes[served.service_id][name, served.route.path]
@@ -98,11 +117,7 @@ class RouteTable:
             self.hosts[name] = record
             for served in record.routes:
                 self._routes[served.service_id][name, served.route.path] = served.route.port
-                was_queued = self.is_queued(served.service_id)
                 self._put_service(served)
-                # The records of its other hosts may come with a later message.
-                if was_queued != self.is_queued(served.service_id):
-                    touched.hosts.update(host for host, _ in self._routes[served.service_id])
                 touched.upstreams.update(self._upstreams_of(served.service_id))
         touched.hosts.add(name)
 
@@ -128,28 +143,32 @@ class RouteTable:
             touched.certificates.add(name)
 
     def _put_endpoint(self, key: str, record: Record | None, touched: Touched) -> None:
-        self._not_serving.pop(key, None)
+        may_have_served = self._stopping.pop(key, None) is not None or not self._is_current
         if (before := self._endpoints.pop(key, None)) is not None:
-            if before.is_serving:
-                groups, ports = self._serving[before.service_id], _routed_ports(before)
-                del groups[ports][key]
-                if not groups[ports]:
-                    del groups[ports]
-                if not groups:
-                    del self._serving[before.service_id]
-            for address in _addresses(before):
-                if self.tasks.get(address) is before:
-                    del self.tasks[address]
+            may_have_served |= before.is_serving
+            self._forget_endpoint(key, before)
         if isinstance(record, EndpointRecord) and (ports := _routed_ports(record)):
             self._endpoints[key] = record
             self.tasks.update(dict.fromkeys(_addresses(record), record))
             if record.is_serving:
                 groups = self._serving.setdefault(record.service_id, {})
                 groups.setdefault(ports, {})[key] = list(_addresses(record))
-            else:
-                self._not_serving[key] = record
+            elif may_have_served:
+                self._stopping[key] = record
             if record.is_lost:
                 touched.lost.update(_addresses(record))
+
+    def _forget_endpoint(self, key: str, before: EndpointRecord) -> None:
+        if before.is_serving:
+            groups, ports = self._serving[before.service_id], _routed_ports(before)
+            del groups[ports][key]
+            if not groups[ports]:
+                del groups[ports]
+            if not groups:
+                del self._serving[before.service_id]
+        for address in _addresses(before):
+            if self.tasks.get(address) is before:
+                del self.tasks[address]
 
     def _upstreams_of(self, service_id: str) -> set[Upstream]:
         ports = set(self._routes.get(service_id, {}).values())
@@ -161,8 +180,8 @@ class RouteTable:
         return service_id in self._awaited and service_id not in self._serving
 
     def unreplaced(self) -> set[str]:
-        """The addresses of the tasks of services that have no serving task."""
-        alone = (one for one in self._not_serving.values() if one.service_id not in self._serving)
+        """The addresses of the stopping tasks of services that have no serving task."""
+        alone = (one for one in self._stopping.values() if one.service_id not in self._serving)
         found = ((address, one) for one in alone for address in _addresses(one))
         return {address for address, one in found if self.tasks.get(address) is one}
 
@@ -197,6 +216,12 @@ class RouteTable:
                     side = canaries if self._endpoints[key].task_id in canary_ids else others
                     side.update(f"{address}:{port:d}" for address in addresses)
         return frozenset(canaries if upstream.is_canary else others or canaries)
+
+
+def _only_expects_tasks(before: HostRecord, now: HostRecord) -> bool:
+    """Whether this is the change that comes with the first task of a service."""
+    routes = tuple(replace(one, expects_task=True) for one in before.routes)
+    return before != now and replace(before, routes=routes) == now
 
 
 def _routed_ports(task: EndpointRecord) -> _Ports:

@@ -4,6 +4,7 @@ from common.model.endpoint import PortConfig
 from common.protocol.network_records import (
     EndpointRecord,
     HostRecord,
+    RouterRecord,
     ServedRoute,
     record_key,
 )
@@ -47,3 +48,27 @@ def test_all_hosts_of_a_service_stop_queuing_with_its_first_record():
     table = RouteTable()
     put(table, host("a"), host("a", "other.test"))
     assert put(table, host("a", expects_task=False)) == {"a.test", "other.test"}
+
+
+def test_a_new_service_touches_its_host_only_if_its_requests_begin_to_wait():
+    table = RouteTable()
+    put(table, host("a", expects_task=False), host("b", expects_task=False))
+    assert put(table, host("a"), endpoint("a"), host("b")) == {"b.test"}
+    assert put(table, endpoint("a", is_serving=False)) == {"a.test"}
+    assert table.is_queued("a")
+
+
+def test_streams_are_ended_for_a_stopping_task_but_not_for_a_starting_one():
+    table, listed = RouteTable(), []
+    put(table, host("a"))
+    for is_serving in (False, False, True, False, False):
+        put(table, endpoint("a", is_serving=is_serving))
+        listed.append(len(table.unreplaced()))
+    assert listed == [0, 0, 0, 1, 1]
+
+
+def test_after_a_restart_any_task_may_have_streams():
+    table = RouteTable()
+    put(table, RouterRecord(is_saved=True), endpoint("a", 1, is_serving=False))
+    put(table, RouterRecord(), endpoint("a", 2, is_serving=False))
+    assert table.unreplaced() == {"250.0.0.1", "250.0.0.2"}
