@@ -75,8 +75,10 @@ def main() -> None:
 def run_unit_tests(*arguments: str, **environment: object) -> None:
     """Runs pytest with these environment variables. If it fails, says how to repeat that and exits."""
     variables = {name: str(value) for name, value in environment.items()}
+    # A simulation may take many minutes, and dumping the stack of a busy interpreter can crash it.
+    no_dump = "--override-ini=faulthandler_timeout=0"
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", *arguments],
+        [sys.executable, "-m", "pytest", "-q", no_dump, *arguments],
         env=os.environ | variables,
         cwd=REPOSITORY,
         check=False,
@@ -113,7 +115,6 @@ def check_releases(seed: int, rounds: int) -> None:
     run_unit_tests(
         "tests/simulation/test_error_rates.py",
         "tests/simulation/test_unanswered_requests.py",
-        "--override-ini=faulthandler_timeout=0",  # a thousand releases take minutes
         "-s",
         SWARMD_EXHAUSTIVE=1,
         SWARMD_RELEASE_SEED=seed,
