@@ -210,20 +210,25 @@ def test_a_failing_dump_fails_the_backup(host: Host) -> None:
 def test_nothing_writes_during_a_freeze_and_it_expires(host: Host) -> None:
     host.ctl("service", "update", "--backup-timeout", "4s", "pair")
     task = container(host)
-    with ThreadPoolExecutor(1) as pool:
+    writes = (
+        ("run", "--rm", "-v", "pair-a:/a", "hello:1", "touch", "/a/late-run"),
+        ("exec", task["Id"], "touch", "/a/late-exec"),
+        ("cp", __file__, f"{task['Id']}:/a/late-cp"),
+    )
+    with ThreadPoolExecutor(len(writes)) as pool:
         pid = begin_freeze(host)
-        late = pool.submit(
-            host.ctl, "run", "--rm", "-v", "pair-a:/a", "hello:1", "touch", "/a/late"
-        )
+        late = [pool.submit(host.ctl, *words) for words in writes]
         size = (data(host) / "n").stat().st_size
 
         def has_thawed() -> bool:
-            seen = (data(host) / "late").exists(), (data(host) / "n").stat().st_size
+            seen = any(data(host).glob("late-*")), (data(host) / "n").stat().st_size
             assert not is_frozen(pid) or seen == (False, size)
             return not is_frozen(pid)
 
         wait_for("the freeze to expire", has_thawed)
-        late.result()
+        for write in late:
+            write.result()
+    assert len(list(data(host).glob("late-*"))) == len(writes)
     wait_for("the error", lambda: "the freeze expired after 4 s" in host.log.read_text())
     assert_unharmed(host, task["State"]["Pid"])
     host.ctl("service", "update", "--label-rm", "swarmd.backup.timeout", "pair")
@@ -234,9 +239,6 @@ def test_nothing_writes_during_a_freeze_and_it_expires(host: Host) -> None:
 def test_a_freeze_ends_when_swarmd_is_killed(host: Host, victims: str) -> None:
     pid = begin_freeze(host)
     restics, [holder] = children(host, "--json"), children(host, "freeze_main")
-    task = container(host)["Id"]
-    assert "being backed up" in host.ctl("cp", __file__, f"{task}:/a", check=False).stderr
-    assert "is paused" in host.ctl("exec", task, "true", check=False).stderr
     if victims == "both":
         host.pause()
         os.kill(holder, signal.SIGKILL)

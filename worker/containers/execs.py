@@ -185,7 +185,7 @@ class Execs:
 
     async def _start(self, entry: _Entry, process: FurtherProcess) -> Streams | None:
         try:
-            spawned = await self._runtime.spawn(entry.exec.container_id, process)
+            spawned = await self._spawn_between_freezes(entry.exec.container_id, process)
         except SwarmdError as error:
             self._end(entry, exit_code_of_failed_start(error))
             if isinstance(error, NotFoundError):  # it has just ended
@@ -199,6 +199,18 @@ class Execs:
             spawned.streams.close()
             return None
         return spawned.streams
+
+    async def _spawn_between_freezes(self, container_id: str, process: FurtherProcess) -> Spawned:
+        """The runtime takes a freeze for a pause, and refuses. Every freeze has a time limit."""
+        live = self._registry.known(container_id)
+        while True:
+            if (thawed := live.thawed) is not None:
+                await thawed.wait()
+            try:
+                return await self._runtime.spawn(container_id, process)
+            except ConflictError:
+                if live.thawed is thawed:  # otherwise another freeze has overtaken the request
+                    raise
 
     async def _watch(self, entry: _Entry, spawned: Spawned) -> None:
         try:

@@ -172,6 +172,9 @@ class ContainerFiles:
         """
         tree_path(path)
         live = self._registry.known(container_id)
+        points = live.container.mounts
+        writable = [point.name for point in points if point.name and not point.read_only]
+        await self._volumes.wait_for_backups(writable)
         async with AsyncExitStack() as stack:
             await stack.enter_async_context(self._slots)
             await live.lock.acquire()
@@ -179,8 +182,6 @@ class ContainerFiles:
                 live.lock.release()
             else:  # it may not be started in the middle
                 stack.callback(live.lock.release)
-            points = live.container.mounts
-            writable = [point.name for point in points if point.name and not point.read_only]
             stack.enter_context(self._volumes.writing(writable))
             order = self._order(live, Work.PUT, path)
             order = _with_manner(order, live.container, is_strict=is_strict, as_user=as_user)

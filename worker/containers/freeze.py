@@ -1,7 +1,7 @@
 """Freezes containers for a backup or a standby.
 
 Unlike a pause, a freeze is not recorded as the container's state: it expires, and gives way to any request to stop,
-pause or unpause the container.
+pause or unpause the container. An exec waits for its end.
 """
 
 import asyncio
@@ -73,8 +73,10 @@ class Freezer:
         lives = [self._registry.known(one) for one in ids]
         running = [live for live in lives if live.container.state is ContainerState.RUNNING]
         freeze, clock, began_at = _Freeze(), self._registry.clock, None
+        thawed = asyncio.Event()
         try:
             for live in lives:
+                live.thawed = thawed
                 end = partial(freeze.interrupt, live.container.config.name)
                 self._stopper.note_frozen(live, end)
             with disk_errors():
@@ -93,7 +95,10 @@ class Freezer:
         finally:
             if began_at is not None:
                 on_thawed(clock.monotonic() - began_at)
-            await run_whole(self._thaw(freeze, lives))
+            try:
+                await run_whole(self._thaw(freeze, lives))
+            finally:
+                thawed.set()
 
     async def _thaw(self, freeze: "_Freeze", lives: Sequence[LiveContainer]) -> None:
         is_thawed = await freeze.release()

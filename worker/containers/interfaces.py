@@ -313,6 +313,10 @@ class Volumes(Protocol):
         """Registers, after a restart, that a container uses a volume."""
         ...
 
+    async def wait_for_backups(self, names: Collection[str]) -> None:
+        """Returns once no backup or standby holds any of these volumes."""
+        ...
+
     def writing(self, names: Collection[str]) -> AbstractContextManager[None]:
         """Marks a copy into these volumes.
 

@@ -75,6 +75,8 @@ class LiveContainer:
     """Held while the container is started, paused, changed or removed."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     """Whether the current run, or the last one, has ended."""
+    thawed: asyncio.Event | None = None
+    """Whether its latest freeze for a backup or a standby has ended. Each freeze has its own."""
     watcher: asyncio.Task[None] | None = None
     health: asyncio.Task[None] | None = None
     restart: asyncio.Task[None] | None = None

@@ -451,10 +451,14 @@ class LocalVolumes:
             self._backed_up.difference_update(names)
             self._holder_left.notify()
 
+    async def wait_for_backups(self, names: Collection[str]) -> None:
+        """Returns once no backup or standby holds any of these volumes."""
+        await self._holder_left.until(lambda: self._backed_up.isdisjoint(names))
+
     @asynccontextmanager
     async def _locked_for_use(self, name: str) -> AsyncIterator[None]:
         """Locks a volume that a container is about to use, once no backup holds it."""
-        await self._holder_left.until(lambda: name not in self._backed_up)
+        await self.wait_for_backups((name,))
         with self._counted((name,)):
             async with self._records.lock(name):
                 yield

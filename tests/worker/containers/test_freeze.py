@@ -1,6 +1,7 @@
 """The engine's side of a backup's freeze; integration/backups/test_consistency.py has real cgroups."""
 
 import asyncio
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -10,7 +11,9 @@ from common.model.container_spec import HealthConfig
 from tests.support.fake_clock import settle
 from tests.support.machine import Machine, plain
 from worker.containers.engine import LocalEngine
+from worker.containers.execs import ExecConfig
 from worker.containers.record import ContainerState, Health
+from worker.runtime.bundle import FurtherProcess
 
 CHECK = HealthConfig(test=("CMD", "probe"), interval_seconds=10, retries=1, timeout_seconds=5)
 
@@ -104,3 +107,34 @@ async def test_a_request_ends_the_freeze_and_fails_it(
     assert holder.ended.is_set()
     with pytest.raises(ConflictError, match="was stopped, paused or unpaused"):
         await backup
+
+
+def start_exec(engine, one):
+    created = engine.execs.create(one, ExecConfig(process=FurtherProcess(argv=("psql",))))
+    return asyncio.create_task(engine.execs.start(created.id, detach=True))
+
+
+async def test_an_exec_waits_for_the_end_of_a_freeze(machine, engine, one):
+    async with engine.files.freezer.frozen([one], 600, Holder()):
+        starting = start_exec(engine, one)
+        await settle()
+        assert machine.runtime.spawned == []
+    await starting
+    assert len(machine.runtime.spawned) == 1
+
+
+@pytest.mark.parametrize("is_overtaken", [True, False])
+async def test_a_refused_exec_is_repeated_only_if_a_freeze_overtook_it(
+    machine, engine, one, is_overtaken
+):
+    async def refuse_once(*_):
+        del machine.runtime.spawn
+        if is_overtaken:
+            async with engine.files.freezer.frozen([one], 600, Holder()):
+                pass
+        raise ConflictError("it is paused")
+
+    machine.runtime.spawn = refuse_once
+    with nullcontext() if is_overtaken else pytest.raises(ConflictError):
+        await start_exec(engine, one)
+    assert len(machine.runtime.spawned) == int(is_overtaken)
