@@ -33,6 +33,8 @@ REQUESTS: Final = "requests"
 """Managers judge rollouts by responses, autoscale services and let them sleep; agents report their load."""
 PROTECTION: Final = "protection"
 """Managers store read checks, planned stops, stops by the lease and standby settings; agents answer read checks."""
+GUARDS: Final = "guards"
+"""Managers store the owners of retained logs, and structured reasons; routers pass further identity headers."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -47,6 +49,7 @@ _SINCE: Final = {
     STANDBY: (0, 3, 0),
     REQUESTS: (0, 3, 0),
     PROTECTION: (0, 4, 0),
+    GUARDS: (0, 5, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

@@ -21,6 +21,7 @@ V0_1_0 = "58baf7b91d75cdf72b54d5c9e4d1d66eda4c50c6"
 """The final build of 0.1.0, and the last release without the feature gate."""
 V0_2_0 = "eb624121a5b5510273391110afba2e8e089c8a38"
 V0_3_0 = "c17078b942741e62604356ca7b2c0e7b462382b5"
+V0_4_0 = "9f8241c0b73ead36cbc3b433a49917882abc57eb"
 PROGRAMS = ("common", "manager", "worker", "cli")
 LIBRARIES = Path(aiohttp.__file__).resolve().parents[1]
 CACHE = Path(tempfile.gettempdir()) / "swarmd-releases"
