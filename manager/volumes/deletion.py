@@ -1,8 +1,21 @@
-"""Whether swarmd may delete a copy by itself. Every automatic deletion asks ``judge``.
+"""Whether swarmd may delete a copy of a volume by itself. Pure; every automatic deletion asks ``judge``.
 
-Records only name the candidates that hold newer data. The evidence is a read by such a holder after the decision. A
-node's state is none, since a dead host is Ready for some seconds. A backup cannot confirm, because reading it takes as
-long as a restore; nor can another standby, which the managers also delete by themselves.
+The rule: a copy with files is deleted only after a node with newer data has read that data, since the decision.
+
+Why that never deletes the last copy:
+
+1. Records only name the candidates, or *holders*: available copies that have all writes of this one. For a copy that
+   the user has given up they are the current copies, and for a removed clone its originals, if it has any. A backup is
+   no holder, since reading it takes as long as a restore; nor is a standby, which the managers also delete.
+2. Two copies never confirm each other: a stale holder must have become stale later.
+3. A node's state is no evidence, since a dead host is Ready for some seconds. The evidence is a read check of each
+   volume. Its id is drawn after the decision, so no earlier report answers it. It names the volume's creation time, so
+   no other volume of that name does. An empty volume confirms only a standby that is empty too.
+4. A confirmation ends after ``CHECK_SECONDS``, when the holder or the node that waits for the order is no longer Ready,
+   when the copy is wanted again, and with a rollback of the swarm.
+5. A ``Replacement`` needs no check: the node that deletes has the newer data, and reads it first.
+
+This assumes that nodes report truthfully, and that the holder is not lost between its read and the deletion.
 """
 
 import math
@@ -10,12 +23,13 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from common.features import PROTECTION, is_enabled, supports
 from common.model.read_check import ReadCheck, ReadResult
 from common.model.standby import Standby
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
+from common.system.lazy_import import LazyPackage
 from manager.store.changes import Change, Create, Delete
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -33,6 +47,12 @@ from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import InBackup, Inventory
 from manager.volumes.readers import unpinned_services
 from manager.volumes.set_aside import original_name
+
+if TYPE_CHECKING:
+    import manager.volumes.cloned
+    import manager.volumes.old_copies
+else:
+    manager = LazyPackage("manager")
 
 CHECK_SECONDS: Final = 60.0
 """How long a check can be answered and acted on."""
@@ -115,17 +135,13 @@ def judge(state: State, subject: Subject | Replacement) -> Confirmation:
 def _is_given_up(state: State, copy: VolumeCopy) -> bool:
     if copy.stale is None or not copy.stale.given_up_at:
         return False
-    from manager.volumes.old_copies import is_given_up  # noqa: PLC0415 - only after node forget
-
-    return is_given_up(state, copy)
+    return manager.volumes.old_copies.is_given_up(state, copy)
 
 
 def _is_reprieved(state: State, copy: VolumeCopy) -> bool:
     """Whether a copy that the user has given up, or that of a removed clone, may be in use after all."""
     if is_discarded(copy):
-        from manager.volumes.cloned import other_users  # noqa: PLC0415 - only with clones
-
-        return bool(other_users(state, copy))
+        return bool(manager.volumes.cloned.other_users(state, copy))
     if copy.stale is None or not copy.stale.given_up_at:
         return False
     return not _is_given_up(state, copy) or bool(unpinned_services(state, copy, writes=True))
@@ -188,15 +204,12 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
                 for one in subject.volumes or subject.deleting
             }
         case VolumeCopy() if is_discarded(subject):
-            from manager.volumes.cloned import originals  # noqa: PLC0415 - only with clones
-
-            found = dict(originals(state, subject))
+            found = dict(manager.volumes.cloned.originals(state, subject))
         case VolumeCopy() if _is_given_up(state, subject):
-            from manager.volumes.old_copies import current_copies, is_unavailable  # noqa: PLC0415
-
             # The user has accepted the loss of the writes that only it has, but not of the whole volume.
-            current = current_copies(state, subject)
-            is_whole = not any(is_unavailable(state, one) for one in current)
+            old_copies = manager.volumes.old_copies
+            current = old_copies.current_copies(state, subject)
+            is_whole = not any(old_copies.is_unavailable(state, copy) for copy in current)
             found = {original_name(subject.name): current if is_whole else []}
         case VolumeCopy():
             found = {subject.name: inventory.of(subject.name).successors(subject)}

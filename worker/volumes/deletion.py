@@ -1,4 +1,9 @@
-"""The one way in which a node deletes a copy of a volume by itself, and how it marks the data that it keeps instead."""
+"""The one way in which a node deletes a copy of a volume by itself, and how it marks the data that it keeps instead.
+
+The rule: a node deletes a copy only after newer data has been read. Either the managers' order says that another node
+has read it (``manager.volumes.deletion`` explains why that is safe), or this node is about to install that data and
+finds files in it. A missing assignment is no order, since the managers may have lost the record in a rollback.
+"""
 
 import logging
 from collections.abc import Awaitable, Callable, Container, Mapping

@@ -1,7 +1,19 @@
-"""Planned stops: which writers the operator has stopped, and whether a standby has their last writes.
+"""Planned stops: which writers the operator has stopped, and whether a standby has their last writes. Pure.
 
-A stop passes through the stages of ``StopStage``. The order of commits decides whether a sync has followed it, not a
-clock. Readers call ``noted`` too, so that none depends on the sync loop having run first.
+The rule: after a planned stop there is no failover until a sync has followed it, or the service runs again. The
+accepted loss is for accidents; an operator who stops a service counts on all its writes.
+
+Why a ``SYNCED`` stop has them all. The order of commits shows that the sync has followed it; no node's clock is used.
+
+1. A stop is ``STOPPING`` while one of its tasks may run, and ``STOPPED`` once all have ended.
+2. The entry that requests a sync makes it ``REQUESTED``, and the source reads the volumes only after that request.
+3. A standby has one sync at a time, whose success makes only ``REQUESTED`` stops ``SYNCED``. So a stop during a sync
+   needs another.
+4. A later task status, by the leaders' clocks, or a rollback of the swarm returns the stop to step 1.
+5. The failover calls ``noted`` itself, so it also sees a stop that the sync loop has not stored yet.
+
+The exceptions fall back to the accepted loss: a removed service that seems to run under a new name
+(``_has_successor``), and stops that the loss of the host has interrupted (``without_accidents``, ``_is_lost_run``).
 """
 
 from collections.abc import Sequence
@@ -165,24 +177,32 @@ def _stopped_services(state: State, standby: Standby, tasks: Sequence[Task]) -> 
     """
     copies, node = source_copies(state, standby), state.nodes.get(standby.source_id)
     live = [user for copy in copies for user in live_users(state, copy)]
-    users = [user for user in live if user.volume.writes]
+    writers = [user for user in live if user.volume.writes]
+    running = {task.service_name for task in tasks if may_run(task)}
     if node is not None and (is_shutting_down(node) or why_unusable(node) == DRAINED):
-        running = (task.service_name for task in tasks if may_run(task))
-        return {*running, *(user.service.spec.name for user in users)}
-    # The claim of a removed service does not tell whether it has written. A job that has ended was not stopped.
-    writers = {task.service_name for task in tasks if may_run(task) or task.job_iteration is None}
-    former = {user.service for copy in copies for user in copy.users if not users}
-    former -= {user.service.spec.name for user in live}
-    if standby.interrupted or any(map(may_run, tasks)):  # the real writers are known
-        former = {name for name in former if not _is_removed(state, name)}
-    removed = {name for name in writers | former if _is_removed(state, name)}
-    kept = {(one.service_id, one.slot) for one in tasks if one.desired_state < TaskState.REMOVE}
-    scaled = {one.service.spec.name for one in users}
-    scaled -= {one.service.spec.name for one in users if not _is_scaled_down(state, one, kept)}
-    unasked = former | {one.service.spec.name for one in users if _follows_load(one.service)}
-    if not is_down_or_removed(node):
-        unasked &= {task.service_name for task in tasks if may_run(task)}
-    return removed | ((scaled | former) - unasked)
+        return running | {user.service.spec.name for user in writers}
+
+    # A claim outlasts its mount, but does not tell whether the service wrote. It counts only if no writer is left.
+    claimants = set() if writers else {user.service for copy in copies for user in copy.users}
+    unmounted = claimants - {user.service.spec.name for user in live}
+    # A job that has ended was not stopped.
+    have_written = running | {task.service_name for task in tasks if task.job_iteration is None}
+    if not (running or standby.interrupted):  # the tasks of a removed service may be gone
+        have_written |= unmounted
+
+    requested = {name for name in have_written if _is_removed(state, name)}
+    side_effects = {name for name in unmounted if not _is_removed(state, name)}
+    for service in _scaled_down(state, writers, tasks):
+        (side_effects if _follows_load(service) else requested).add(service.spec.name)
+    reported = set() if is_down_or_removed(node) else side_effects - running
+    return requested | reported
+
+
+def _scaled_down(state: State, users: Sequence[LiveUser], tasks: Sequence[Task]) -> list[Service]:
+    """The services that have none of these slots left."""
+    kept = {(task.service_id, task.slot) for task in tasks if task.desired_state < TaskState.REMOVE}
+    remaining = {user.service.id for user in users if not _is_scaled_down(state, user, kept)}
+    return [user.service for user in users if user.service.id not in remaining]
 
 
 def _has_successor(state: State, standby: Standby, stop: Stop, tasks: Sequence[Task]) -> bool:
