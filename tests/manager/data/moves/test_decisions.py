@@ -1,4 +1,4 @@
-"""The choice of a target, refusals of a move, and the ends of one that does not complete."""
+"""The choice of a target, refusals of a move, and the drains that give up volumes."""
 
 from dataclasses import replace
 
@@ -7,22 +7,20 @@ import pytest
 from common.errors import SwarmdError
 from common.model.node import Availability, NodeState
 from common.model.resources import ResourceRequirements, Resources
-from common.model.task import CloneMode, TaskState
+from common.model.task import CloneMode
 from common.model.volume import (
     MoveCause,
     MovePhase,
-    MoveProgress,
     Staleness,
     StaleReason,
-    TransferStage,
     VolumeMove,
 )
 from common.services.volume_labels import DRAIN_VOLUMES
-from manager.data.moves import requests, transitions
+from manager.data.moves import requests
 from manager.data.moves.drains import with_spec
 from manager.data.moves.planner import Plan, plan
 from manager.volumes.groups import group_of
-from tests.support.builders import NOW, applied, node, task
+from tests.support.builders import NOW, node, task
 from tests.support.volume_builders import DB, copy, mounting, new_node, tracking
 
 GIB = 1 << 30
@@ -128,51 +126,6 @@ def test_a_move_is_refused(objects, name, error) -> None:
     state = with_database(*objects)
     with pytest.raises(SwarmdError, match=error):
         requests.move(state, requests.source_of_move(state, name, None), state.nodes["n2"], "m")
-
-
-COPIED = MoveProgress(stage=TransferStage.COPIED)
-SYNCING = replace(MOVE, phase=MovePhase.SYNCING, stopped_at=NOW, progress=COPIED)
-ENDS = {
-    "the copy stalls": ([MOVE], 3600, "it timed out while copying"),
-    "the target keeps the users stopped": ([SYNCING], 610, "it timed out while syncing"),
-    "the target loses its session": (
-        [SYNCING, large("n2", state=NodeState.DISCONNECTED)],
-        0,
-        "node n2 is disconnected",
-    ),
-    "the drain has ended": ([replace(MOVE, cause=MoveCause.DRAIN)], 0, "it is no longer needed"),
-    "the target was drained meanwhile": (
-        [replace(MOVE, progress=COPIED), large("n2", availability=Availability.DRAIN)],
-        0,
-        "node n2 cannot take it: it is drained",
-    ),
-    "a new leader does not know the nodes yet": (
-        [SYNCING, large("n2", state=NodeState.UNKNOWN)],
-        0,
-        "",
-    ),
-}
-
-
-@pytest.mark.parametrize(("objects", "seconds", "error"), ENDS.values(), ids=ENDS)
-def test_the_source_stays_current_when(objects, seconds, error) -> None:
-    state = with_database(copy("n1", DB, move_id="m"), *objects)
-    applied(state, transitions.advance(state, state.moves["m"], NOW + seconds).changes)
-    assert (state.moves["m"].error, state.moves["m"].is_active) == (error, not error)
-    assert [(one.id, one.users, one.stale) for one in state.copies.values()] == [
-        ("data@n1", (DB,), None)
-    ]
-
-
-@pytest.mark.parametrize(
-    ("seen", "phase"),
-    [(TaskState.RUNNING, MovePhase.STOPPING), (TaskState.SHUTDOWN, MovePhase.SYNCING)],
-)
-def test_the_last_pass_waits_for_the_end_of_every_task(seen, phase) -> None:
-    stopping = task(1, seen, of=DATABASE, desired=TaskState.SHUTDOWN)
-    move = replace(SYNCING, phase=MovePhase.STOPPING)
-    state = with_database(copy("n1", DB, move_id="m"), move, stopping)
-    assert applied(state, transitions.advance(state, move, NOW).changes).moves["m"].phase is phase
 
 
 DOWN, DRAIN, ACTIVE = NodeState.DOWN, Availability.DRAIN, Availability.ACTIVE

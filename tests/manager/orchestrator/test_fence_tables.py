@@ -1,0 +1,285 @@
+"""The boundary values of the fence, and the mutants that they kill: which lease a task has, and when it has stopped."""
+
+from dataclasses import replace
+
+import pytest
+
+from common.labels.table import VOLUME_KEEP_ANONYMOUS
+from common.model.container_spec import ContainerSpec, Mount, MountType
+from common.model.task import ContainerStatus, Task, TaskLease, TaskSpec, TaskState, TaskStatus
+from common.services import disconnect
+from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
+from manager.orchestrator import lease_expiry, task_leases
+from tests.support.builders import NOW, service
+from tests.support.data_builders import (
+    as_manager,
+    disconnected,
+    down,
+    labelled,
+    old_node,
+    protected,
+)
+from tests.support.mutation import Tables
+from tests.support.volume_builders import new_node, tracking
+
+TABLES = Tables()
+
+
+def task(
+    lease=None, labels=None, *, state=TaskState.RUNNING, acknowledged=0, grace=None, mounts=()
+):
+    container = ContainerSpec(image="db", stop_grace_period_seconds=grace, mounts=mounts)
+    return Task(
+        id="t",
+        service_id="web",
+        node_id="n1",
+        spec=TaskSpec(container_spec=container),
+        lease=lease,
+        service_labels=labels or {},
+        status=TaskStatus(state=state, acknowledged_lease=acknowledged),
+    )
+
+
+def stop_after(seconds):
+    return {STOP_AFTER_LABEL: f"{seconds}s"}
+
+
+def changed(seconds, certain, number=2):
+    return TaskLease(seconds=seconds, certain_seconds=certain, number=number)
+
+
+LABEL, FIRST = stop_after(30), TaskLease(seconds=20, certain_seconds=20)
+EXTENDED = replace(changed(60, 60), is_extended=True)
+NEW, OLD = new_node("n1"), old_node("n1")
+# Protected: (lease + at most 3 s of grace + 1 s) * 1.001 + 3 s. Otherwise: (lease + grace) * 1.001 + 10 s.
+FENCES = {
+    "no lease": (task(), NEW, None),
+    "a label": (task(None, LABEL), NEW, 50.04),
+    "a label and a short grace period": (task(None, LABEL, grace=2), NEW, 42.032),
+    "a label and no grace period": (task(None, LABEL, grace=0), NEW, 40.03),
+    "a label and no container": (replace(task(None, LABEL), spec=TaskSpec()), NEW, 50.04),
+    "protected": (task(FIRST), NEW, 27.024),
+    "protected, with a short grace period": (task(FIRST, grace=2), NEW, 26.023),
+    "protected on an old node": (task(FIRST), OLD, 40.03),
+    "its node was rolled back": (task(FIRST, acknowledged=1), OLD, 40.03),
+    "an unknown node": (task(FIRST), None, 40.03),
+    "an unknown node that has acknowledged": (task(FIRST, acknowledged=1), None, 27.024),
+    "added": (task(changed(20, 0), acknowledged=1), NEW, None),
+    "added and acknowledged": (task(changed(20, 0), acknowledged=2), NEW, 27.024),
+    "acknowledged in advance": (task(changed(20, 0), acknowledged=3), NEW, None),
+    "extended": (task(EXTENDED, acknowledged=2), NEW, 80.07),
+    "shortened": (task(changed(20, 60), acknowledged=1), NEW, 80.07),
+    "shortened and acknowledged": (task(changed(20, 60), acknowledged=2), NEW, 27.024),
+    "removed": (task(changed(0, 0), acknowledged=2), NEW, None),
+    "removed, which leaves the label": (task(changed(0, 30), LABEL, acknowledged=2), NEW, 50.04),
+}  # fmt: skip
+
+
+@TABLES.add(FENCES)
+def fence_seconds(leased, node):
+    seconds = disconnect.silence_seconds_until_stopped(leased, node)
+    assert disconnect.is_leased(leased) is (seconds is not None)
+    assert leased.lease or not disconnect.is_acknowledged(leased)
+    return seconds and round(seconds, 6)
+
+
+KILLS = {  # the lease; how long after its end the agent kills, and the supervisor
+    "a label": (task(None, LABEL), (30, 10, 13)),
+    "protected": (task(FIRST, LABEL), (20, 3, 4)),
+    "protected, with a short grace period": (task(FIRST, grace=2), (20, 2, 3)),
+    "no longer protected": (task(changed(0, 30), LABEL), (30, 10, 13)),
+}
+
+
+@TABLES.add(KILLS)
+def on_the_node(leased):
+    def times(known):
+        container, is_protected = known.spec.container_spec, disconnect.is_protected(known)
+        return (
+            disconnect.enforced_lease(known),
+            disconnect.expired_grace_seconds(container, protected=is_protected),
+            disconnect.kill_seconds(container, protected=is_protected),
+        )
+
+    on_old_disk = replace(disconnect.with_lease_labels(leased), lease=None)
+    assert times(on_old_disk) == times(leased)
+    return times(leased)
+
+
+DATA, ANONYMOUS = Mount(source="data", target="/data"), Mount(target="/data")
+BIND = Mount(type=MountType.BIND, source="/srv", target="/srv")
+KEEP = {VOLUME_KEEP_ANONYMOUS.name: "true"}
+
+
+def with_image_volumes(*paths):
+    status = TaskStatus(
+        state=TaskState.RUNNING, container_status=ContainerStatus(image_volumes=paths)
+    )
+    return replace(task(None, KEEP), status=status)
+
+
+REPLACEMENTS = {
+    "no volume": (task(), (False, False)),
+    "no container": (replace(task(None, KEEP), spec=TaskSpec()), (False, False)),
+    "a volume": (task(mounts=(DATA,)), (True, True)),
+    "a volume, but only assigned": (task(mounts=(DATA,), state=TaskState.ASSIGNED), (False, True)),
+    "a read-only volume": (task(None, KEEP, mounts=(replace(DATA, read_only=True),)), (False, False)),
+    "an anonymous volume": (task(mounts=(ANONYMOUS,)), (False, False)),
+    "an anonymous volume that is kept": (task(None, KEEP, mounts=(ANONYMOUS,)), (False, True)),
+    "an image's volume that is kept": (with_image_volumes("/data"), (False, True)),
+    "an image without volumes": (with_image_volumes(), (False, False)),
+    "a bind mount": (task(None, KEEP, mounts=(BIND,)), (False, False)),
+    "a volume, to be replaced": (task(None, {REPLACE_LABEL: "true"}, mounts=(DATA,)), (False, True)),
+    "no volume, not to be replaced": (task(None, {REPLACE_LABEL: "false"}), (True, False)),
+    "a lease": (task(None, LABEL), (True, True)),
+    "a lease, and only assigned": (task(FIRST, state=TaskState.ASSIGNED), (True, True)),
+}  # fmt: skip
+
+
+@TABLES.add(REPLACEMENTS)
+def stays_while_down_and_must_end_first(old):
+    return disconnect.stays_while_down(old), disconnect.must_end_first(old)
+
+
+WAITS = {
+    "no lease": ([task()], ""),
+    "the longest lease": (
+        [task(), task(FIRST), task(None, LABEL)],
+        ", until its lease has expired (about 51s after the last contact with its node)",
+    ),
+}
+TABLES.add(WAITS)(disconnect.lease_wait)
+
+# ------------------------------------------------------------------------------------------ expiry
+
+LEASED, DOWN = task(None, LABEL), down("n1")
+FENCE = disconnect.silence_seconds_until_stopped(LEASED)
+EXPIRIES = {  # seconds of silence; tasks; those that are orphaned, and the seconds until the next decision
+    "just before the fence": (FENCE - 0.001, LEASED, ([], 0.001)),
+    "at the fence": (FENCE, LEASED, (["t"], None)),
+    "each at its own fence": (FENCE, LEASED, replace(task(None, stop_after(60)), id="u"), (["t"], 30.03)),
+    "the short fence of its node": (27, task(FIRST), ([], 0.024)),
+    "no lease": (1e9, task(), ([], None)),
+    "ended": (1e9, task(None, LABEL, state=TaskState.FAILED), ([], None)),
+    "not assigned": (1e9, task(None, LABEL, state=TaskState.PENDING), ([], None)),
+    "only assigned": (1e9, task(None, LABEL, state=TaskState.ASSIGNED), (["t"], None)),
+}  # fmt: skip
+
+
+@TABLES.add(EXPIRIES)
+def expiry(seconds, *tasks):
+    view = lease_expiry.SilentNode(node=DOWN, tasks=tasks, silent_seconds=seconds)
+    decision = lease_expiry.decide(view, NOW)
+    assert all(change.status.state is TaskState.ORPHANED for change in decision.changes)
+    wait = decision.look_again_at and round(decision.look_again_at - NOW, 6)
+    return [change.task_id for change in decision.changes], wait
+
+
+SILENT = replace(DOWN, status=replace(DOWN.status, silent_seconds=15))
+UPDATED = replace(DOWN, version=2)
+SILENCES = {  # by time: a change of n1, or the list of nodes when this manager takes over
+    "since it went down": ({100: DOWN}, DOWN, 100),
+    "with the silence before that": ({50: [NEW], 100: SILENT}, SILENT, 115),
+    "an update does not reset it": ({100: DOWN, 150: UPDATED}, UPDATED, 100),
+    "a contact resets it": ({100: DOWN, 150: NEW, 160: DOWN}, DOWN, 40),
+    "a removal resets it": ({100: DOWN, 150: None, 160: DOWN}, DOWN, 40),
+    "a new leader counts from zero": ({100: SILENT, 150: [SILENT, new_node("n2")]}, SILENT, 50),
+    "a change that is not noted yet": ({100: DOWN}, UPDATED, 0),
+    "a node that is not noted yet": ({100: DOWN}, down("n2"), 0),
+}
+
+
+@TABLES.add(SILENCES)
+def silence_at_200(events, node):
+    silences = lease_expiry.Silences()
+    for at, event in events.items():
+        if isinstance(event, list):
+            silences.begin(event, at)
+        else:
+            silences.note(event, "n1", at)
+    return silences.seconds(node, 200)
+
+
+# ------------------------------------------------------------------------------- changes of a lease
+
+PLAIN, PROTECTED, UNCHANGED = service(), protected(service()), "unchanged"
+EXITS = new_node("n1", is_exiting=True)
+M1, M2, M3 = (as_manager(new_node(name)) for name in ("m1", "m2", "m3"))
+M1_EXITS = as_manager(new_node("m1", is_exiting=True))
+CHANGES = {  # the protection has a lease of 20 s, and accepts a loss of 300 s
+    "no protection": (task(), PLAIN, UNCHANGED),
+    "a protection without a lease": (task(None, LABEL), protected(PLAIN, lease_seconds=0), UNCHANGED),
+    "protected already": (task(FIRST), UNCHANGED),
+    "protected while pending": (task(state=TaskState.PENDING), FIRST),
+    "protected once assigned": (task(state=TaskState.ASSIGNED), changed(20, 0)),
+    "protected after its end": (task(state=TaskState.FAILED), UNCHANGED),
+    "a label of half the accepted loss": (task(None, stop_after(150)), changed(150, 150)),
+    "a longer label that the service has lost": (task(None, stop_after(151)), changed(20, 151)),
+    "a longer label that the service has raised": (
+        task(None, stop_after(151)), labelled(PROTECTED, stop_after(200)), changed(151, 151),
+    ),
+    "unprotected while pending": (task(FIRST, state=TaskState.PENDING), PLAIN, None),
+    "unprotected": (task(FIRST), PLAIN, replace(task(), id="u"), changed(0, 0)),
+    "unprotected, with a label": (task(FIRST, LABEL), PLAIN, changed(0, 30)),
+    "unprotected during an exit": (task(FIRST), PLAIN, EXITS, changed(0, 0)),
+    "unprotected on a node that is down": (task(FIRST), PLAIN, DOWN, UNCHANGED),
+    "unprotected on a removed node": (replace(task(FIRST), node_id="gone"), PLAIN, UNCHANGED),
+    "its node exits": (task(FIRST), EXITS, EXTENDED),
+    "its node is back": (task(EXTENDED), changed(20, 60, number=3)),
+    "its host shuts down": (task(FIRST), new_node("n1", is_exiting=True, is_shutting_down=True), UNCHANGED),
+    "the only manager exits": (task(FIRST), M1_EXITS, EXTENDED),
+    "it exits, but the task's node is old": (task(FIRST), M1_EXITS, OLD, UNCHANGED),
+    "one of two managers exits": (task(FIRST), M1_EXITS, M2, EXTENDED),
+    "one of three exits": (task(FIRST), M1_EXITS, M2, M3, UNCHANGED),
+    "one of the last two exits": (task(FIRST), M1_EXITS, M2, as_manager(disconnected("m3")), EXTENDED),
+    "a manager has not returned from its exit": (task(FIRST), replace(M1_EXITS, status=DOWN.status), M2, UNCHANGED),
+}  # fmt: skip
+
+
+@TABLES.add(CHANGES)
+def next_lease(*objects):
+    state = tracking(PROTECTED, *objects)
+    if not (changes := task_leases.decide(state, state.services["web"]).changes):
+        return UNCHANGED
+    (update,) = changes
+    return update.object.lease
+
+
+EXITING = {
+    "the task's node": ("n1", task(FIRST, acknowledged=1), True),
+    "another worker": ("n2", task(FIRST), M1, False),
+    "one of two managers": ("m1", task(FIRST), M1, M2, True),
+    "extended": ("n1", task(EXTENDED, acknowledged=1), True),
+    "extended and acknowledged": ("n1", task(EXTENDED, acknowledged=2), False),
+    "no lease yet": ("n1", task(), False),
+    "no longer protected": ("n1", task(FIRST), PLAIN, False),
+    "the task has ended": ("n1", task(FIRST, state=TaskState.FAILED), False),
+    "its node has no session": ("m1", task(FIRST), M1, disconnected("n1"), False),
+    "its node was removed": ("m1", replace(task(FIRST), node_id="gone"), M1, False),
+}
+
+
+@TABLES.add(EXITING)
+def exit_waits(node_id, *objects):
+    return any(task_leases.awaited_extensions(tracking(PROTECTED, *objects), node_id))
+
+
+@pytest.mark.parametrize("row", TABLES.rows, ids=str)
+def test_decision(row):
+    assert row.result() == row.expected
+
+
+EQUIVALENT = {
+    disconnect: ["is_leased: never task.lease is None"],  # only saves parsing the label
+    lease_expiry: ["note: without node is None"],  # a removed node is not down
+    task_leases: [
+        "_wanted_seconds: without own",  # ``lease_of`` is never None there
+        # This only saves the loop.
+        "decide: never service.protection is None and (not any((task.lease for task in tasks)))",
+    ],
+}
+
+
+@pytest.mark.parametrize("module", EQUIVALENT)
+def test_the_tables_kill_every_mutant(module):
+    assert TABLES.survivors(module) == sorted(EQUIVALENT[module])

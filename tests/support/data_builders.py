@@ -1,0 +1,82 @@
+"""Standbys, histories and nodes in a given condition, for decision tables. The data is on n1, and its standby on n2."""
+
+from dataclasses import replace
+from typing import Any
+
+from common.features import GUARDS, PROTECTION, SUPPORTED
+from common.model.cluster import Cluster
+from common.model.history import History
+from common.model.node import Node, NodeState, Role
+from common.model.protection import ServiceProtection
+from common.model.service import JobStatus, ReplicatedJob, Service
+from common.model.standby import Standby, StandbyProgress, StandbyVolume
+from common.model.volume import VolumeCopy, VolumeUser
+from tests.support.builders import node
+from tests.support.volume_builders import TRACKING, copy, new_node
+
+HISTORY = History(id="h")
+PROTECTED = ServiceProtection(
+    stack="shop", standby_seconds=10, max_loss_seconds=300, lease_seconds=20
+)
+_RELEASE_3 = tuple(name for name in SUPPORTED if name not in (PROTECTION, GUARDS))
+OLD_MANAGERS = replace(TRACKING, features=_RELEASE_3)
+
+
+def old_node(name: str, **fields: Any) -> Node:
+    """A node of release 0.3.0."""
+    return node(name, features=_RELEASE_3, **fields)
+
+
+def down(name: str, **fields: Any) -> Node:
+    return new_node(name, state=NodeState.DOWN, **fields)
+
+
+def disconnected(name: str) -> Node:
+    return new_node(name, state=NodeState.DISCONNECTED)
+
+
+def rollback(at: float) -> Cluster:
+    return replace(TRACKING, rolled_back_at=at)
+
+
+def data(node_id: str, *users: VolumeUser, **fields: Any) -> VolumeCopy:
+    """A copy that belongs to ``HISTORY``."""
+    return copy(node_id, *users, **{"history": HISTORY, **fields})
+
+
+def reported(volume: VolumeCopy, **facts: Any) -> VolumeCopy:
+    return replace(volume, facts=replace(volume.facts, **facts))
+
+
+def labelled(service: Service, labels: dict[str, str]) -> Service:
+    return replace(service, spec=replace(service.spec, labels={**service.spec.labels, **labels}))
+
+
+def standby(*names: str, history: History = HISTORY, **fields: Any) -> Standby:
+    """A complete standby, by default of the volume "data" at the time 800."""
+    volumes = (
+        StandbyVolume(name=name, history=history, created_at=1.0) for name in names or ("data",)
+    )
+    complete = Standby(
+        id="s",
+        version=1,
+        volumes=tuple(volumes),
+        source_id="n1",
+        target_id="n2",
+        target=StandbyProgress(has_data=True),
+        data_at=800.0,
+    )
+    return replace(complete, **fields)
+
+
+def protected(service: Service, **fields: Any) -> Service:
+    return replace(service, protection=replace(PROTECTED, **fields))
+
+
+def as_job(service: Service) -> Service:
+    spec = replace(service.spec, mode=ReplicatedJob())
+    return replace(service, spec=spec, job_status=JobStatus())
+
+
+def as_manager(member: Node) -> Node:
+    return replace(member, spec=replace(member.spec, role=Role.MANAGER))
