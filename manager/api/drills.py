@@ -16,6 +16,7 @@ from manager.api.node_proxy import proxied
 from manager.status.problems.drill.drill import Drill
 from manager.status.problems.drill.report import NodeResult, ServiceResult
 from manager.status.problems.problem import natural
+from manager.store.state import State
 
 TURN_SECONDS: Final = 0.005
 """How long a drill runs before the event loop's other tasks."""
@@ -63,20 +64,20 @@ class Drills:
                 if request.transport is None:
                     raise UnavailableError("the client of the drill has disconnected")
                 ends = clock.monotonic() + TURN_SECONDS
-        return [_node(one) for one in drill.results]
+        return [_node(state, result) for result in drill.results]
 
 
-def _node(result: NodeResult) -> dict[str, Any]:
+def _node(state: State, result: NodeResult) -> dict[str, Any]:
     return {
         "ID": result.id,
         "Name": result.name,
         "KeepsQuorum": result.keeps_quorum,
         "Notes": list(result.notes),
-        "Services": [_service(one) for one in result.services],
+        "Services": [_service(state, service) for service in result.services],
     }
 
 
-def _service(result: ServiceResult) -> dict[str, Any]:
+def _service(state: State, result: ServiceResult) -> dict[str, Any]:
     return {
         "ID": result.id,
         "Name": result.name,
@@ -87,6 +88,6 @@ def _service(result: ServiceResult) -> dict[str, Any]:
         "Seconds": math.ceil(result.seconds),
         "LossSeconds": math.ceil(result.loss_seconds),
         "CutOffLossSeconds": math.ceil(result.cut_off_loss_seconds),
-        "Reason": result.reason,
-        "Command": result.command,
+        "Reason": result.reason.text(state) if result.reason else "",
+        "Command": result.reason.command(state) if result.reason else "",
     }

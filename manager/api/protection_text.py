@@ -16,7 +16,7 @@ from common.services.standby_labels import (
 )
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
-from manager.cluster.quorum import keeps_quorum, managers_in
+from manager.cluster.quorum import has_spare_manager, managers_in
 from manager.data.moves.colocation import disagreements
 from manager.data.protection.preview import Preview
 from manager.dispatcher.fence_times import time_to_fence
@@ -90,7 +90,7 @@ def _about_managers(preview: Preview) -> Iterator[str]:
             f"node {node_name(managers[0])} is the only manager: while it is down, the lease stops the services "
             "that write; run three managers"
         )
-    elif down and not all(keeps_quorum(managers, one.id) for one in managers):
+    elif down and not has_spare_manager(managers):
         yield f"no other manager can fail over until {named('manager', down)} can be reached again"
 
 

@@ -1,15 +1,17 @@
 """What a failover means for the services around it. ``manager.data.standbys.failover`` decides on it."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from common.model.service import Service
 from common.services.jobs import is_one_off
 from common.services.service_volumes import volumes_of_service
 from common.services.standby_labels import accepted_loss_of, lease_of
+from manager.cluster.reasons import Code, Reason
 from manager.store.state import State
-from manager.volumes.claims import live_users
+from manager.volumes.claims import live_users, tasks_mounting
 from manager.volumes.groups import VolumeGroup
+from manager.volumes.needs import needs_of_copy
 
 
 def essential(group: VolumeGroup) -> VolumeGroup:
@@ -38,6 +40,20 @@ def arriving_groups(state: State) -> Iterator[tuple[str, VolumeGroup]]:
             )
             users = tuple(user for copy in copies for user in live_users(state, copy))
             yield group.target_id, VolumeGroup(node_id=recovery.node_id, copies=copies, users=users)
+
+
+def quoting(
+    state: State, code: Code, sentence: str, volumes: Iterable[str], services: Iterable[str] = ()
+) -> Reason:
+    """A reason that quotes a sentence about volumes and services. It may name any service that uses those volumes."""
+    names, users = tuple(sorted(set(volumes))), set(services)
+    for name in names:
+        users.update(service.spec.name for service in state.volumes.services_mounting(name))
+        for copy in state.volumes.named(name):
+            users.update(user.service for user in copy.users)
+            users.update(need.service.spec.name for need in needs_of_copy(state, copy))
+            users.update(task.service_name for task in tasks_mounting(state, copy.node_id, (name,)))
+    return Reason(code, quote=sentence, services=tuple(sorted(users)), volumes=names)
 
 
 def lease_for_job(state: State, job: Service) -> float | None:

@@ -4,13 +4,13 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
-from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
 from common.model.history import Origin
 from common.model.service import Service
 from common.model.standby import Standby, StandbyVolume
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import NamedVolume, follows_volumes
 from common.services.standby_labels import accepted_loss_of, interval_of, lease_of
+from manager.cluster.reasons import Code, Reason
 from manager.store.state import State
 from manager.volumes.claims import (
     LiveUser,
@@ -73,19 +73,19 @@ def needs_recovery(state: State, copy: VolumeCopy) -> bool:
     return is_protected or complete_standby(state, copy) is not None
 
 
-def unprepared_writer(service: Service, volume: NamedVolume) -> str:
-    """Why the service prevents a failover of a volume that it mounts; "" if it does not.
+def unprepared_writer(service: Service, volume: NamedVolume) -> Reason | None:
+    """Why the service prevents a failover of a volume that it mounts, if it does.
 
     It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only
     while it runs.
     """
     if follows_volumes(service) and volume.is_pinned:
-        needed, value = VOLUME_FAILOVER_MAX_LOSS, accepted_loss_of(service)
+        code, value = Code.WRITER_WITHOUT_MAX_LOSS, accepted_loss_of(service)
     else:
-        needed, value = DISCONNECT_STOP_AFTER, lease_of(service)
+        code, value = Code.WRITER_WITHOUT_LEASE, lease_of(service)
     if value is not None or not volume.writes or service.job_status is not None:
-        return ""
-    return f"service {service.spec.name} also writes to volume {volume.name}, and has no --{needed.flag}"
+        return None
+    return Reason(code, services=(service.spec.name,), volumes=(volume.name,))
 
 
 def is_available(state: State, standby: Standby) -> bool:

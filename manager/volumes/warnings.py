@@ -74,7 +74,7 @@ def quorum_warnings(state: State, service: Service) -> list[str]:
     holders = {copy.node_id for copy in state.volumes.of_service(service.spec.name)}
     why = why_no_quorum(state, holders)
     text = f"service {service.spec.name} cannot fail over"
-    return [f"{text}: {why.reason}; {why.advice}"] if why else []
+    return [f"{text}: {why.text(state)}; {why.advice}"] if why else []
 
 
 def overruled_off_warnings(service: Service) -> list[str]:
@@ -283,7 +283,7 @@ def _about_failover(state: State, service: Service, volume: NamedVolume) -> Iter
             continue
         for asking, writer, mount in ((service, other, shared), (other, service, volume)):
             if accepted_loss_of(asking) and (why := unprepared_writer(writer, mount)):
-                yield f"service {asking.spec.name} might not fail over: {why}"
+                yield f"service {asking.spec.name} might not fail over: {why.text(state)}"
 
 
 def _claimed_by(service: Service, copies: Iterable[VolumeCopy]) -> list[VolumeCopy]:

@@ -93,7 +93,7 @@ async def test_the_answer_of_the_drill_is_what_happens(seed, caplog, record_prop
                 results = {one.id: one for one in drill.results}
             seen = await lose(hosts, host)
         predicted = {one.name: one for one in results[host].services}
-        record_property(host, [(one.fate.value, one.reason) for one in predicted.values()])
+        record_property(host, [(one.fate.value, repr(one.reason)) for one in predicted.values()])
         try:
             assert results[host].keeps_quorum == hosts.has_quorum
             compare(scenario, predicted, seen)

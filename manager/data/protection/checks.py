@@ -37,7 +37,7 @@ def check_swarm(state: State, stack: str) -> None:
         hint = "add two hosts, and make all three managers"
         raise _refusal(stack, "the swarm has only one host", hint)
     if why := why_no_quorum(state, ()):
-        raise _refusal(stack, *why)
+        raise _refusal(stack, why.text(state), why.advice)
 
 
 def check_stack(preview: Preview, plans: Sequence[Colocation]) -> None:
@@ -86,7 +86,7 @@ def _check_source(preview: Preview, group: VolumeGroup) -> None:
 
 def _check_second_node(preview: Preview, group: VolumeGroup) -> None:
     if why := why_no_quorum(preview, (group.node_id,)):
-        raise _refusal(preview.stack, *why)
+        raise _refusal(preview.stack, why.text(preview), why.advice)
     usable = (
         one.target_id != group.node_id
         and is_available(preview, one)
@@ -122,7 +122,7 @@ def _check_unplaced(preview: Preview, group: VolumeGroup) -> None:
     reasons = {one.id: targets.why_cannot_take_over(preview, group, one) for one in nodes}
     suitable = [key for key, why in reasons.items() if not why]
     if why := why_no_quorum(preview, suitable[:1]):
-        raise _refusal(preview.stack, *why)
+        raise _refusal(preview.stack, why.text(preview), why.advice)
     if not suitable[1:]:
         volumes = named("volume", sorted({one.volume.name for one in group.users}))
         node = next(one for one in nodes if reasons[one.id])

@@ -3,14 +3,12 @@
 The fence is the lease of ``common.services.disconnect``: a task on a node that is down ends only when it has expired.
 """
 
-import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
 from common.errors import ConflictError
 from common.features import PROTECTION, is_enabled
-from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS
 from common.model.node import is_down
 from common.model.service import Service
 from common.model.standby import FailoverOutlook, Standby
@@ -23,8 +21,7 @@ from common.services.disconnect import (
     silence_seconds_until_stopped,
 )
 from common.services.standby_labels import accepted_loss_of, lease_of
-from common.text.spans import exact_span
-from common.text.wording import named
+from manager.cluster.reasons import Code, Reason
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
 from manager.data.standbys import lost_volumes, stops
@@ -32,8 +29,15 @@ from manager.data.standbys.covers import Cover, covers, needed_names
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
-from manager.volumes.claims import LiveUser, has_data, name_of_node, suits, tasks_mounting
-from manager.volumes.failovers import essential
+from manager.volumes.claims import (
+    LiveUser,
+    has_data,
+    is_outdated,
+    name_of_node,
+    suits,
+    tasks_mounting,
+)
+from manager.volumes.failovers import arriving_groups, essential, quoting
 from manager.volumes.groups import VolumeGroup, groups_on
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.locks import running_writers
@@ -115,15 +119,14 @@ def _writing_services(group: VolumeGroup) -> list[Service]:
     return list({one.service.id: one.service for one in group.users if one.volume.writes}.values())
 
 
-def _excessive_loss(group: VolumeGroup, loss: float) -> str:
+def _excessive_loss(group: VolumeGroup, loss: float) -> Reason | None:
     if loss <= (accepted := _accepted_loss(group)):
-        return ""
-    flag = VOLUME_FAILOVER_MAX_LOSS.flag
-    return f"it could lose {exact_span(loss)} of writes, and --{flag} is {exact_span(accepted)}"
+        return None
+    return Reason(Code.EXCESSIVE_LOSS, seconds=loss, limit_seconds=accepted)
 
 
-def _why_writers_prevent_it(state: State, group: VolumeGroup) -> str:
-    """A service that would lose writes without having accepted that, or might never stop; "" if there is none."""
+def _why_writers_prevent_it(state: State, group: VolumeGroup) -> Reason | None:
+    """A service that would lose writes without having accepted that, or might never stop."""
     for user in group.users:
         if why := unprepared_writer(user.service, user.volume):
             return why
@@ -131,32 +134,31 @@ def _why_writers_prevent_it(state: State, group: VolumeGroup) -> str:
     return _without_lease(task for task in writers if task.job_iteration is None)
 
 
-def _without_lease(tasks: Iterable[Task]) -> str:
+def _without_lease(tasks: Iterable[Task]) -> Reason | None:
     name = next((task.service_name for task in tasks if not is_leased(task)), "")
-    flag = DISCONNECT_STOP_AFTER.flag
-    return name and f"a task of service {name} has no --{flag}, so it is not certain to stop"
+    return Reason(Code.TASK_WITHOUT_LEASE, services=(name,)) if name else None
 
 
-def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | str:
+def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | Reason:
     """The plan for a group on a lost node, or why there is no failover now."""
     # Not for a removed node: its tasks are orphaned at once, without waiting for their leases.
     if not lost_volumes.is_unavailable(state, group.node_id, group.copies):
-        return "its node was removed"
-    reason = ""
+        return Reason(Code.NODE_REMOVED)
+    reason: Reason | None = None
     for cover in covers(state, group):
-        planned = _plan_from(state, cover, now, waits=True) if wants_failover(cover.group) else ""
+        planned = _plan_from(state, cover, now, waits=True) if wants_failover(cover.group) else None
         if isinstance(planned, Plan):
             return planned
         reason = reason or planned
-    return reason or "it has no complete standby"
+    return reason or Reason(Code.NO_STANDBY)
 
 
-def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan | str:
+def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan | Reason:
     """Without ``waits`` it is as if the leases and pauses had just expired: such a plan must not be started."""
     group, standby = cover.group, cover.standby
     standby = stops.without_accidents(state, group, stops.noted(state, standby, now))
     standby = lost_volumes.with_expected_fence(state, standby, now)
-    why = _why_writers_prevent_it(state, group) or _awaited_node(state, standby)
+    why = _why_writers_prevent_it(state, group) or _unsynced_stop(state, standby)
     if is_down(state.nodes.get(group.node_id)):
         why = why or _without_lease(running_writers(state, group.node_id, group.names))
     if waits:
@@ -171,27 +173,31 @@ def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan |
         wanted = Wanted(node_id=group.node_id, standby=cover.source, empty=cover.empty)
         planned = plan(state, wanted, {})
     except ConflictError as error:
-        return error.message
+        return _refusal(state, group, error)
     opened = [one for one in planned.groups if one.is_open and one.standby_id]
     names = {volume.name for one in opened for volume in one.volumes}
     if not names or not needed_names(group) <= names <= set(group.names):
-        return "its standby is of other volumes than its services use now"
+        return Reason(Code.OTHER_VOLUMES)
     failover = Failover(data_at=standby.data_at, fenced_at=_written_until(standby))
     groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
     return replace(planned, groups=tuple(groups))
 
 
-def _unsynced_stop(standby: Standby) -> str:
+def _refusal(state: State, group: VolumeGroup, error: ConflictError) -> Reason:
+    """Beyond the group, ``plan`` may name an outdated volume of its node, or a service that competes for room."""
+    outdated = (copy.name for copy in state.volumes.on_node(group.node_id) if is_outdated(copy))
+    rivals = (
+        service.spec.name for _, other in arriving_groups(state) for service in other.services
+    )
+    return quoting(state, Code.RECOVERY_REFUSED, error.message, (*group.names, *outdated), rivals)
+
+
+def _unsynced_stop(state: State, standby: Standby) -> Reason | None:
     """The accepted loss is for accidents: an operator who stops a service counts on all its writes."""
     if not (names := stops.unsynced_services(standby)):
-        return ""
-    return f"its standby lacks the last writes before the planned stop of {named('service', names)}"
-
-
-def _awaited_node(state: State, standby: Standby) -> str:
-    why, host = _unsynced_stop(standby), name_of_node(state, standby.source_id)
-    recover = f"swarmctl node recover {shlex.quote(host)}"
-    return why and f"{why}, so it waits for node {host}; `{recover}` gives them up"
+        return None
+    host = name_of_node(state, standby.source_id)
+    return Reason(Code.UNSYNCED_STOP, services=tuple(names), node=host, arguments=(host,))
 
 
 def _written_until(standby: Standby) -> float:
@@ -199,21 +205,21 @@ def _written_until(standby: Standby) -> float:
     return standby.data_at if standby.has_last_writes else standby.fenced_at
 
 
-def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> str:
+def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> Reason | None:
     writers = lost_volumes.awaited_writers(state, group)
     if writers and not is_down(state.nodes.get(group.node_id)):
-        return f"service {writers[0].service_name} still writes to it, and does not follow it"
+        return Reason(Code.WRITER_STAYS, services=(writers[0].service_name,))
     is_fenced = standby.fenced_at and not writers
-    return "" if is_fenced else f"the failover waits for the old task{lease_wait(writers)}"
+    return None if is_fenced else Reason(Code.NOT_FENCED, detail=lease_wait(writers))
 
 
-def _why_unusable(state: State, group: VolumeGroup, standby: Standby) -> str:
+def _why_unusable(state: State, group: VolumeGroup, standby: Standby) -> Reason | None:
     if standby.data_at <= rolled_back_at(state):
-        return "the swarm's state was rolled back, so the node may run tasks that it does not show"
+        return Reason(Code.ROLLED_BACK)
     if standby.fenced_at < standby.data_at:
-        return "the managers' clocks have been set back, so the age of the standby is unknown"
+        return Reason(Code.CLOCK_SET_BACK)
     if not is_available(state, standby):
-        return f"its standby is on node {name_of_node(state, standby.target_id)}, which is down too"
+        return Reason(Code.STANDBY_DOWN, node=name_of_node(state, standby.target_id))
     return _excessive_loss(group, _written_until(standby) - standby.data_at)
 
 
@@ -241,27 +247,27 @@ def _idle_waits(state: State, group: VolumeGroup, standby: Standby) -> dict[str,
     }
 
 
-def _idle_writer(state: State, group: VolumeGroup, standby: Standby, now: float) -> str:
+def _idle_writer(state: State, group: VolumeGroup, standby: Standby, now: float) -> Reason | None:
     for name, seconds in _idle_waits(state, group, standby).items():
         if _silent_seconds(state, group, now) < seconds:
-            return f"service {name} waits {exact_span(seconds)} for its node to return"
-    return ""
+            return Reason(Code.AWAITS_REBOOT, services=(name,), seconds=seconds)
+    return None
 
 
-def _last_error(state: State, group: VolumeGroup) -> str:
+def _last_error(state: State, group: VolumeGroup) -> Reason | None:
     last = recovery_of(state, group.node_id)
     for tried in last.groups if last else ():
         if tried.error and any(volume.name in group.names for volume in tried.volumes):
-            return tried.error
-    return ""
+            names = (volume.name for volume in tried.volumes)
+            return quoting(state, Code.RETRYING, tried.error, names)
+    return None
 
 
-def _other_recovery(state: State, group: VolumeGroup, now: float) -> str:
+def _other_recovery(state: State, group: VolumeGroup, now: float) -> Reason | None:
     last = recovery_of(state, group.node_id)
     if last is None or (not last.is_active and now >= last.ended_at + RETRY_SECONDS):
-        return ""
-    error = _last_error(state, group)
-    return error and f"it has failed and will be retried: {error}"
+        return None
+    return _last_error(state, group)
 
 
 def _outlook_marks(

@@ -1,7 +1,6 @@
 """A problem of the swarm, and the wording that all checks share."""
 
 import re
-import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
@@ -9,10 +8,10 @@ from typing import Final
 
 from common.model.node import Node, node_name
 from common.text.wording import abridged
+from manager.cluster.reasons import swarmctl as swarmctl  # noqa: PLC0414 - for all checks
 
 NAMED_MAX: Final = 3
 """The most tasks that a reason names."""
-COMMAND_CHARACTERS_MAX: Final = 250
 FAILOVER_IMPOSSIBLE: Final = "failover-impossible"
 """The only kind that takes a drill to find."""
 ROUTE_FAILING: Final = "route-failing"
@@ -92,18 +91,6 @@ class Incident:
     def is_note(self) -> bool:
         """Whether it has only notes."""
         return all(one.is_note for one in self.problems)
-
-
-def swarmctl(words: str, *names: str) -> str:
-    """A command line that is safe to paste into a shell: fixed ``words``, then quoted ``names``.
-
-    Pass a node's ID, or ``NodeNames.reference``: the node chooses its hostname, which need not be unique.
-    """
-    separator = ["--"] if any(name.startswith("-") for name in names) else []
-    line = shlex.join(["swarmctl", *words.split(), *separator, *names])
-    # A terminal or a chat would alter such a line, and could break its quoting.
-    is_intact = line.isprintable() and len(line) <= COMMAND_CHARACTERS_MAX
-    return line if is_intact else "swarmctl status"
 
 
 def listed(first: Sequence[str], count: int) -> str:

@@ -1,6 +1,5 @@
 """Standbys that are missing, late or slow, and failovers that cannot happen."""
 
-import re
 from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
@@ -11,9 +10,11 @@ from common.model.volume import copy_id
 from common.services.standby_labels import accepted_loss_of
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
+from manager.cluster.quorum import keeps_quorum
+from manager.cluster.reasons import Code, Reason
 from manager.data.standbys import failover, idle, placement, syncs, targets
 from manager.status.problems.drill import loss
-from manager.status.problems.drill.report import NodeResult, ServiceResult
+from manager.status.problems.drill.report import NodeResult
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import (
     FAILOVER_IMPOSSIBLE,
@@ -53,8 +54,8 @@ class StandbyCheck:
     def __init__(self, state: State, now: float) -> None:
         self._state, self._now = state, now
         self._seen: set[str] = set()
-        self._failures: dict[str, list[tuple[NodeResult, ServiceResult]]] = {}
-        """By service id, the losses that it would not survive."""
+        self._failures: dict[str, list[tuple[NodeResult, str, Reason]]] = {}
+        """By service id, the losses that it would not survive, with its name and the reason."""
         self._unready: Container[str] = ()
         self._has_one_manager = False
         self.lacks_drill = False
@@ -76,11 +77,13 @@ class StandbyCheck:
             return
         self._unready = outcome.unready
         for node in outcome.nodes:
-            if not node.keeps_quorum and loss.keeps_quorum(managers, node.id):
+            if not node.keeps_quorum and keeps_quorum(managers, node.id):
                 continue  # a manager has returned since the drill
             for result in node.services:
-                if result.is_failure and not result.lacks_only_router:
-                    self._failures.setdefault(result.id, []).append((node, result))
+                if result.is_failure and result.reason and result.reason.code is not Code.NO_ROUTER:
+                    self._failures.setdefault(result.id, []).append(
+                        (node, result.name, result.reason)
+                    )
 
     def service_problems(self, service: Service) -> Iterator[Problem]:
         """The problems of the standbys of a service's volumes."""
@@ -189,15 +192,15 @@ class StandbyCheck:
         if not failover.wants_failover(group):
             return
         found = [one for service in group.services for one in self._failures.get(service.id, ())]
-        for node, result in sorted(found, key=lambda one: one[0].id != group.node_id):
-            is_own, why = node.id == group.node_id, self._visible(result.reason)
+        for node, name, cause in sorted(found, key=lambda one: one[0].id != group.node_id):
+            is_own, why = node.id == group.node_id, cause.text(self._state)
             if node.keeps_quorum and not (is_own and self._is_ready_for_failover(group)):
                 continue
-            needed = " or ".join(sorted({one.name for one, _ in found if not one.keeps_quorum}))
+            needed = " or ".join(sorted({lost.name for lost, *_ in found if not lost.keeps_quorum}))
             reason = (
                 f"it might not fail over if its node were lost: {why}"
                 if is_own
-                else f"service {result.name} would stop if node {needed} were lost: {why}"
+                else f"service {name} would stop if node {needed} were lost: {why}"
             )
             problem = _problem(group, FAILOVER_IMPOSSIBLE, "no failover", reason)
             if unfiltered(self._state) is self._state:
@@ -212,25 +215,14 @@ class StandbyCheck:
         was_ready = group.copies[0].id not in self._unready
         return was_ready and loss.is_ready_for_failover(state, group, self._now)
 
-    def _visible(self, reason: str) -> str:
-        """The drill sees all stacks, but a client may not."""
-        whole = unfiltered(self._state)
-        words = (one.rstrip(".") for one in re.findall(r"[\w.-]+", reason))
-        for name in {part for word in words for part in (word, word.rpartition(".")[0])}:
-            if _has_name(whole, name) and not _has_name(self._state, name):
-                return "a service of another stack prevents it"
-        return reason
-
     def _waiting_failover(self, group: VolumeGroup) -> Iterator[Problem]:
         state = self._state
         if not failover.wants_failover(group) or is_being_recovered(state, group.copies[0]):
             return
-        if isinstance(why := failover.failover_plan(state, group, self._now), str):
-            yield _problem(group, "failover-waiting", "not failed over", why)
-
-
-def _has_name(state: State, name: str) -> bool:
-    return bool(state.service_named(name) or any(state.volumes.named(name)))
+        whole = unfiltered(state)  # as the leader decides it: a hidden writer may be the obstacle
+        why = failover.failover_plan(whole, group_of(whole, group.copies[0]), self._now)
+        if isinstance(why, Reason):
+            yield _problem(group, "failover-waiting", "not failed over", why.text(state))
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:

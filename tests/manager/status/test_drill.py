@@ -6,11 +6,11 @@ import pytest
 
 from common.model.node import ManagerStatus, NodeState, Reachability
 from common.model.resources import ResourceRequirements, Resources
+from manager.cluster.reasons import Code, Reason
 from manager.control_loops import control_loops
 from manager.status.problems.drill import drill as drill_module
 from manager.status.problems.drill import forecast
 from manager.status.problems.drill.drill import Drill
-from manager.status.problems.standbys import StandbyCheck
 from manager.status.problems.survey import Survey
 from manager.store.changes import Update
 from manager.store.decision import Decision
@@ -77,7 +77,9 @@ async def test_a_volume_without_a_failover_is_no_broken_promise():
     async with site(STANDBY) as one:
         db = drilled(one, "w1")["db"]
         assert (db.fate, db.is_failure) == ("stays-down", False)
-        assert db.reason == "there is no automatic failover for volumes data and wal"
+        assert (
+            db.reason.text(one.state) == "there is no automatic failover for volumes data and wal"
+        )
 
 
 async def test_a_node_that_is_down_shows_what_is_still_to_come():
@@ -92,7 +94,8 @@ async def test_a_node_that_is_down_and_cannot_fail_over_is_to_be_recovered():
     async with site(FAILOVER) as one:
         await one.made.create("other", "data", labels=LEASE)
         await one.set_state("w1", NodeState.DOWN)
-        assert drilled(one, "w1")["db"].command == f"swarmctl node recover {one.ids['w1']}"
+        reason = drilled(one, "w1")["db"].reason
+        assert reason.command(one.state) == f"swarmctl node recover {one.ids['w1']}"
 
 
 async def test_status_reports_a_quorum_that_the_data_depends_on():
@@ -158,9 +161,8 @@ async def test_a_confined_client_learns_no_name_of_another_stack():
 async def test_a_confined_client_learns_no_name_of_a_hidden_volume():
     async with site(FAILOVER) as one:
         view = FilteredState(one.state, lambda item: not item.id.startswith("wal@"))
-        check = StandbyCheck(view, one.made.clock.now())
-        assert check._visible("volume data is missing") == "volume data is missing"
-        assert "wal" not in check._visible("volume wal is missing")
+        assert Reason(Code.NO_FAILOVER, volumes=("data",)).text(view).endswith("volume data")
+        assert "wal" not in Reason(Code.NO_FAILOVER, volumes=("data", "wal")).text(view)
 
 
 class Restless:

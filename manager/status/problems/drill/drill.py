@@ -6,11 +6,13 @@ from collections.abc import Generator, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from common.model.node import Node, NodeState, Role, is_down, node_name
+from common.model.node import Node, NodeState, is_down, node_name
 from common.model.task import is_serving
 from common.services.jobs import stack_of
 from manager.autoscaling.measurements import Measurements
 from manager.cluster.control_loop import Loop
+from manager.cluster.quorum import why_quorum_is_lost
+from manager.cluster.reasons import Code, Reason
 from manager.control_loops import control_loops
 from manager.dispatcher.fence_times import ELECTION_SECONDS_MAX, silence_until_down, time_to_down
 from manager.dispatcher.liveness import MESSAGE_DOWN, MESSAGE_UNKNOWN
@@ -26,7 +28,7 @@ from manager.status.problems.drill.images import LocalImages
 from manager.status.problems.drill.report import Fate, NodeResult, ServiceResult
 from manager.status.problems.drill.simulation import Simulation, VirtualClock, Work
 from manager.status.problems.drill.state_copy import StateCopy
-from manager.status.problems.problem import natural, swarmctl
+from manager.status.problems.problem import natural
 from manager.store.state import State
 
 QUIET_SECONDS: Final = 60.0
@@ -87,10 +89,10 @@ class Drill:
                 yield
 
     def _lose(self, node: Node) -> Iterator[None]:
-        state, has_quorum = self._state, loss.keeps_quorum(self._managers, node.id)
+        state, no_quorum = self._state, why_quorum_is_lost(self._state, self._managers, node.id)
         lost_at = self._now if is_down(node) else loss.worst_moment(state, node.id, self._now)
         effects = Effects(state, node.id, lost_at)
-        if has_quorum:
+        if no_quorum is None:
             simulation = Simulation(self._copy, VirtualClock(lost_at))
             is_settled = yield from _bounded(self._simulate(simulation, node, effects))
             found = {}
@@ -99,7 +101,7 @@ class Drill:
                 yield
             yield from simulation.undo()
         else:
-            found = {one.id: one for one in effects.results_without_quorum(*self._no_quorum())}
+            found = {one.id: one for one in effects.results_without_quorum(no_quorum)}
         others = _other_routers(state, node)
         found |= _unrouted(state, found) if others == 0 else {}
         found |= _dependents(state, found)
@@ -112,8 +114,8 @@ class Drill:
             NodeResult(
                 id=node.id,
                 name=node_name(node),
-                keeps_quorum=has_quorum,
-                notes=tuple(self._notes(node, others, has_quorum=has_quorum)),
+                keeps_quorum=no_quorum is None,
+                notes=tuple(self._notes(node, others, has_quorum=no_quorum is None)),
                 services=tuple(services),
             )
         )
@@ -150,18 +152,6 @@ class Drill:
             if next_at > down_at + SECONDS_MAX:
                 raise _UnsettledError
             clock.at = next_at
-
-    def _no_quorum(self) -> tuple[str, str]:
-        """The reason, and a command that helps."""
-        nodes, count = self._state.nodes.values(), len(self._managers)
-        workers = [one for one in nodes if one.spec.role is Role.WORKER and not is_down(one)]
-        added = [one.id for one in workers[: max(3 - count, 0)]]
-        command = swarmctl("node promote", *added) if len(added) == 3 - count > 0 else ""
-        if count == 1:
-            return "the swarm has no other manager (it takes three to lose one)", command
-        if count < 3:  # noqa: PLR2004 - as in the text
-            return "the other manager has no quorum (it takes three to lose one)", command
-        return "the remaining managers would have no quorum", swarmctl("node ls")
 
     def _notes(self, node: Node, other_routers: int | None, *, has_quorum: bool) -> Iterator[str]:
         if len(self._state.nodes) == 1:
@@ -221,9 +211,7 @@ def _unrouted(state: State, found: dict[str, ServiceResult]) -> dict[str, Servic
     return {
         service.id: replace(
             result_of(state, service, Fate.STAYS_DOWN),
-            reason=f"no other node is a router, so {host} is unreachable",
-            command=swarmctl("route settings"),
-            lacks_only_router=True,
+            reason=Reason(Code.NO_ROUTER, services=(service.spec.name,), detail=host),
         )
         for host in sorted(index.keys(), reverse=True)
         for service in index.of(host)
@@ -236,7 +224,7 @@ def _dependents(state: State, found: dict[str, ServiceResult]) -> dict[str, Serv
     return {
         service.id: replace(
             result_of(state, service, Fate.KEEPS_RUNNING),
-            reason=f"it depends on service {one.name}, which stays down",
+            reason=Reason(Code.DEPENDENCY_DOWN, services=(one.name,)),
         )
         for one in found.values()
         if one.fate is Fate.STAYS_DOWN

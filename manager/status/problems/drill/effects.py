@@ -12,22 +12,23 @@ from common.model.task import Task, is_serving, keeps_running, may_run
 from common.services.disconnect import enforced_lease, fence_seconds, silence_seconds_until_stopped
 from common.services.jobs import is_per_node
 from common.services.revisions import is_under_way
+from common.services.service_volumes import volumes_of_task
 from common.services.standby_labels import lease_of
-from common.text.wording import named
+from manager.cluster.reasons import Code, Reason
 from manager.data.standbys.failover import failover_plan, wants_failover
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import is_wanted
 from manager.status.problems.drill.report import Fate, ServiceResult, is_protected
-from manager.status.problems.problem import swarmctl
 from manager.status.problems.services import ServiceCheck
+from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import LiveUser, name_of_node
+from manager.volumes.failovers import quoting
 from manager.volumes.groups import VolumeGroup, group_of, groups_on
 
 START_SECONDS: Final = 5.0
 """Allows for what the model does at once: commits, the activation of a standby, and the start of a container."""
-NOT_SETTLED: Final = "the drill has reached its limit before the swarm settled"
 
 
 @dataclass(slots=True)
@@ -103,10 +104,12 @@ class Effects:
         for key, affected in self._affected.items():
             if (service := self._state.services.get(key)) is not None:
                 found = self._judge(service, affected, now)
-                is_open = not is_settled and found.reason
-                yield replace(found, fate=Fate.UNKNOWN, reason=NOT_SETTLED) if is_open else found
+                if found.reason and not is_settled:
+                    reason = Reason(Code.NOT_SETTLED, cause=found.reason)
+                    found = replace(found, fate=Fate.UNKNOWN, reason=reason)
+                yield found
 
-    def results_without_quorum(self, reason: str, command: str) -> Iterator[ServiceResult]:
+    def results_without_quorum(self, cause: Reason) -> Iterator[ServiceResult]:
         """No loop runs, so nothing is replaced; and the agents of the other nodes stop their tasks with a lease."""
         for service in self._state.services.values():
             serving, affected = self._serving(service.id), self._affected.get(service.id)
@@ -115,13 +118,9 @@ class Effects:
                 continue
             has_data = affected is not None and affected.users and self._is_protected(service)
             runs = len(serving) > len(leased) and not has_data
-            effect = "its lease stops it" if leased else "nothing replaces its tasks"
+            code = Code.STOPPED_BY_LEASE if leased else Code.NO_LEADER_TO_REPLACE
             fate = Fate.KEEPS_RUNNING if runs else Fate.STAYS_DOWN
-            yield replace(
-                result_of(self._state, service, fate),
-                reason=f"{reason}, so {effect}",
-                command=command,
-            )
+            yield replace(result_of(self._state, service, fate), reason=Reason(code, cause=cause))
 
     # ------------------------------------------------------------------------------- one service
 
@@ -150,18 +149,16 @@ class Effects:
         slots = {one.slot or one.node_id for one in affected.tasks}
         new = [one for one in serving if (one.slot or one.node_id) in slots]
         group, missing = self._stranded(affected), self._missing(service.id, affected)
-        reason, command = "", ""
+        reason = None
         if group is not None:
-            reason, command = self._why_stranded(service, group, now)
-            command = swarmctl("node recover", self._node_id) if self._was_down else command
+            reason = self._why_stranded(service, group, now)
         elif missing:
-            reason, command = self._why_not_running(service, now)
+            reason = self._why_not_running(service, now)
         # The replicas on other nodes do not stand in for one with data of its own.
         if reason and (not serving or (affected.users and self._is_protected(service))):
-            down = result_of(state, service, Fate.STAYS_DOWN)
-            return replace(down, reason=reason, command=command)
+            return replace(result_of(state, service, Fate.STAYS_DOWN), reason=reason)
         fate = Fate.KEEPS_RUNNING if len(serving) > len(new) or not new else Fate.RESTARTS
-        found = replace(result_of(state, service, fate), reason=reason, command=command)
+        found = replace(result_of(state, service, fate), reason=reason)
         found = self._taken_over(found, [(one.node_id, one.running_at) for one in new])
         return self._failed_over(found, affected.users)
 
@@ -193,27 +190,30 @@ class Effects:
             cut_off_loss_seconds=max(one.fenced_at - one.data_at for one in losses),
         )
 
-    def _why_stranded(self, service: Service, group: VolumeGroup, now: float) -> tuple[str, str]:
+    def _why_stranded(self, service: Service, group: VolumeGroup, now: float) -> Reason:
+        cause = Reason(Code.NO_FAILOVER, volumes=group.names)
         if wants_failover(group):
-            why = failover_plan(self._state, group, now)
-            reason = why if isinstance(why, str) else "its failover does not end"
-            return reason, swarmctl("volume ls --all-nodes")
-        stack = service.spec.labels.get(STACK_LABEL)
-        return (
-            f"there is no automatic failover for {named('volume', group.names)}",
-            swarmctl("stack protect", stack) if stack else swarmctl("volume ls --all-nodes"),
-        )
+            planned = failover_plan(self._state, group, now)
+            cause = planned if isinstance(planned, Reason) else Reason(Code.ENDLESS_FAILOVER)
+        if self._was_down:
+            return Reason(Code.STRANDED_ALREADY, cause=cause, arguments=(self._node_id,))
+        if cause.code is Code.NO_FAILOVER and (stack := service.spec.labels.get(STACK_LABEL)):
+            return Reason(Code.STRANDED_IN_STACK, cause=cause, arguments=(stack,))
+        return Reason(Code.STRANDED, cause=cause)
 
-    def _why_not_running(self, service: Service, now: float) -> tuple[str, str]:
+    def _why_not_running(self, service: Service, now: float) -> Reason | None:
         """As ``status`` would say it."""
         if is_per_node(service.spec.mode):
-            return ("", "") if self._serving(service.id) else ("it runs on no other node", "")
+            return None if self._serving(service.id) else Reason(Code.NO_OTHER_TASK)
         check = ServiceCheck(service, self._state, now)
         for _ in check.steps():
             pass
-        reasons = [reason for problem in check.problems() for reason in problem.reasons]
-        command = swarmctl("service inspect --pretty", service.spec.name)
-        return "; ".join(reasons) or "its tasks are not replaced", command
+        said = "; ".join(reason for problem in check.problems() for reason in problem.reasons)
+        name, tasks = service.spec.name, self._state.tasks_of_service(service.id)
+        volumes = (volume.name for task in tasks for volume in volumes_of_task(task))
+        code = Code.TASK_PROBLEMS if said else Code.NOT_REPLACED
+        reason = quoting(self._state, code, said, volumes, (name, *dependencies_of(service)))
+        return replace(reason, arguments=(name,))
 
 
 def result_of(state: State, service: Service, fate: Fate) -> ServiceResult:

@@ -14,6 +14,7 @@ from common.services.disconnect import is_leased
 from common.services.scaling import wanted_replicas
 from common.services.service_volumes import mounts_volumes
 from common.services.standby_labels import accepted_loss_of
+from manager.cluster.quorum import keeps_quorum
 from manager.status.problems.drill import loss
 from manager.status.problems.drill.drill import Drill
 from manager.status.problems.drill.report import NodeResult
@@ -117,7 +118,7 @@ def _nodes_that_matter(state: State, managers: loss.Managers) -> list[str]:
     """Those with protected data, and those that the quorum needs."""
     services = filter(accepted_loss_of, state.services.values())
     copies = (copy for one in services for copy in state.volumes.of_service(one.spec.name))
-    needed = (key for key in managers if not loss.keeps_quorum(managers, key))
+    needed = (key for key in managers if not keeps_quorum(managers, key))
     found = dict.fromkeys((*(copy.node_id for copy in copies), *needed))
     return [key for key in found if not is_down_or_removed(state.nodes.get(key))]
 

@@ -1,9 +1,9 @@
-"""The loss of a node at the worst moment: what precedes it, and whether a quorum is left."""
+"""The loss of a node at the worst moment, and what precedes it."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from common.model.node import ManagerStatus, Reachability
+from common.model.node import ManagerStatus
 from common.model.standby import Standby
 from manager.data.standbys import stops
 from manager.data.standbys.syncs import shortest_interval
@@ -14,13 +14,6 @@ from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.standbys import complete_standby, copied_group, is_available, wanted_interval
 
 Managers = Mapping[str, ManagerStatus]
-
-
-def keeps_quorum(managers: Managers, node_id: str) -> bool:
-    """Whether a majority of the managers is reachable without this node. A dead manager stays a member."""
-    others = (one for key, one in managers.items() if key != node_id)
-    reachable = sum(one.reachability is Reachability.REACHABLE for one in others)
-    return node_id not in managers or reachable > len(managers) // 2
 
 
 def is_ready_for_failover(state: State, group: VolumeGroup, now: float) -> bool:

@@ -6,6 +6,7 @@ from enum import StrEnum
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.services.standby_labels import accepted_loss_of
+from manager.cluster.reasons import Reason
 from manager.store.state import State
 
 
@@ -36,12 +37,8 @@ class ServiceResult:
     """The writes that a failover gives up if the node dies."""
     cut_off_loss_seconds: float = 0.0
     """The same if the node is only cut off, and writes until its lease expires."""
-    reason: str = ""
+    reason: Reason | None = None
     """Why it, or some of its replicas, would not run."""
-    command: str = ""
-    """What would help, or tell more."""
-    lacks_only_router: bool = False
-    """Its tasks would run, but no client could reach them."""
 
     @property
     def is_failure(self) -> bool:

@@ -1,0 +1,164 @@
+"""Reasons as values: why a failover waits, what a drill has found, and what an incident reports. Pure.
+
+A decision returns a ``Reason``, and other decisions read its code and subjects. It becomes a sentence only in
+``Reason.text``, which takes the reader's view of the state and hides the names of other stacks. Reasons are not stored.
+
+To add one, add a row to ``Code``.
+"""
+
+import shlex
+from dataclasses import KW_ONLY, dataclass
+from enum import Enum, unique
+from typing import Final, NamedTuple
+
+from common.text.spans import exact_span
+from common.text.wording import and_more, named
+from manager.store.filtered import unfiltered
+from manager.store.state import State
+
+COMMAND_CHARACTERS_MAX: Final = 250
+HIDDEN: Final = "a service of another stack prevents it"
+HIDDEN_QUOTE: Final = "the details may name another stack; an administrator can see them"
+
+
+class Wording(NamedTuple):
+    """A row of ``Code``."""
+
+    text: str
+    """Its placeholders are fields of ``Reason``. ``{volume}`` gives "a and b", and ``{volumes}`` "volumes a and b"."""
+    command: str = ""
+    """The swarmctl command that helps or tells more. A final "…" stands for ``Reason.arguments``."""
+    advice: str = ""
+
+
+_COPIES: Final = "volume ls --all-nodes"
+_INSPECT: Final = "service inspect --pretty …"
+_PROMOTE: Final = "node promote …"
+_RECOVER: Final = "node recover …"
+
+
+@unique
+class Code(Enum):
+    """All reasons."""
+
+    # fmt: off
+    # Why there is no failover now
+    NODE_REMOVED = Wording("its node was removed")
+    NO_STANDBY = Wording("it has no complete standby")
+    WRITER_WITHOUT_MAX_LOSS = Wording("{services} also writes to {volumes}, and has no --failover-max-loss")
+    WRITER_WITHOUT_LEASE = Wording("{services} also writes to {volumes}, and has no --disconnect-stop-after")
+    TASK_WITHOUT_LEASE = Wording("a task of {services} has no --disconnect-stop-after, so it is not certain to stop")
+    UNSYNCED_STOP = Wording(
+        "its standby lacks the last writes before the planned stop of {services}, so it waits for node {node}; "
+        "`{command}` gives them up", _RECOVER)
+    WRITER_STAYS = Wording("{services} still writes to it, and does not follow it")
+    NOT_FENCED = Wording("the failover waits for the old task{detail}")
+    ROLLED_BACK = Wording("the swarm's state was rolled back, so the node may run tasks that it does not show")
+    CLOCK_SET_BACK = Wording("the managers' clocks have been set back, so the age of the standby is unknown")
+    STANDBY_DOWN = Wording("its standby is on node {node}, which is down too")
+    EXCESSIVE_LOSS = Wording("it could lose {seconds} of writes, and --failover-max-loss is {limit_seconds}")
+    AWAITS_REBOOT = Wording("{services} waits {seconds} for its node to return")
+    RETRYING = Wording("it has failed and will be retried: {quote}")
+    RECOVERY_REFUSED = Wording("{quote}")
+    OTHER_VOLUMES = Wording("its standby is of other volumes than its services use now")
+
+    # The quorum
+    TWO_MANAGERS = Wording(
+        "two managers lose their quorum with either of them, and then the lease stops the service",
+        advice="add a third manager, with `swarmctl node promote` or a new host")
+    DATA_ON_ONLY_MANAGER = Wording(
+        "node {node} is the only manager, so no quorum is left if it is lost with the data",
+        advice="run three managers, or keep the data on workers with the constraint node.role==worker")
+    NO_MANAGER_LEFT = Wording("the swarm has no other manager (it takes three to lose one)", _PROMOTE)
+    ONE_MANAGER_LEFT = Wording("the other manager has no quorum (it takes three to lose one)", _PROMOTE)
+    MINORITY_LEFT = Wording("the remaining managers would have no quorum", "node ls")
+
+    # Why a drill finds a service down
+    STOPPED_BY_LEASE = Wording("{cause}, so its lease stops it")
+    NO_LEADER_TO_REPLACE = Wording("{cause}, so nothing replaces its tasks")
+    STRANDED = Wording("{cause}", _COPIES)
+    STRANDED_IN_STACK = Wording("{cause}", "stack protect …")
+    STRANDED_ALREADY = Wording("{cause}", _RECOVER)
+    NO_FAILOVER = Wording("there is no automatic failover for {volumes}")
+    ENDLESS_FAILOVER = Wording("its failover does not end")
+    NO_OTHER_TASK = Wording("it runs on no other node")
+    TASK_PROBLEMS = Wording("{quote}", _INSPECT)
+    NOT_REPLACED = Wording("its tasks are not replaced", _INSPECT)
+    NO_ROUTER = Wording("no other node is a router, so {detail} is unreachable", "route settings")
+    DEPENDENCY_DOWN = Wording("it depends on {services}, which stays down")
+    NOT_SETTLED = Wording("the drill has reached its limit before the swarm settled")
+    # fmt: on
+
+
+@dataclass(frozen=True, slots=True)
+class Reason:
+    """A code and its subjects."""
+
+    code: Code
+    _: KW_ONLY
+    services: tuple[str, ...] = ()
+    volumes: tuple[str, ...] = ()
+    """With ``services``, the names that decide who may read the reason."""
+    node: str = ""
+    seconds: float = 0.0
+    limit_seconds: float = 0.0
+    detail: str = ""
+    """Any other value. It must name no service or volume beyond the subjects."""
+    quote: str = ""
+    """A sentence from elsewhere, such as a stored error. The subjects are then all that it may name."""
+    cause: "Reason | None" = None
+    arguments: tuple[str, ...] = ()
+
+    def text(self, view: State) -> str:
+        """The sentence for a client with this view of the state."""
+        if self._is_hidden(view):
+            return Reason(self.code, quote=HIDDEN_QUOTE).text(view) if self.quote else HIDDEN
+        return self.code.value.text.format(
+            service=and_more(self.services),
+            services=named("service", self.services),
+            volume=and_more(self.volumes),
+            volumes=named("volume", self.volumes),
+            node=self.node,
+            seconds=exact_span(self.seconds),
+            limit_seconds=exact_span(self.limit_seconds),
+            detail=self.detail,
+            quote=self.quote,
+            cause=self.cause.text(view) if self.cause else "",
+            command=self.command(view),
+        )
+
+    def command(self, view: State) -> str:
+        """The command of its code, or else that of its cause; "" if there is none, or it lacks its arguments."""
+        words, needs_arguments, _ = self.code.value.command.partition("…")
+        if self._is_hidden(view) or (needs_arguments and not self.arguments):
+            return ""
+        if words:
+            return swarmctl(words, *self.arguments)
+        return self.cause.command(view) if self.cause else ""
+
+    @property
+    def advice(self) -> str:
+        """What to change, where no single command does it."""
+        return self.code.value.advice
+
+    def _is_hidden(self, view: State) -> bool:
+        """Whether a subject exists outside the view. The name of a removed one belongs to no stack."""
+        whole = unfiltered(view)
+        return any(
+            whole.service_named(name) and not view.service_named(name) for name in self.services
+        ) or any(
+            any(whole.volumes.named(name)) and not any(view.volumes.named(name))
+            for name in self.volumes
+        )
+
+
+def swarmctl(words: str, *names: str) -> str:
+    """A command line that is safe to paste into a shell: fixed ``words``, then quoted ``names``.
+
+    Pass a node's ID, or ``NodeNames.reference``: the node chooses its hostname, which need not be unique.
+    """
+    separator = ["--"] if any(name.startswith("-") for name in names) else []
+    line = shlex.join(["swarmctl", *words.split(), *separator, *names])
+    # A terminal or a chat would alter such a line, and could break its quoting.
+    is_intact = line.isprintable() and len(line) <= COMMAND_CHARACTERS_MAX
+    return line if is_intact else "swarmctl status"
