@@ -11,7 +11,7 @@ import copy
 import inspect
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass
 from types import CodeType, FunctionType, ModuleType
 
@@ -89,10 +89,10 @@ class Tables:
 
         return register
 
-    def survivors(self, module: ModuleType) -> list[str]:
+    def survivors(self, module: ModuleType, skipped: Container[str] = ()) -> list[str]:
         """The names of the module's mutants that pass every row, sorted."""
         covering, survivors, last_kill = self._rows_by_line(module), [], defaultdict(int)
-        for number, mutant in enumerate(mutants_of(module), 1):
+        for number, mutant in enumerate(mutants_of(module, skipped), 1):
             rows = dict.fromkeys(row for line in mutant.lines for row in covering[line])
             # The same row often kills neighbouring mutants.
             likeliest = sorted(rows, key=lambda row: -last_kill[row])
@@ -120,9 +120,11 @@ class Tables:
         return covering
 
 
-def mutants_of(module: ModuleType) -> Iterator[Mutant]:
-    """Those of all its functions and methods."""
+def mutants_of(module: ModuleType, skipped: Container[str] = ()) -> Iterator[Mutant]:
+    """Those of all its functions and methods, except the skipped ones."""
     for function, tree in _functions(module, ast.parse(inspect.getsource(module))):
+        if tree.name in skipped:
+            continue
         for description, node in _mutate(tree):
             compiled = compile(ast.Module([tree], []), "<mutant>", "exec")
             (code,) = (

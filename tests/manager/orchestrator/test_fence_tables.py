@@ -1,6 +1,8 @@
 """The boundary values of the fence, and the mutants that they kill: which lease a task has, and when it has stopped."""
 
+import math
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -19,8 +21,10 @@ from tests.support.data_builders import (
     old_node,
     protected,
 )
+from tests.support.fake_clock import FakeBootClock, FakeClock
 from tests.support.mutation import Tables
 from tests.support.volume_builders import new_node, tracking
+from worker.agent import lease as agent_lease
 
 TABLES = Tables()
 
@@ -175,6 +179,43 @@ def expiry(seconds, *tasks):
     return [change.task_id for change in decision.changes], wait
 
 
+def lease_at_100(*contacts):
+    clock = FakeClock()
+    lease = agent_lease.Lease(Path("unused"), FakeBootClock(clock, ahead=100 - clock.monotonic()))
+    for sent_at in contacts:
+        lease.renew(sent_at)
+    return lease
+
+
+AGENT = {  # the contacts; whether the lease is over, what is left of 10 s of grace, and the supervisor's limits
+    "a second is left": (LEASED, 71, (False, 10, (102, 114))),
+    "it ends now": (LEASED, 70, (True, 10, (101, 113))),
+    "it ended 4 s ago": (LEASED, 66, (True, 6, (97, 109))),
+    "it ended 11 s ago": (LEASED, 59, (True, 0, (90, 102))),
+    "renewed": (LEASED, 60, 71, (False, 10, (102, 114))),
+    "a late answer to an earlier message": (LEASED, 71, 60, (False, 10, (102, 114))),
+    "no contact since the boot": (LEASED, (True, 0, None)),
+    "protected, and a second is left": (task(FIRST), 81, (False, 10, (102, 105))),
+    "protected, and it ends now": (task(FIRST), 80, (True, 3, (101, 104))),
+    "no longer protected": (task(changed(0, 0)), 1, (False, 10, (agent_lease.NEVER,) * 2)),
+    "no lease": (task(), 1, (False, 10, None)),
+    "no task": (None, 1, (False, 10, None)),
+}
+
+
+@TABLES.add(AGENT)
+def agent_at_100(leased, *contacts):
+    lease = lease_at_100(*contacts)
+    return lease.is_over(leased), lease.grace_seconds(leased, 10), lease.limits(leased)
+
+
+@TABLES.add({"none has expired": (81, 1), "one has": (79, 9), "all have": (70, math.inf)})
+def seconds_to_the_next_expiry(contact):
+    lease = lease_at_100(contact)
+    lease.tasks = lambda: (task(), task(FIRST), LEASED)
+    return lease.spare_seconds()
+
+
 SILENT = replace(DOWN, status=replace(DOWN.status, silent_seconds=15))
 UPDATED = replace(DOWN, version=2)
 SILENCES = {  # by time: a change of n1, or the list of nodes when this manager takes over
@@ -271,6 +312,11 @@ def test_decision(row):
 
 EQUIVALENT = {
     disconnect: ["is_leased: never task.lease is None"],  # only saves parsing the label
+    agent_lease: [
+        "grace_seconds: without task is None",  # then ``left`` is None too
+        "renew: sent_at >= self._last_contact",  # only checks the leases once more
+        "spare_seconds: one >= 0",  # the filter has dropped 0
+    ],
     lease_expiry: ["note: without node is None"],  # a removed node is not down
     task_leases: [
         "_wanted_seconds: without own",  # ``lease_of`` is never None there
@@ -282,4 +328,5 @@ EQUIVALENT = {
 
 @pytest.mark.parametrize("module", EQUIVALENT)
 def test_the_tables_kill_every_mutant(module):
-    assert TABLES.survivors(module) == sorted(EQUIVALENT[module])
+    file_access = ("load", "save", "is_saved")  # see tests/worker/agent/test_lease.py
+    assert TABLES.survivors(module, skipped=file_access) == sorted(EQUIVALENT[module])
