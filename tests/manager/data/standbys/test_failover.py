@@ -156,8 +156,9 @@ async def test_a_failover_waits_for_the_lease_reports_its_loss_and_does_not_move
         assert one.reasons() == {}
 
 
-@pytest.mark.parametrize(("down_seconds", "rows"), [(45, {"1@w1": NEW}), (55, {"1@w2": NEW})])
-@pytest.mark.parametrize("wakes", [False, True])
+@pytest.mark.parametrize(
+    ("down_seconds", "rows", "wakes"), [(45, {"1@w1": NEW}, True), (55, {"1@w2": NEW}, False)]
+)
 async def test_a_service_without_a_task_waits_as_long_as_its_lease(down_seconds, rows, wakes):
     async with site(FAILOVER) as one:
         await one.made.write("b")

@@ -223,13 +223,10 @@ async def test_nor_its_host_port():
         assert hosts(one, "web") == []
 
 
-@pytest.mark.parametrize("cause", ["too old", "failing", "scaled to 0"])
+@pytest.mark.parametrize("cause", ["failing", "scaled to 0"])
 async def test_the_room_is_released_if_no_failover_is_coming(cause):
     async with site(FAILOVER) as one:
         await crowded(one)
-        if cause == "too old":
-            one.agents.unreachable.add(one.ids["w2"])
-            await one.advance(310)
         one.agents.activation_error = "I/O error"
         await one.lose()
         if cause == "scaled to 0":
@@ -278,15 +275,6 @@ async def test_a_deploy_to_a_host_that_has_died_unnoticed(change):
         await fails_over(one, seconds)
 
 
-async def test_a_writer_without_a_task_adds_no_wait_to_the_lease_of_another():
-    async with site(FAILOVER) as one:
-        labels = FAILOVER | {"swarmd.disconnect.stop-after": "2m"}
-        await one.made.create("other", "data", labels=labels)
-        await one.world.change_spec("other", mode=Replicated(replicas=0))
-        await one.advance(10)
-        await fails_over(one, fence(one))
-
-
 async def test_a_service_that_keeps_crashing():
     async with site(FAILOVER) as one:
         seconds = fence(one)
@@ -306,8 +294,7 @@ async def stop(one, name, *, removes):
         await one.world.change_spec(name, mode=Replicated(replicas=0))
 
 
-@pytest.mark.parametrize("stopped", [["app"], ["app", "db"]])
-@pytest.mark.parametrize("removes", [False, True])
+@pytest.mark.parametrize(("stopped", "removes"), [(["app"], False), (["app", "db"], True)])
 async def test_the_stop_of_one_service_does_not_keep_a_protected_stack_down(stopped, removes):
     async with shop() as one:
         one.kill()

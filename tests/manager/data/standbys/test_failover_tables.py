@@ -87,11 +87,13 @@ SHARED = data("n1", DB, OTHER, lost_at=850)
 READER, WRITER = mounting("data:ro", name="other"), mounting("data", name="other")
 JOB, GLOBAL = as_job(WRITER), mounting("data", name="other", replicas=None)
 RUNS = task(of=DATABASE, service_labels=LEASE)
+PENDING = task(1, TaskState.PENDING, of=DATABASE)
 ORPHANED = task(1, TaskState.ORPHANED, of=DATABASE)
 ENDED = task(1, TaskState.FAILED, of=DATABASE, name="ended")
 JOB_RUNS = task(of=JOB, job_iteration=1)
 INTERRUPTED = fenced(interrupted={"db": "db"})
 STOPPED, SYNCED = Stop(stage=StopStage.STOPPED, at=700), Stop(stage=StopStage.SYNCED, at=700)
+AT_REST = accepting(300, replicas=0), fenced(stops={"db": SYNCED})
 STALE = Staleness(reason=StaleReason.RECOVERED, since=700, successor="n3")
 WAL = accepting(300, "data", "wal"), replace(standby("data", "wal"), fenced_at=900)
 STACK = (
@@ -132,8 +134,12 @@ LOSSES = {  # the seconds of writes that the failover gives up, or why there is 
 STOPS = {
     "a stop that is not stored yet": (accepting(300, replicas=0), Code.UNSYNCED_STOP),
     "a stop, and started again": (fenced(stops={"db": STOPPED}), Code.UNSYNCED_STOP),
-    "a stop with its last sync": (accepting(300, replicas=0), fenced(stops={"db": SYNCED}), 100),
+    "a stop with its last sync": (*AT_REST, 100),
     "a stop in a running protected stack": (protected(DATABASE), replace(INTERRUPTED, stops={"db": STOPPED}), 100),
+    "a writer of a protected stack is removed": (
+        protected(DATABASE), SHARED, fenced(interrupted={"other": "other"}, stops={"other": STOPPED}), 100,
+    ),
+    "a whole protected stack is scaled to 0": (protected(accepting(300, replicas=0)), INTERRUPTED, Code.UNSYNCED_STOP),
     "another writer is scaled to 0": (SHARED, accepting(300, name="other", replicas=0), Code.UNSYNCED_STOP),
     "a reader is scaled to 0": (SHARED, accepting(300, "data:ro", name="other", replicas=0), 100),
     "another writer is removed": (SHARED, task(1, TaskState.ORPHANED, of=WRITER), Code.UNSYNCED_STOP),
@@ -147,6 +153,8 @@ FENCES = {
     "a job's task has no lease": (SHARED, JOB, JOB_RUNS, Code.TASK_WITHOUT_LEASE),
     "nothing ran, just before the fence": (*silent(FENCE - 0.001), ENDED, Code.AWAITS_REBOOT),
     "nothing ran, at the fence": (*silent(FENCE), 100),
+    "scaled to 0, just before the fence": (*silent(FENCE - 0.001), *AT_REST, Code.AWAITS_REBOOT),
+    "started again, at the fence": (*silent(FENCE), *AT_REST, DATABASE, PENDING, 100),
     "nothing ran, at the fence of a protection": (*silent(27.1), protected(mounting("data")), 100),
     "the latest loss of a volume counts": (*WAL, data("n1", DB, name="wal", lost_at=990), Code.AWAITS_REBOOT),
     "the time of the loss is unknown": (data("n1", DB), Code.AWAITS_REBOOT),
@@ -155,6 +163,9 @@ FENCES = {
     "only a reader's lease has expired": (*silent(15), task(1, TaskState.ORPHANED, of=READER), Code.AWAITS_REBOOT),
     "there is only a reader": (*silent(15), accepting(300, "data:ro"), 100),
     "an idle reader has a long lease": (SHARED, labelled(READER, {STOP_AFTER_LABEL: "30m"}), 100),
+    "so has an idle writer, but another's has expired": (
+        SHARED, ORPHANED, labelled(accepting(300, name="other"), {STOP_AFTER_LABEL: "4m"}), 100,
+    ),
     "only a job without a lease writes": (SHARED, JOB, accepting(300, "data:ro"), 100),
 }  # fmt: skip
 LOST_VOLUMES = {
@@ -265,7 +276,6 @@ def outlook(*objects):
     return after, decision.look_again_at
 
 
-PENDING = task(1, TaskState.PENDING, of=DATABASE)
 CLAIMS, WAITS, IGNORED = ([DB], None), ([], SOON), ([], None)
 RENAMES = {  # the removed service "other" has left its claim; the new claims, and the time of the next decision
     "a task is pending": (PENDING, CLAIMS),

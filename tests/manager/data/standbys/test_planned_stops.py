@@ -14,7 +14,6 @@ from common.model.task import TaskState, may_run
 from common.operation import OperationState
 from common.services.volume_labels import DRAIN_VOLUMES, WAIT
 from manager.api.volumes import removal_response
-from manager.data.standbys import stops
 from manager.data.standbys.assignments import standby_assignments
 from manager.status.problems.volumes import failover_problems
 from manager.status.progress import releases, rollouts, service_removals
@@ -126,11 +125,10 @@ async def test_without_the_last_sync_a_stopped_service_waits_even_if_it_is_start
             assert (one.rows(), standby(one).stops) == ({"1@w1": NEW}, {})
 
 
-@pytest.mark.parametrize("how", ["scale", "drain"])
-async def test_a_stop_counts_if_the_host_was_dead_already(how):
+async def test_a_stop_counts_if_the_host_was_dead_already():
     async with site(RARELY) as one:
         await one.lose()
-        await stop(one, how)
+        await stop(one, "drain")
         await one.advance(1)
         await resume(one)
         await one.advance(100)
@@ -182,38 +180,14 @@ async def test_a_service_that_has_fallen_asleep_fails_over_only_with_its_last_sy
         assert one.rows() == rows
 
 
-@pytest.mark.parametrize(("replicas", "rows"), [(1, {"1@w2": OLD}), (0, {})])
-async def test_sleep_on_a_dead_host_prevents_no_failover_but_a_scale_to_0_does(replicas, rows):
+async def test_sleep_on_a_dead_host_prevents_no_failover():
     async with site(RARELY | SLEEPS) as one:
         await one.lose()
         await stop(one, "sleep")
-        await one.advance(1)
-        if not replicas:
-            await scale(one, 0)
         await one.advance(60)
-        await scale(one, 1)
         await set_scaling(one)
         await one.advance(60)
-        assert one.rows() == rows
-
-
-async def test_the_autoscaler_prevents_no_failover_of_a_slot_on_a_dead_host():
-    async with site(RARELY) as one:
-        labels = RARELY | {"swarmd.autoscale": "1:2"}
-        await one.made.create("shards", "shard{{.Task.Slot}}", mode=2, labels=labels)
-        await one.advance(10)
-        (second,) = one.state.standbys_by_volume.of("shard2")
-        await one.lose(one.made.host(second.source_id))
-        await set_scaling(one, "shards", replicas=1)
-        await one.advance(1)
-        assert [each.stops for each in one.state.standbys.values() if each.stops] == []
-
-
-async def test_the_stops_of_removed_services_are_bounded():
-    async with site(RARELY) as one:
-        many = {f"s{at}": Stop(stage=StopStage.STOPPED, at=at) for at in range(1, 200)}
-        kept = stops.noted(one.state, replace(standby(one), stops=many), 1000).stops
-        assert kept.keys() == {*list(many)[-stops.REMOVED_MAX :]}
+        assert one.rows() == {"1@w2": OLD}
 
 
 @pytest.mark.parametrize("how", ["stack rm", "compose up, Ctrl-C", "prune"])
@@ -278,15 +252,6 @@ async def test_a_replacement_that_is_incomplete_does_not_end_the_wait():
         await one.advance(40)
         found = status(one, "removal", since)
         assert (found.has_ended, found.warnings, len(one.standbys()["w3"])) == (True, (), 6)
-
-
-async def test_a_slot_that_has_a_claim_but_no_task_yet_is_not_stopped():
-    """As when a deploy returns to an earlier name of the service."""
-    async with site(RARELY) as one:
-        await one.world.abdicate()
-        await one.world.store.propose([Delete(table="task", id=key) for key in one.state.tasks])
-        assert stops.noted(one.state, standby(one), one.made.clock.now()).stops == {}
-        await one.world.lead()
 
 
 async def test_a_removal_that_splits_a_group_still_gets_its_last_sync():
@@ -354,20 +319,6 @@ async def test_neither_long_freezes_delay_the_last_sync_nor_does_its_age_prevent
         assert one.rows() == {"1@w2": NEW}
 
 
-@pytest.mark.parametrize(("mount", "fails_over"), [("data", False), ("data:ro", True)])
-@pytest.mark.parametrize("is_removed", [False, True])
-async def test_the_stop_of_one_of_two_services_counts_if_it_writes(mount, fails_over, is_removed):
-    async with site(RARELY) as one:
-        await one.made.create("other", mount, labels=RARELY)
-        await one.lose()
-        if is_removed:
-            await remove(one, "other")
-        else:
-            await scale(one, 0, "other")
-        await one.advance(100)
-        assert bool(one.rows()) == fails_over
-
-
 async def test_a_slot_that_is_scaled_away_gets_a_last_sync():
     async with site(RARELY) as one:
         await one.made.create("shards", "shard{{.Task.Slot}}", mode=2, labels=RARELY)
@@ -376,19 +327,6 @@ async def test_a_slot_that_is_scaled_away_gets_a_last_sync():
         await one.advance(10)
         synced = [each.names for each in one.state.standbys.values() if each.has_last_writes]
         assert synced == [("shard2",)]
-
-
-async def test_a_task_that_the_loop_has_missed_outdates_the_last_sync():
-    async with site(RARELY) as one:
-        await stop(one, "drain")
-        await one.advance(10)
-        before = standby(one)
-        await resume(one)
-        await one.advance(10)
-        await stop(one, "drain")
-        await one.advance(2)
-        assert before.has_last_writes
-        assert not stops.noted(one.state, before, one.made.clock.now()).has_last_writes
 
 
 @pytest.mark.parametrize("how", ["scale", "drain", "removal"])

@@ -139,9 +139,17 @@ def stop_of_db(*objects):
     return stops.noted(state, state.standbys["s"], NOW).stops.get("db")
 
 
-@TABLES.add({"a task runs": (RUNS, None), "it has ended": (ENDED, JUST_STOPPED)})
-def stop_of_all_writers(last_task):
-    return stops.noted(state_with(DATABASE, last_task), standby(), NOW).idle
+IDLE = {
+    "a task runs": (SYNCED, RUNS, None),
+    "it has ended": (None, ENDED, JUST_STOPPED),
+    "it ended before the last sync": (SYNCED, ENDED, SYNCED),
+    "it ran between two decisions": (replace(SYNCED, at=899), ENDED, JUST_STOPPED),
+}
+
+
+@TABLES.add(IDLE)
+def stop_of_all_writers(before, last_task):
+    return stops.noted(state_with(DATABASE, last_task), standby(idle=before), NOW).idle
 
 
 LIMIT = {
