@@ -1,6 +1,28 @@
-"""Starts a recovery from a standby without the user, once the old tasks have certainly stopped.
+"""Automatic failover: starts a recovery from a standby without the user. Pure.
 
-The fence is the lease of ``common.services.disconnect``: a task on a node that is down ends only when it has expired.
+The rule. Volumes fail over only if their node is down or has lost one of them, no old task can write once the new
+ones start, and the writes that the standby lacks span at most the smallest loss that their services have accepted.
+
+Why that is safe. ``failover_plan`` returns a ``Reason`` unless steps 1 to 6 hold.
+
+1. Each service that writes has accepted a loss, or has a lease if it does not follow the volume. Each task that may
+   be writing has a lease. A job counts only while it runs, and only on a node that is down.
+2. On a node that is down, all those tasks have ended, and ``Standby.fenced_at`` is stored. The leader ends a task with
+   a lease only after its fence (``common.services.disconnect``). It orphans one without a lease after a day, which
+   exceeds any accepted loss. Removing a node orphans its tasks at once, so a removed node has no failover.
+3. On a node that is up, no lease expires. Writers that do not follow the volumes have ended. The recovery stops the
+   others, and ``fenced_at`` is taken as the latest time at which they can end (``lost_volumes``).
+4. The standby is complete, on a node that is not down, and has every write from before its ``data_at``. A volume
+   that it lacks is newer than that, within ``covers.NOTING_SECONDS``, and starts empty. So the loss is
+   ``fenced_at - data_at``, or none after a last sync. A negative span means that a clock was set back, and is refused.
+5. The accepted loss is for accidents. A planned stop whose last writes are not synced prevents a failover (``stops``).
+6. The standby is newer than the last rollback of the swarm's state, which may have forgotten tasks that still run.
+7. The entry that starts the recovery names the node's version, so the store rejects it if the node has returned.
+   If it returns later, the recovery's lock stops the users there, and the switch waits for them. The old copy is kept
+   as a stale one.
+
+Only step 2's fence is independent of wall clocks. Two leaders may have written the times of steps 4 and 6, so the
+loss is only as exact as their clocks agree. Containers that are not tasks are not fenced.
 """
 
 from collections.abc import Iterable, Iterator
