@@ -7,7 +7,7 @@ To add one, add a row to ``Code``.
 """
 
 import shlex
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 from enum import Enum, unique
 from typing import Final, NamedTuple
 
@@ -25,7 +25,7 @@ class Wording(NamedTuple):
     """A row of ``Code``."""
 
     text: str
-    """Its placeholders are fields of ``Reason``. ``{volume}`` gives "a and b", and ``{volumes}`` "volumes a and b"."""
+    """``Reason.text`` lists the placeholders. ``{volume}`` gives "a and b", and ``{volumes}`` "volumes a and b"."""
     command: str = ""
     """The swarmctl command that helps or tells more. A final "…" stands for ``Reason.arguments``."""
     advice: str = ""
@@ -87,6 +87,27 @@ class Code(Enum):
     NO_ROUTER = Wording("no other node is a router, so {detail} is unreachable", "route settings")
     DEPENDENCY_DOWN = Wording("it depends on {services}, which stays down")
     NOT_SETTLED = Wording("the drill has reached its limit before the swarm settled")
+
+    # An incident: how to recover a lost volume
+    RECOVER = Wording("run `{command}`", _RECOVER)
+    ADMIN_RECOVERS = Wording("an administrator can run `{command}`", _RECOVER)
+    RECOVER_FROM = Wording("`{command}` restores it from {detail}", _RECOVER)
+    RECOVER_EMPTY = Wording(
+        "it has no backup or other copy; `{command} --empty {volume}` continues without its data", _RECOVER)
+    OR_GIVE_UP = Wording("{cause}; with --empty {volume} it gives the data up")
+    NEWER_STANDBY_DOWN = Wording("{cause}; {detail}")
+    IF_LOST_FOR_GOOD = Wording("if {node} is lost for good, {cause}")
+    BEING_RECOVERED = Wording("it is being recovered")
+    LAST_RECOVERY_FAILED = Wording("{cause}; the last recovery failed")
+    STARTED_WITHOUT_DATA = Wording("{service} started without the data on {node}: {cause}")
+
+    # An incident: what has happened
+    RECOVERED = Wording("{group} recovered on {target}, without the latest writes")
+    FAILED_OVER = Wording("{group} failed over to {target}; it lost no writes")
+    FAILED_OVER_WITH_LOSS = Wording(
+        "{group} failed over to {target}; it gave up at most {seconds} of writes: those on {node} after {detail}")
+    RESTARTED = Wording("{service} restarted on {target}")
+    EARLIER_DATA_KEPT = Wording("earlier data is also kept on {node} as {volumes}")
     # fmt: on
 
 
@@ -100,6 +121,8 @@ class Reason:
     volumes: tuple[str, ...] = ()
     """With ``services``, the names that decide who may read the reason."""
     node: str = ""
+    target: str = ""
+    """Host names, which every role may read."""
     seconds: float = 0.0
     limit_seconds: float = 0.0
     detail: str = ""
@@ -113,12 +136,15 @@ class Reason:
         """The sentence for a client with this view of the state."""
         if self._is_hidden(view):
             return Reason(self.code, quote=HIDDEN_QUOTE).text(view) if self.quote else HIDDEN
+        service, volumes = and_more(self.services), named("volume", self.volumes)
         return self.code.value.text.format(
-            service=and_more(self.services),
+            service=service,
             services=named("service", self.services),
-            volume=and_more(self.volumes),
-            volumes=named("volume", self.volumes),
+            volume=and_more(self.volumes) or "VOLUME",
+            volumes=volumes,
+            group=f"{service} with {volumes}" if service else volumes,
             node=self.node,
+            target=self.target,
             seconds=exact_span(self.seconds),
             limit_seconds=exact_span(self.limit_seconds),
             detail=self.detail,
@@ -140,6 +166,10 @@ class Reason:
     def advice(self) -> str:
         """What to change, where no single command does it."""
         return self.code.value.advice
+
+    def for_any_volume(self) -> "Reason":
+        """Without its volumes, so that equal advice for several volumes compares equal. The text says VOLUME."""
+        return replace(self, volumes=(), cause=self.cause and self.cause.for_any_volume())
 
     def _is_hidden(self, view: State) -> bool:
         """Whether a subject exists outside the view. The name of a removed one belongs to no stack."""

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from common.model.volume import StaleReason, VolumeCopy, VolumeUser
 from common.services.standby_labels import accepted_loss_of
 from common.text.spans import span
+from manager.cluster.reasons import Code, Reason
 from manager.store.filtered import FilteredState
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -159,18 +160,20 @@ def recovery_command(state: State, copy: VolumeCopy) -> str:
     return f"swarmctl node recover {shlex.quote(host_of(state, copy))}"
 
 
-def recovery_advice(state: State, loss: Loss, now: float) -> str:
+def recovery_advice(state: State, loss: Loss, now: float) -> Reason:
     """The command that recovers the volume, and what it would bring back."""
-    command = recovery_command(state, loss.copy)
+    host, volumes = (host_of(state, loss.copy),), (loss.copy.name,)
     if isinstance(state, FilteredState):  # it hides the backups
-        return f"an administrator can run `{command}`"
-    waits = is_awaited(state, loss.copy)
-    give_up = f"; with --empty {loss.copy.name} it gives the data up" if waits else ""
-    if text := unavailable_standby(state, loss):
-        return f"run `{command}`{give_up}; {text}"
-    if loss.sources:
-        return f"`{command}` restores it from {source_text(state, loss.sources[0], now)}{give_up}"
-    return (
-        f"it has no backup or other copy; `{command} --empty {loss.copy.name}` continues "
-        "without its data"
-    )
+        return Reason(Code.ADMIN_RECOVERS, arguments=host)
+    if newer := unavailable_standby(state, loss):
+        advice = Reason(Code.RECOVER, arguments=host)
+    elif loss.sources:
+        source = source_text(state, loss.sources[0], now)
+        advice = Reason(Code.RECOVER_FROM, detail=source, arguments=host)
+    else:
+        return Reason(Code.RECOVER_EMPTY, volumes=volumes, arguments=host)
+    if is_awaited(state, loss.copy):
+        advice = Reason(Code.OR_GIVE_UP, volumes=volumes, cause=advice)
+    if newer:
+        advice = Reason(Code.NEWER_STANDBY_DOWN, volumes=volumes, detail=newer, cause=advice)
+    return advice

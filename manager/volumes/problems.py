@@ -7,6 +7,7 @@ from enum import StrEnum
 from common.model.node import is_down
 from common.model.volume import StaleReason, VolumeCopy
 from common.text.wording import and_more
+from manager.cluster.reasons import Code, Reason
 from manager.store.state import State
 from manager.volumes.assignments import stale_text
 from manager.volumes.claims import (
@@ -53,8 +54,8 @@ class VolumeProblem:
     state: str
     reason: str
     services: tuple[str, ...]
-    is_recoverable: bool = False
-    """Whether ``node recover`` is the next step."""
+    recovery: Reason | None = None
+    """The value of ``reason``, if ``node recover`` is the next step."""
 
 
 def copy_state(state: State, copy: VolumeCopy) -> tuple[CopyState, str]:
@@ -115,9 +116,9 @@ def _lost(state: State, inventory: Inventory, copy: VolumeCopy, now: float) -> V
         return None
     advice = recovery_advice(state, loss, now)
     if is_being_recovered(state, copy):
-        advice = "it is being recovered"
+        advice = Reason(Code.BEING_RECOVERED)
     elif copy.node_id in state.nodes:
-        advice = f"if {host} is lost for good, {advice}"
+        advice = Reason(Code.IF_LOST_FOR_GOOD, node=host, cause=advice)
     groups = (
         each
         for one in state.recoveries.values()
@@ -125,19 +126,19 @@ def _lost(state: State, inventory: Inventory, copy: VolumeCopy, now: float) -> V
         for each in one.groups
     )
     if any(one.error and copy.name in (each.name for each in one.volumes) for one in groups):
-        advice += "; the last recovery failed"
+        advice = Reason(Code.LAST_RECOVERY_FAILED, cause=advice)
     kind, shown = "volume-lost", f"unavailable on {host}"
     if copy.stale or (copy.former_users and not copy.users):
         kind, shown = "volume-abandoned", f"{'stale' if copy.stale else 'left'} on {host}"
-        advice = f"{and_more(loss.services)} started without the data on {host}: {advice}"
+        advice = Reason(Code.STARTED_WITHOUT_DATA, services=loss.services, node=host, cause=advice)
     return VolumeProblem(
         volume=copy.name,
         node_id=copy.node_id,
         kind=kind,
         state=shown,
-        reason=advice,
+        reason=advice.text(state),
         services=loss.services,
-        is_recoverable=True,
+        recovery=advice,
     )
 
 

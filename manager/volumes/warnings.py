@@ -112,7 +112,7 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
         if same_directory(state, copy) is not None or is_of_rehearsal(state, copy):
             continue
         loss = loss_of(state, inventory, copy) if records_histories(state) else None
-        advice = f"; {recovery_advice(state, loss, now)}" if loss else ""
+        advice = f"; {recovery_advice(state, loss, now).text(state)}" if loss else ""
         if copy.name in empty:
             names = empty[copy.name]
             verb = "start" if names[1:] else "starts"

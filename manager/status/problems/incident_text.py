@@ -4,13 +4,14 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from common.features import PROTECTION, is_enabled
 from common.model.engine_json import rfc3339_seconds
 from common.model.volume import Failover, VolumeCopy
-from common.text.spans import exact_span
 from common.text.wording import and_more, named
+from manager.cluster.reasons import Code, Reason
 from manager.status.problems.problem import (
     FAILOVER_IMPOSSIBLE,
     Incident,
@@ -62,18 +63,19 @@ def incident_of(state: State, facts: Facts) -> Incident:
         if one.kind not in ("failover-waiting", "volume-failover", "volume-last-copy")
     ]
     risks = [one for one in others if one.kind == FAILOVER_IMPOSSIBLE]
-    reasons = [
+    found: list[Reason | str] = [
         *_waiting_failovers(state, waiting),
         *_services(of_type[ObjectType.SERVICE], Severity.CRITICAL, "is down"),
         *_switches(state, facts.name, old),
         *_services(of_type[ObjectType.SERVICE], Severity.WARNING, "is degraded"),
-        *_volumes([one for one in others if one.kind != FAILOVER_IMPOSSIBLE]),
+        *_volumes(state, [one for one in others if one.kind != FAILOVER_IMPOSSIBLE]),
         *_restarts({key: hosts for key, hosts in facts.restarts.items() if key not in switched}),
         *_kept(state, facts, old),
     ]
+    reasons = _worded(state, found)
     subject = f"{facts.name} is down: " if reasons else ""  # alone, it follows the state
     reasons += _node(of_type[ObjectType.NODE], of_type[ObjectType.SWARM], subject)
-    reasons += _volumes(risks)  # they are about the loss of another node
+    reasons += _volumes(state, risks)  # they are about the loss of another node
     if (more := len(reasons) - REASONS_MAX) > 0:
         reasons[REASONS_MAX:] = [f"and {more} more: `swarmctl status --format json` lists them"]
     return Incident(
@@ -89,6 +91,11 @@ def incident_of(state: State, facts: Facts) -> Incident:
     )
 
 
+def _worded(state: State, lines: Sequence[Reason | str]) -> list[str]:
+    """The lines that repeat a problem are already worded for this view of the state."""
+    return [line.text(state) if isinstance(line, Reason) else line for line in lines]
+
+
 def _state_text(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> str:
     node = state.nodes.get(facts.node_id)
     text = "removed" if node is None else node.status.state.value
@@ -101,7 +108,7 @@ def _state_text(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> str:
 
 def _command(state: State, facts: Facts) -> str:
     kinds, is_confined = {one.kind for one in facts.problems}, isinstance(state, FilteredState)
-    is_recoverable = any(" node recover " in one.command for one in facts.problems)
+    is_recoverable = any(problem.recovery for problem in facts.problems)
     if not is_confined and (is_recoverable or "failover-waiting" in kinds):
         return swarmctl("node recover", facts.reference)
     can_forget = not is_confined and is_enabled(state.cluster(), PROTECTION)
@@ -124,54 +131,52 @@ def _services(problems: Sequence[Problem], severity: Severity, condition: str) -
         yield f"{problem.name} {condition} ({problem.state}): {'; '.join(problem.reasons)}"
 
 
-def _switches(state: State, host: str, old: Sequence[VolumeCopy]) -> Iterator[str]:
+def _switches(state: State, host: str, old: Sequence[VolumeCopy]) -> Iterator[Reason]:
     """One for the volumes that went to one node from one moment."""
     groups = defaultdict[tuple[str, Failover | None], list[VolumeCopy]](list)
     for copy in sorted(old, key=lambda one: one.name):
         if copy.stale is not None:
             groups[copy.stale.successor, copy.stale.failover].append(copy)
     for (target, failover), copies in groups.items():
-        volumes = named("volume", [one.name for one in copies])
-        services = and_more(sorted({name for one in copies for name in services_of(state, one)}))
-        subject = f"{services} with {volumes}" if services else volumes
+        services = tuple(sorted({name for copy in copies for name in services_of(state, copy)}))
+        volumes = tuple(copy.name for copy in copies)
+        reason = partial(Reason, services=services, volumes=volumes, node=host, target=target)
         if failover is None:
-            yield f"{subject} recovered on {target}, without the latest writes"
+            yield reason(Code.RECOVERED)
         elif seconds := failover.fenced_at - failover.data_at:
-            yield (
-                f"{subject} failed over to {target}; it gave up at most {exact_span(seconds)} of "
-                f"writes: those on {host} after {rfc3339_seconds(failover.data_at)}"
-            )
+            since = rfc3339_seconds(failover.data_at)
+            yield reason(Code.FAILED_OVER_WITH_LOSS, seconds=seconds, detail=since)
         else:
-            yield f"{subject} failed over to {target}; it lost no writes"
+            yield reason(Code.FAILED_OVER)
 
 
-def _volumes(problems: Sequence[Problem]) -> Iterator[str]:
+def _volumes(state: State, problems: Sequence[Problem]) -> Iterator[str]:
     """Volumes whose reasons differ only in their own name share a line."""
-    groups = defaultdict[tuple[str, str], list[Problem]](list)
+    groups = defaultdict[tuple[str, tuple[Reason | str, ...]], list[Problem]](list)
     for problem in problems:
-        reason = "; ".join(problem.reasons).replace(f"--empty {problem.name}", "--empty VOLUME")
-        groups[problem.state, reason].append(problem)
-    for (shown, reason), alike in groups.items():
-        text = reason if alike[1:] else "; ".join(alike[0].reasons)
+        advice = [problem.recovery.for_any_volume()] if problem.recovery else problem.reasons[:1]
+        groups[problem.state, (*advice, *problem.reasons[1:])].append(problem)
+    for (shown, shared), alike in groups.items():
+        text = "; ".join(_worded(state, shared) if alike[1:] else alike[0].reasons)
         yield f"{named('volume', [one.name for one in alike])} ({shown}): {text}"
 
 
-def _restarts(restarts: Mapping[str, set[str]]) -> Iterator[str]:
+def _restarts(restarts: Mapping[str, set[str]]) -> Iterator[Reason]:
     groups = defaultdict[str, list[str]](list)
     for service, hosts in sorted(restarts.items()):
         groups[and_more(sorted(hosts, key=natural))].append(service)
     for targets, services in groups.items():
-        yield f"{and_more(services)} restarted on {targets}"
+        yield Reason(Code.RESTARTED, services=tuple(services), target=targets)
 
 
-def _kept(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[str]:
+def _kept(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[Reason]:
     named_already = {one.id for one in old}
     by_node = defaultdict[str, set[str]](set)
     for copy in facts.left_behind:
         if copy.id not in named_already:
             by_node[name_of_node(state, copy.node_id)].add(copy.name)
     for node, names in sorted(by_node.items()):
-        yield f"earlier data is also kept on {node} as {named('volume', sorted(names))}"
+        yield Reason(Code.EARLIER_DATA_KEPT, node=node, volumes=tuple(sorted(names)))
 
 
 def _node(of_node: Sequence[Problem], of_swarm: Sequence[Problem], subject: str) -> Iterator[str]:

@@ -8,6 +8,7 @@ from typing import Final
 
 from common.model.node import Node, node_name
 from common.text.wording import abridged
+from manager.cluster.reasons import Reason
 from manager.cluster.reasons import swarmctl as swarmctl  # noqa: PLC0414 - for all checks
 
 NAMED_MAX: Final = 3
@@ -57,6 +58,8 @@ class Problem:
     """Nothing is wrong: ``status`` mentions it, but it is not counted, and causes no alert or exit code."""
     lost_node_id: str = ""
     """Of a service: the lost node on which its affected slots ran, if that holds for all of them."""
+    recovery: Reason | None = None
+    """Of a volume for which ``node recover`` is the next step: the value of its first reason."""
 
     @property
     def key(self) -> tuple[str, str, str]:

@@ -39,12 +39,13 @@ def copy_problems(state: State, services: set[str] | None, now: float) -> Iterat
                 kind=found.kind,
                 state=found.state,
                 severity=Severity.WARNING
-                if found.kind in _USABLE and not found.is_recoverable
+                if found.kind in _USABLE and not found.recovery
                 else Severity.CRITICAL,
                 command=swarmctl("node recover", found.node_id)
-                if found.is_recoverable and not isinstance(state, FilteredState)
+                if found.recovery and not isinstance(state, FilteredState)
                 else swarmctl("volume inspect", found.volume),
                 reasons=(found.reason,),
+                recovery=found.recovery,
             )
     for standby in state.standbys.values():
         users = (
