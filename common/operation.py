@@ -5,6 +5,8 @@ from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
 BYTES: Final = "bytes"
+DRILL: Final = "drill"
+"""The parameter that adds a drill to a protection, and the name of the row with its result."""
 REFRESH_SHARE: Final = 0.05
 REFRESH_SECONDS_MAX: Final = 0.5
 Json = dict[str, Any]

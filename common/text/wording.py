@@ -38,3 +38,15 @@ def kept_standby(volume: str, host: str) -> str:
         f"the standby on {host} is the last copy of volume {volume}, and is kept as volume "
         f"{volume}-standby-DATE-TIME until you remove that"
     )
+
+
+def drill_failure(service: str, host: str, why: str) -> str:
+    """A line of the error of ``stack protect``."""
+    return f"service {service} might not survive the loss of {host}: {why}"
+
+
+def drill_advice(*, may_drill: bool) -> str:
+    """What ``stack protect`` ends with."""
+    if may_drill:
+        return "`swarmctl node drill` shows what a lost host would do"
+    return "An administrator can run `swarmctl node drill` to see what a lost host would do"

@@ -1,14 +1,16 @@
-"""``GET /swarmd/drill``: what the loss of a node would do, as ``manager.status.problems.drill`` computes it."""
+"""Runs the drills of ``GET /swarmd/drill`` and of the operation ``protection`` on the leader."""
 
 import asyncio
 import math
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from aiohttp import web
 
 from common.engine_api.http import json_response
 from common.errors import NoLeaderError, UnavailableError
-from common.model.node import node_name
+from common.model.node import Node, node_name
+from common.operation import Status
 from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
@@ -16,12 +18,20 @@ from manager.api.node_proxy import proxied
 from manager.status.problems.drill.drill import Drill
 from manager.status.problems.drill.report import NodeResult, ServiceResult
 from manager.status.problems.problem import natural
+from manager.status.progress.kind import Query
+from manager.status.progress.protections import with_drill
 from manager.store.state import State
 
 TURN_SECONDS: Final = 0.005
 """How long a drill runs before the event loop's other tasks."""
 DRILLS_MAX: Final = 4
 """Requests at once. One of them runs, and the others wait."""
+SHARED_TURNS_MAX: Final = 100
+"""For one request. A large swarm's drill takes longer than a client waits for a status."""
+SHARED_SECONDS: Final = 5.0
+"""How long the result of a shared drill is reused."""
+SHARED_PAUSE_SECONDS: Final = 1.0
+"""The shortest pause between shared drills, whatever clients ask for."""
 
 
 class Drills:
@@ -29,42 +39,101 @@ class Drills:
 
     def __init__(self, node: SwarmNode, clock: Clock) -> None:
         self._node, self._clock = node, clock
-        self._running, self._requests = asyncio.Lock(), 0
+        self._running, self._requests = asyncio.Lock(), asyncio.Semaphore(DRILLS_MAX)
 
     async def get(self, request: web.Request) -> web.StreamResponse:
-        """Only the leader knows which node has which image, so another manager passes the request on."""
-        manager = manager_of(self._node)
-        if manager.images() is None:
-            leader = next((key for key, one in manager.managers().items() if one.leader), None)
-            if leader is None:
-                raise NoLeaderError
-            return await proxied(request, await manager.tunnels.open(leader))
-        if self._requests >= DRILLS_MAX:
-            raise UnavailableError("too many drills are running", hint="try again in a moment")
-        self._requests += 1
-        try:
-            async with self._running:
-                return json_response({"Nodes": await self._drill(request)})
-        finally:
-            self._requests -= 1
-
-    async def _drill(self, request: web.Request) -> list[dict[str, Any]]:
-        manager, clock = manager_of(self._node), self._clock
-        state, images = manager.store.state, manager.images()
-        if images is None:
-            raise NoLeaderError
-        reference = request.query.get("node")
-        nodes = state.nodes.values() if reference is None else [state.find_node(reference)]
-        ids = [one.id for one in sorted(nodes, key=lambda one: natural(node_name(one)))]
-        drill = Drill(state, manager.managers(), clock.now(), images.catalog)
-        ends = clock.monotonic() + TURN_SECONDS
-        for _ in drill.steps(ids):
-            if clock.monotonic() >= ends:
-                await asyncio.sleep(0)
+        """Drills one node, or all."""
+        if manager_of(self._node).images() is None:
+            return await _ask_leader(self._node, request)
+        async with _if_free(self._requests), self._running:
+            state, reference = manager_of(self._node).store.state, request.query.get("node")
+            nodes = state.nodes.values() if reference is None else [state.find_node(reference)]
+            steps, results = _start(self._node, nodes, self._clock.now())
+            while await _take_turn(steps, self._clock):
                 if request.transport is None:
                     raise UnavailableError("the client of the drill has disconnected")
-                ends = clock.monotonic() + TURN_SECONDS
-        return [_node(state, result) for result in drill.results]
+            return json_response({"Nodes": [_node(state, result) for result in results]})
+
+
+class SharedDrill:
+    """One drill of all nodes for all clients that wait for a protection. Their requests advance it."""
+
+    def __init__(self, node: SwarmNode, clock: Clock) -> None:
+        self._node, self._clock = node, clock
+        self._running, self._tunnels = asyncio.Lock(), asyncio.Semaphore(DRILLS_MAX)
+        self._steps: Iterator[None] | None = None
+        self._results: Sequence[NodeResult] = ()
+        self._began_at = self._ended_at = -math.inf
+        """Of the last complete drill: the first by the wall clock, as ``Query.since``, the second monotonic."""
+
+    async def ask_leader(self, request: web.Request) -> web.StreamResponse:
+        """Passes a request on. Credentials must not use up the tunnels to the leader."""
+        async with _if_free(self._tunnels):
+            return await _ask_leader(self._node, request)
+
+    async def judge(self, view: State, query: Query, status: Status) -> Status:
+        """Holds back a success until a recent drill, which began after the client's first request, has passed."""
+        if self._steps is None and not self._answers(query) and self._age() >= SHARED_PAUSE_SECONDS:
+            self._steps = self._run()
+        if (steps := self._steps) is not None and not self._running.locked():
+            async with self._running:
+                for _ in range(SHARED_TURNS_MAX):
+                    if not await _take_turn(steps, self._clock):
+                        break
+        results = self._results if self._answers(query) else ()
+        return with_drill(view, query, status, results, self._began_at)
+
+    def _age(self) -> float:
+        return self._clock.monotonic() - self._ended_at
+
+    def _answers(self, query: Query) -> bool:
+        return self._began_at >= query.since and self._age() < SHARED_SECONDS
+
+    def _run(self) -> Iterator[None]:
+        try:
+            now, state = self._clock.now(), manager_of(self._node).store.state
+            steps, results = _start(self._node, state.nodes.values(), now)
+            yield from steps
+            self._results, self._began_at, self._ended_at = results, now, self._clock.monotonic()
+        finally:
+            self._steps = None
+
+
+def _if_free(places: asyncio.Semaphore) -> asyncio.Semaphore:
+    if places.locked():
+        raise UnavailableError("too many drills are running", hint="try again in a moment")
+    return places
+
+
+async def _ask_leader(node: SwarmNode, request: web.Request) -> web.StreamResponse:
+    """Only the leader knows which node has which image."""
+    manager = manager_of(node)
+    leader = next((key for key, member in manager.managers().items() if member.leader), None)
+    if leader is None:
+        raise NoLeaderError
+    return await proxied(request, await manager.tunnels.open(leader))
+
+
+def _start(
+    own: SwarmNode, nodes: Iterable[Node], now: float
+) -> tuple[Iterator[None], Sequence[NodeResult]]:
+    """The steps of a drill, and the list that they fill."""
+    manager = manager_of(own)
+    if (images := manager.images()) is None:
+        raise NoLeaderError
+    drill = Drill(manager.store.state, manager.managers(), now, images.catalog)
+    ids = [node.id for node in sorted(nodes, key=lambda node: natural(node_name(node)))]
+    return drill.steps(ids), drill.results
+
+
+async def _take_turn(steps: Iterator[None], clock: Clock) -> bool:
+    """Runs some steps, and then the event loop's other tasks. Returns False at the end."""
+    ends = clock.monotonic() + TURN_SECONDS
+    for _ in steps:
+        if clock.monotonic() >= ends:
+            await asyncio.sleep(0)
+            return True
+    return False
 
 
 def _node(state: State, result: NodeResult) -> dict[str, Any]:

@@ -7,17 +7,19 @@ import math
 from collections import Counter
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
+from dataclasses import replace
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
 from common.access.caller import needs_admin
 from common.access.permissions import caller_of, redacted_json
-from common.engine_api.http import json_response
+from common.engine_api.http import flag, json_response
 from common.engine_api.streaming import is_connected
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError, NotFoundError
-from common.operation import OperationState, Status, refresh_seconds, to_json
+from common.operation import DRILL, OperationState, Status, refresh_seconds, to_json
 from common.routes.labels import plain_routes
 from common.system.clock import Clock
 from manager.api.client_store import state_of
@@ -27,6 +29,9 @@ from manager.status.progress.kind import OperationKind, Query, kind_named
 from manager.store.confirmation import MissingImage, Unconfirmed
 from manager.store.decision import soonest
 from manager.store.watch import Watch, WatchLaggedError
+
+if TYPE_CHECKING:
+    from manager.api.drills import SharedDrill
 
 WAIT_SECONDS_MAX: Final = 30.0
 WAITERS_MAX: Final = 1000
@@ -50,14 +55,27 @@ class Operations:
         self._node, self._clock = node, clock
         self._waiters: Counter[str] = Counter()
 
-    async def get(self, request: web.Request) -> web.Response:
+    async def get(self, request: web.Request) -> web.StreamResponse:
         """``GET /swarmd/operations/{kind}/{id}``: waits up to ``wait`` seconds while the tag equals ``after``."""
         kind, now = _kind_of(request), self._clock.now()
         query = Query(request.match_info["id"], _seconds(request, "since") or now, request.query)
         seconds = min(_seconds(request, "wait"), WAIT_SECONDS_MAX)
+        if drills := kind.can_drill and flag(request, DRILL):
+            if manager_of(self._node).images() is None:
+                return await self._drill.ask_leader(request)
+            # A wait would hold a tunnel, and a time from a faster clock would outdate every drill.
+            seconds, query = 0.0, replace(query, since=min(query.since, now))
         with self._waiter(caller_of(request).credential_id) as may_wait:
             status = await self._next(request, kind, query, seconds * may_wait)
+        if drills and status.state is OperationState.SUCCEEDED:
+            status = await self._drill.judge(state_of(self._node, request), query, status)
         return json_response(to_json(status) | {"Tag": _tag(request, status), "Since": query.since})
+
+    @cached_property
+    def _drill(self) -> "SharedDrill":
+        from manager.api.drills import SharedDrill  # noqa: PLC0415 - only for `stack protect`
+
+        return SharedDrill(self._node, self._clock)
 
     async def _next(
         self, request: web.Request, kind: OperationKind, query: Query, seconds: float

@@ -1,7 +1,9 @@
 """``swarmctl node drill`` against a leader's API, in virtual time."""
 
 import json
+from dataclasses import replace
 
+from manager.status.progress import protections
 from tests.simulation.operated_swarm import operated_swarm
 
 DATABASE = (
@@ -37,7 +39,7 @@ def test_the_command_prints_each_fate_and_fails_for_a_protected_service(tmp_path
         assert "node w9 not found" in site.swarmctl("node", "drill", "w9")[1]
 
 
-def test_stack_protect_fails_where_a_drill_would_and_for_a_misspelling(tmp_path):
+def test_stack_protect_fails_where_a_drill_would_and_for_a_misspelling(tmp_path, monkeypatch):
     create = ("service", "create", "-d", "--label", "com.docker.stack.namespace=blog", "--name")
     with operated_swarm(0, tmp_path) as site:
         data = ("--mount", "source=data,target=/data", "--constraint", "node.role==worker")
@@ -51,6 +53,9 @@ def test_stack_protect_fails_where_a_drill_would_and_for_a_misspelling(tmp_path)
         site.wait(5)
         code, text = site.swarmctl("stack", "protect", "blog")
         assert (code, "service web might not survive the loss of w1" in text) == (1, True), text
+        # A manager of release 0.4.0 ignores the parameter.
+        monkeypatch.setattr(protections, "KIND", replace(protections.KIND, can_drill=False))
+        assert site.swarmctl("stack", "protect", "blog") == (code, text)
 
         for value in ("5", "9999h", "OFF"):
             code, text = site.swarmctl("stack", "protect", "--max-loss", value, "blog")

@@ -14,13 +14,14 @@ from cli.swarmctl.output.status_screen import StatusScreen
 from cli.swarmctl.prompt import confirm
 from cli.swarmctl.protection import OFF, plan_lines, request_protection
 from common.model.stack import STACK_LABEL
-from common.operation import OperationState
+from common.operation import DRILL, OperationState, Status
 from common.system.stopwatch import Stopwatch
+from common.text.wording import drill_advice, drill_failure
 
 _CONTINUES = "The leader continues in the background. Run the same command to follow it."
-_DRILLS_MAX: Final = 5
-_DRILL_PAUSE_SECONDS: Final = 5.0
-"""A failure may pass, as while the standby's node fetches an image."""
+_NO_DRILL: Final = (
+    "no drill has checked the stack: with this credential, that needs upgraded managers"
+)
 _FAILURES_MAX: Final = 10
 
 
@@ -74,33 +75,34 @@ def protect(
     if plan["Moves"] and not yes:
         confirm("Nothing was changed.")
     post(moves=str(int(bool(plan["Moves"]))))
-    if detach:
-        return
-    _await_protection(client, stack, screen)
-    advice = _drill(client, stack)
-    echo(f"Stack {stack} is protected. {advice}.")
+    if not detach:
+        _await_protection(client, stack, screen)
 
 
 def _await_protection(client: Client, stack: str, screen: StatusScreen) -> None:
-    status = follow(client, Operation("protection", stack, background=_CONTINUES), screen)
+    # Two waits, because the time for a failed drill to pass counts from the first request for one.
+    warnings = _follow(client, stack, screen).warnings
+    status = _follow(client, stack, StatusScreen(is_quiet=True, printed=warnings), drill="1")
+    if not _has_drill(status):
+        status = _with_own_drill(client, status, screen)
+    if status.state is OperationState.FAILED:
+        lines = [f"the standbys of stack {stack} are complete, but", *status.reason.splitlines()]
+        raise failure("\n  ".join(lines) + "\nCorrect that, and check with `swarmctl node drill`.")
+    echo(f"Stack {stack} is protected. {status.reason}.")
+
+
+def _follow(client: Client, stack: str, screen: StatusScreen, **parameters: str) -> Status:
+    """Fails unless the standbys are complete."""
+    status = follow(client, Operation("protection", stack, parameters, _CONTINUES), screen)
     if status.state is OperationState.SUPERSEDED:
         raise failure(status.reason)
-    if status.state is not OperationState.SUCCEEDED:
+    if status.state is not OperationState.SUCCEEDED and not _has_drill(status):
         raise failure(f"stack {stack} is not protected yet: {status.reason}\n{_CONTINUES}")
+    return status
 
 
-def _drill(client: Client, stack: str) -> str:
-    """Fails if a drill does. Returns advice that this client can follow."""
-    try:
-        failures = _lasting_failures(client, stack)
-    except ApiError as error:
-        if error.status != HTTPStatus.FORBIDDEN:  # the role deploy
-            raise
-        return "An administrator can run `swarmctl node drill` to see what a lost host would do"
-    if failures:
-        lines = [f"the standbys of stack {stack} are complete, but", *failures[:_FAILURES_MAX]]
-        raise failure("\n  ".join(lines) + "\nCorrect that, and check with `swarmctl node drill`.")
-    return "`swarmctl node drill` shows what a lost host would do"
+def _has_drill(status: Status) -> bool:
+    return any(row.name == DRILL for row in status.rows)
 
 
 def _service_ids(client: Client, stack: str) -> set[str]:
@@ -109,21 +111,24 @@ def _service_ids(client: Client, stack: str) -> set[str]:
     return {one["ID"] for one in found}
 
 
-def _lasting_failures(client: Client, stack: str) -> list[str]:
-    for _ in range(_DRILLS_MAX - 1):
-        if not _failures(client, stack):
-            return []
-        Stopwatch().sleep(_DRILL_PAUSE_SECONDS)
-    return _failures(client, stack)
-
-
-def _failures(client: Client, stack: str) -> list[str]:
-    """What a drill finds; the plan has already warned about the quorum."""
-    ids = _service_ids(client, stack)
-    nodes = Failover(Stopwatch()).call(lambda: client.get("/swarmd/drill"))["Nodes"]
-    return [
-        f"service {one['Name']} might not survive the loss of {node['Name']}: {one['Reason']}"
+def _with_own_drill(client: Client, status: Status, screen: StatusScreen) -> Status:
+    """For a manager of release 0.4.0, which ignores the request for a drill."""
+    try:
+        nodes = Failover(Stopwatch()).call(lambda: client.get("/swarmd/drill"))["Nodes"]
+    except ApiError as error:
+        if error.status != HTTPStatus.FORBIDDEN:  # the role deploy
+            raise
+        screen.warn([_NO_DRILL])
+        return status._replace(reason=drill_advice(may_drill=False))
+    ids = _service_ids(client, status.id)
+    failures = [
+        drill_failure(service["Name"], node["Name"], service["Reason"])
         for node in nodes
-        for one in node["Services"]
-        if one["Fails"] and one["ID"] in ids and node["KeepsQuorum"]
+        for service in node["Services"]
+        if service["Fails"] and service["ID"] in ids and node["KeepsQuorum"]
     ]
+    if failures:
+        return status._replace(
+            state=OperationState.FAILED, reason="\n".join(failures[:_FAILURES_MAX])
+        )
+    return status._replace(reason=drill_advice(may_drill=True))

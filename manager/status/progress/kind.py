@@ -82,6 +82,8 @@ class OperationKind:
     deployed: Callable[[State, Query, Status], Deployed | None] | None = None
     routed: Callable[[State, Query], Iterable[str]] | None = None
     """The ids of the services whose routes have to be served before a success is reported."""
+    can_drill: bool = False
+    """Its id is a stack, and with ``drill=1`` it succeeds only if a drill of that stack does."""
 
 
 def kind_named(name: str) -> OperationKind | None:

@@ -1,6 +1,7 @@
 """The status of a stack's protection. It has succeeded when a failover has all that it needs."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from common.model.node import Node
@@ -9,17 +10,20 @@ from common.model.stack import Stack
 from common.model.standby import Standby
 from common.model.task import Task, TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeMove
-from common.operation import OperationState, Row, Status
+from common.operation import DRILL, OperationState, Row, Status
 from common.services.disconnect import is_leased
+from common.services.jobs import stack_of
 from common.services.standby_labels import lease_of
 from common.text.sizes import size
-from common.text.wording import named
+from common.text.wording import drill_advice, drill_failure, named
 from manager.data.moves.colocation import disagreements, plan_colocations
 from manager.data.protection.checks import placed_groups
 from manager.data.protection.preview import Preview
 from manager.data.standbys import stops, targets
 from manager.data.standbys.covers import needed_names
+from manager.status.problems.drill.report import NodeResult
 from manager.status.progress.kind import OperationKind, Query
+from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import active_move, is_node_lost, name_of_node, pinned_volumes
@@ -31,6 +35,9 @@ STALLED_SECONDS: Final = 120.0
 """How long it may wait while nothing is being copied; after that the wait fails, and the leader keeps trying."""
 LARGE_BYTES: Final = 2_500_000_000
 """A sync reads this much from the page cache in half a second, the freeze that the default interval allows."""
+DRILL_RETRY_SECONDS: Final = 20.0
+"""A drill's failure may pass this soon, as while the standby's node fetches an image."""
+FAILURES_MAX: Final = 10
 _DONE, _FAILED = OperationState.SUCCEEDED, OperationState.FAILED
 
 
@@ -60,6 +67,32 @@ def protection_status(state: State, query: Query, now: float) -> Status:
             state=_FAILED, reason=f"{failed.name}: {failed.error or failed.text}"
         )
     return status._replace(look_again_at=deadline)
+
+
+def with_drill(
+    state: State, query: Query, status: Status, nodes: Sequence[NodeResult], began_at: float
+) -> Status:
+    """A success, judged by a drill of all nodes that began at that time. Without ``nodes`` none is complete yet."""
+    reason = "\n".join(islice(_drill_failures(state, query.id, nodes), FAILURES_MAX))
+    if nodes and not reason:
+        row, reason = (
+            Row(DRILL, "passed", _DONE),
+            drill_advice(may_drill=unfiltered(state) is state),
+        )
+    elif nodes and began_at >= query.since + DRILL_RETRY_SECONDS:
+        row = Row(DRILL, "failed", _FAILED)
+    else:
+        row, reason = Row(DRILL, "running"), ""
+    return status._replace(state=row.state, reason=reason, rows=(*status.rows, row))
+
+
+def _drill_failures(state: State, stack: str, nodes: Sequence[NodeResult]) -> Iterator[str]:
+    """A lost quorum does not count: the plan has warned about it."""
+    for node in nodes:
+        for result in node.services if node.keeps_quorum else ():
+            service = state.services.get(result.id)
+            if result.is_failure and result.reason and service and stack_of(service) == stack:
+                yield drill_failure(result.name, node.name, result.reason.text(state))
 
 
 def _about_size(state: State, group: VolumeGroup) -> Iterator[str]:
@@ -155,4 +188,5 @@ KIND: Final = OperationKind(
     reads=(Node, Service, Stack, Task, VolumeCopy, VolumeMove, Standby),
     allows_deploy_role=True,
     is_affected=_is_affected,
+    can_drill=True,
 )

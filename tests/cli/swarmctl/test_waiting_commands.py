@@ -55,7 +55,6 @@ OTHER_SLEEPS = {
     "service_images.insist": "repeats a lookup in a registry",
     "access.job_token._from_github": "repeats a request to the CI provider's token service",
     "compose.volumes._remove": "repeats the removal of a volume that is in use on its node",
-    "commands.stack_protect._lasting_failures": "repeats a drill that has failed",
     "commands.route_logs._follow": "asks for new requests, and waits for no result",
     "forward.command.Forwarder": "repeats a connection to a task that has failed",
     "containers.stats.stats": "redraws statistics",

@@ -1,11 +1,20 @@
-"""``GET /swarmd/drill``."""
+"""``GET /swarmd/drill``, and the drill of the operation ``protection``."""
 
 import asyncio
 from itertools import count
+from types import SimpleNamespace
 
+import pytest
+
+from common.errors import NoLeaderError
+from common.operation import OperationState, Status
 from manager.api import drills
+from manager.status.progress.kind import Query
+from manager.store.filtered import FilteredState
 from tests.support.api_swarm import api_swarm, task_of
-from tests.support.fake_swarm import NODE_ID
+from tests.support.fake_swarm import NODE_ID, FakeManager
+from tests.support.protected import SHOP
+from tests.support.standby_site import FAILOVER, LEASE, site
 
 
 async def test_a_single_host_takes_its_services_down():
@@ -18,10 +27,11 @@ async def test_a_single_host_takes_its_services_down():
         assert (web["Outcome"], web["Fails"], web["Command"]) == ("stays-down", False, "")
 
 
-async def test_another_manager_asks_the_leader():
+@pytest.mark.parametrize("path", ["/swarmd/drill", "/swarmd/operations/protection/shop?drill=1"])
+async def test_another_manager_asks_the_leader(path):
     async with api_swarm() as swarm:
         swarm.manager.known_images = None
-        assert await swarm.call("GET", "/swarmd/drill") == (503, f"node {NODE_ID} is not available")
+        assert await swarm.call("GET", path) == (503, f"node {NODE_ID} is not available")
 
 
 async def test_drills_share_the_event_loop_and_are_limited(monkeypatch):
@@ -42,3 +52,51 @@ async def test_drills_share_the_event_loop_and_are_limited(monkeypatch):
 
         found = await asyncio.gather(*(drill() for _ in range(drills.DRILLS_MAX + 1)))
         assert sorted(found) == [200] * drills.DRILLS_MAX + [503]
+
+
+COMPLETE = Status("protection", "shop", OperationState.SUCCEEDED)
+
+
+async def test_a_protection_fails_after_20_seconds_and_names_no_other_stack():
+    async with site(FAILOVER | SHOP) as swarm:
+        clock, state = swarm.made.clock, swarm.state
+        shared = drills.SharedDrill(SimpleNamespace(manager=FakeManager(swarm.world.store)), clock)
+        assert (
+            await shared.judge(state, Query("shop", clock.now()), COMPLETE)
+        ).state == "succeeded"
+        await swarm.made.create("bank", "data", labels=LEASE)
+        query = Query("shop", clock.now())
+        for seconds, expected in ((0, "running"), (19, "running"), (1, "running"), (5, "failed")):
+            await clock.advance(seconds)
+            status = await shared.judge(state, query, COMPLETE)
+            assert (status.state, status.rows[-1].state) == (expected, expected)
+        assert "service bank also writes" in status.reason
+        view = FilteredState(state, lambda item: item.id != "bank")
+        assert (await shared.judge(view, query, COMPLETE)).reason == (
+            "service db might not survive the loss of w1: a service of another stack prevents it"
+        )
+        assert (
+            await shared.judge(state, Query("blog", query.since), COMPLETE)
+        ).state == "succeeded"
+
+
+async def test_requests_continue_one_drill_and_use_no_earlier_or_broken_one(monkeypatch):
+    monkeypatch.setattr(drills, "TURN_SECONDS", 0)
+    monkeypatch.setattr(drills, "SHARED_TURNS_MAX", 1)
+    async with api_swarm() as swarm:
+        shared = drills.SharedDrill(swarm.node, swarm.clock)
+
+        async def states():
+            query = Query("shop", swarm.clock.now())
+            found = [await shared.judge(swarm.store.state, query, COMPLETE) for _ in range(100)]
+            return found[0].state, found[-1].state
+
+        assert await states() == ("running", "succeeded")
+        await swarm.clock.advance(drills.SHARED_PAUSE_SECONDS / 2)
+        assert await states() == ("running", "running")
+        await swarm.clock.advance(drills.SHARED_PAUSE_SECONDS)
+        images, swarm.manager.known_images = swarm.manager.known_images, None
+        with pytest.raises(NoLeaderError):
+            await states()
+        swarm.manager.known_images = images
+        assert await states() == ("running", "succeeded")
