@@ -9,7 +9,7 @@ from common.model.node import Node, is_down, node_name
 from common.model.policies import RestartCondition, RestartPolicy
 from common.model.service import Outcome, ReplicatedJob, Run, Service
 from common.model.task import Task, TaskState, slot_name, was_cut_off, was_refused
-from common.services.disconnect import STOP_AFTER_LABEL, is_leased, must_end_first
+from common.services.disconnect import must_end_first
 from common.services.jobs import (
     Kind,
     is_job_mode,
@@ -359,9 +359,6 @@ class _Look:
         )
         iteration = run.number if is_job_mode(service.spec.mode) else None
         task = replace(task, run=run.number, job_iteration=iteration, update_order=None)
-        if (lease := self._view.volume_lease) and not is_leased(task):
-            labels = {**task.service_labels, STOP_AFTER_LABEL: f"{lease:g}s"}
-            task = replace(task, service_labels=labels)
         if (start := self._start_at(task, slot)) > self._now:
             task = replace(task, desired_state=TaskState.READY)
             return Decision(changes=(Create(object=task),), look_again_at=start)

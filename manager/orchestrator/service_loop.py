@@ -183,13 +183,16 @@ class ServiceLoop:
             for change in decision.changes:
                 if isinstance(change, Create):
                     progress.note(change.object.id)
-            return decision
+            if not (decision.changes and mounts_volumes(service.spec.task_template)):
+                return decision
+            from manager.orchestrator import task_leases  # noqa: PLC0415 - only for jobs with volumes
+
+            return task_leases.with_job_leases(state, service, decision)
 
         view = replace(
             self._views.of(state, service, now),
             tasks=progress.open_tasks(state.tasks),
             interrupting_volumes=interrupting_volumes(state, service, now),
-            volume_lease=_volume_lease(state, service),
         )
         return decided(view, decide, note_created)
 
@@ -270,14 +273,6 @@ class ServiceLoop:
                 self._changed.note(service.id, (user.slot,))
                 touched[service.id] = None
         return touched
-
-
-def _volume_lease(state: State, job: Service) -> float | None:
-    if not mounts_volumes(job.spec.task_template):
-        return None
-    from manager.volumes.failovers import lease_for_job  # noqa: PLC0415 - only for jobs with volumes
-
-    return lease_for_job(state, job)
 
 
 def _with_wait(decision: Decision, view: ServiceView) -> Decision:

@@ -225,8 +225,6 @@ class ServiceView:
     """An update does not stop them yet when their successors run (``overlap``)."""
     interrupting_volumes: tuple[str, ...] = ()
     """Of a migration: the volumes that have gone back in time during its pending run."""
-    volume_lease: float | None = None
-    """Of a job: the lease that the failover of its volumes needs, for tasks without one of their own."""
     pulling: frozenset[str] = frozenset()
     """The successors without a node whose image the node of their predecessor is pulling."""
 

@@ -1,10 +1,11 @@
-"""Gives the tasks of protected services their lease, and changes it while they run. Pure.
+"""Gives tasks the lease that a failover needs, and changes that of protected tasks while they run. Pure.
 
 A swarmd that is about to exit announces that, and the leases that would expire during its restart are extended until it
 is back. ``common.services.disconnect`` explains when the managers rely on a change.
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from common.features import PROTECTION, supports
 from common.model.copy import changed
@@ -13,14 +14,17 @@ from common.model.service import Service
 from common.model.task import Task, TaskLease, TaskState, may_run
 from common.services.disconnect import (
     EXTENSION_SECONDS,
+    STOP_AFTER_LABEL,
     certain_lease,
     is_acknowledged,
+    is_leased,
     is_protected,
     stop_after_seconds,
 )
-from common.services.standby_labels import lease_of
+from common.services.service_volumes import volumes_of_service
+from common.services.standby_labels import accepted_loss_of, lease_of
 from manager.cluster.quorum import has_quorum_without, managers_in
-from manager.store.changes import Update
+from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision
 from manager.store.state import State
 
@@ -29,6 +33,27 @@ def first_lease(service: Service, task: Task) -> TaskLease | None:
     """The lease of a task that no node has received yet."""
     seconds = _wanted_seconds(service, task)
     return TaskLease(seconds=seconds, certain_seconds=seconds) if seconds else None
+
+
+def with_job_leases(state: State, job: Service, decision: Decision) -> Decision:
+    """New tasks without a lease inherit the longest one of the services that fail over with a volume they write to.
+
+    Otherwise a run would prevent the failover, even one that was never reported: a node that is only cut off may have
+    started it. They inherit the label. With a ``Task.lease``, agents would shorten their grace period and wait for an
+    extension before a restart, and a leader of release 0.4.0 would revoke it.
+    """
+    names = (volume.name for volume in volumes_of_service(job, 1) if volume.writes)
+    others = (other for name in names for other in state.volumes.services_mounting(name))
+    seconds = max(filter(None, map(lease_of, filter(accepted_loss_of, others))), default=0.0)
+
+    def leased(change: Change) -> Change:
+        task = change.object if isinstance(change, Create) else None
+        if not isinstance(task, Task) or is_leased(task):
+            return change
+        labels = {**task.service_labels, STOP_AFTER_LABEL: f"{seconds:g}s"}
+        return Create(object=replace(task, service_labels=labels))
+
+    return replace(decision, changes=tuple(map(leased, decision.changes))) if seconds else decision
 
 
 def _wanted_seconds(service: Service, task: Task) -> float:

@@ -3,11 +3,8 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from common.model.service import Service
 from common.model.standby import FailoverOutlook
 from common.services.jobs import is_one_off
-from common.services.service_volumes import volumes_of_service
-from common.services.standby_labels import accepted_loss_of, lease_of
 from manager.cluster.reasons import Code, Reason
 from manager.store.state import State
 from manager.volumes.claims import is_node_ready, live_users, tasks_mounting
@@ -69,15 +66,3 @@ def quoting(
             users.update(need.service.spec.name for need in needs_of_copy(state, copy))
             users.update(task.service_name for task in tasks_mounting(state, copy.node_id, (name,)))
     return Reason(code, quote=sentence, services=tuple(sorted(users)), volumes=names)
-
-
-def lease_for_job(state: State, job: Service) -> float | None:
-    """The lease of the services that fail over with a volume that the job writes to; None if there are none.
-
-    Without it a run would prevent the failover, even one that was never reported: a node that is only cut off may
-    have started it. The longest lease is enough, since the failover waits for that one anyway.
-    """
-    names = (one.name for one in volumes_of_service(job, 1) if one.writes)
-    others = (other for name in names for other in state.volumes.services_mounting(name))
-    leases = (lease_of(other) for other in others if accepted_loss_of(other))
-    return max(filter(None, leases), default=None)
