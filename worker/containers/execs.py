@@ -204,12 +204,12 @@ class Execs:
         """The runtime takes a freeze for a pause, and refuses. Every freeze has a time limit."""
         live = self._registry.known(container_id)
         while True:
-            if (thawed := live.thawed) is not None:
-                await thawed.wait()
+            if (freeze := live.freeze) is not None:
+                await freeze.ended.wait()
             try:
                 return await self._runtime.spawn(container_id, process)
             except ConflictError:
-                if live.thawed is thawed:  # otherwise another freeze has overtaken the request
+                if live.freeze is freeze:  # otherwise another freeze has overtaken the request
                     raise
 
     async def _watch(self, entry: _Entry, spawned: Spawned) -> None:

@@ -7,7 +7,7 @@ pause or unpause the container. An exec waits for its end.
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -48,7 +48,7 @@ class Freezer:
             return "is starting or has just exited"
         if self._stopper.is_stopping(container_id):
             return "is stopping"
-        if self._stopper.is_frozen(container_id):
+        if live.freeze and not live.freeze.ended.is_set():
             return "is frozen for another backup or standby"
         is_running = live.container.state is ContainerState.RUNNING
         is_starting = is_running and live.container.health.state is Health.STARTING
@@ -73,12 +73,11 @@ class Freezer:
         lives = [self._registry.known(one) for one in ids]
         running = [live for live in lives if live.container.state is ContainerState.RUNNING]
         freeze, clock, began_at = _Freeze(), self._registry.clock, None
-        thawed = asyncio.Event()
+        records = ExitStack()
         try:
             for live in lives:
-                live.thawed = thawed
                 end = partial(freeze.interrupt, live.container.config.name)
-                self._stopper.note_frozen(live, end)
+                records.enter_context(self._stopper.during_freeze(live, end))
             with disk_errors():
                 for live in running:
                     self._mark(live).touch()
@@ -95,16 +94,13 @@ class Freezer:
         finally:
             if began_at is not None:
                 on_thawed(clock.monotonic() - began_at)
-            try:
+            with records:
                 await run_whole(self._thaw(freeze, lives))
-            finally:
-                thawed.set()
 
     async def _thaw(self, freeze: "_Freeze", lives: Sequence[LiveContainer]) -> None:
         is_thawed = await freeze.release()
         for live in lives:
             await self._clean_up(live, is_thawed=is_thawed)
-            self._stopper.note_thawed(live)
 
     async def recover(self) -> None:
         """Thaws containers that were frozen when swarmd ended."""

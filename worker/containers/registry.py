@@ -5,7 +5,7 @@ when the disk accepts it.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Never
@@ -66,6 +66,14 @@ class ContainerEvents:
             listener.put(container)
 
 
+@dataclass(frozen=True, slots=True)
+class ContainerFreeze:
+    """One freeze of a container for a backup or a standby."""
+
+    interrupt: Callable[[], Awaitable[None]]
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+
 @dataclass(slots=True, eq=False)
 class LiveContainer:
     """A container's current record, its lock, and the tasks that watch it."""
@@ -75,8 +83,8 @@ class LiveContainer:
     """Held while the container is started, paused, changed or removed."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     """Whether the current run, or the last one, has ended."""
-    thawed: asyncio.Event | None = None
-    """Whether its latest freeze for a backup or a standby has ended. Each freeze has its own."""
+    freeze: ContainerFreeze | None = None
+    """The latest one. It stays after its end, so that an exec can tell that a freeze has overtaken it."""
     watcher: asyncio.Task[None] | None = None
     health: asyncio.Task[None] | None = None
     restart: asyncio.Task[None] | None = None

@@ -2,8 +2,8 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from common.errors import ConflictError, NotFoundError, SwarmdError, SystemFailureError
@@ -11,7 +11,7 @@ from common.system.clock import Clock
 from worker.containers.assembly import EngineBackends
 from worker.containers.lifecycle import Lifecycle
 from worker.containers.record import Container, ContainerState
-from worker.containers.registry import ContainerRegistry, LiveContainer
+from worker.containers.registry import ContainerFreeze, ContainerRegistry, LiveContainer
 from worker.containers.signals import SIGKILL, signal_number
 
 KILL_WAIT_SECONDS = 15.0
@@ -29,8 +29,6 @@ class Stopper:
         self._runtime = backends.runtime
         self._clock: Clock = registry.clock
         self._stopping = Counter[str]()
-        self._freezes: dict[str, Callable[[], Awaitable[None]]] = {}
-        """Ends the freeze of a backup or a standby (``freeze.py``), by container id."""
 
     # ------------------------------------------------------------------------------- stopping
 
@@ -195,26 +193,25 @@ class Stopper:
                 raise ConflictError(f"Container {live.container.id} is not paused")
             await self._resume(live)
 
-    def is_frozen(self, container_id: str) -> bool:
-        """Whether a backup or a standby has frozen the container."""
-        return container_id in self._freezes
-
-    def note_frozen(self, live: LiveContainer, end: Callable[[], Awaitable[None]]) -> None:
-        """Suspends the healthcheck for a freeze, and calls ``end`` before a stop, pause or unpause."""
-        self._freezes[live.container.id] = end
+    @contextmanager
+    def during_freeze(
+        self, live: LiveContainer, interrupt: Callable[[], Awaitable[None]]
+    ) -> Iterator[None]:
+        """Records a freeze and suspends the healthcheck. A stop, pause or unpause first calls ``interrupt``."""
+        live.freeze = freeze = ContainerFreeze(interrupt)
         self._lifecycle.stop_healthcheck(live)
-
-    def note_thawed(self, live: LiveContainer) -> None:
-        """Resumes the healthcheck after a freeze."""
-        del self._freezes[live.container.id]
-        if live.container.state is ContainerState.RUNNING and live.watcher is not None:
-            self._lifecycle.start_healthcheck(live, is_resumed=True)
-            # It may have exited, and its watcher may be past the point where it stops the healthcheck.
-            live.watcher.add_done_callback(lambda _: self._lifecycle.stop_healthcheck(live))
+        try:
+            yield
+        finally:
+            freeze.ended.set()
+            if live.container.state is ContainerState.RUNNING and live.watcher is not None:
+                self._lifecycle.start_healthcheck(live, is_resumed=True)
+                # It may have exited, and its watcher may be past the point where it stops the healthcheck.
+                live.watcher.add_done_callback(lambda _: self._lifecycle.stop_healthcheck(live))
 
     async def _end_freeze(self, live: LiveContainer) -> None:
-        if (end := self._freezes.get(live.container.id)) is not None:
-            await end()
+        if live.freeze and not live.freeze.ended.is_set():
+            await live.freeze.interrupt()
 
     async def _resume(self, live: LiveContainer) -> None:
         await self._end_freeze(live)
