@@ -331,9 +331,6 @@ class FakeVolumes:
     ) -> None:
         self.held.add((name, container_id))
 
-    async def wait_for_backups(self, names: Collection[str]) -> None:
-        """No backup holds these volumes."""
-
     def writing(self, names: Collection[str]) -> nullcontext[None]:
         return nullcontext()
 

@@ -174,15 +174,14 @@ class ContainerFiles:
         live = self._registry.known(container_id)
         points = live.container.mounts
         writable = [point.name for point in points if point.name and not point.read_only]
-        await self._volumes.wait_for_backups(writable)
         async with AsyncExitStack() as stack:
             await stack.enter_async_context(self._slots)
+            await stack.enter_async_context(self._volumes.writing(writable))
             await live.lock.acquire()
             if live.has_process:
                 live.lock.release()
             else:  # it may not be started in the middle
                 stack.callback(live.lock.release)
-            stack.enter_context(self._volumes.writing(writable))
             order = self._order(live, Work.PUT, path)
             order = _with_manner(order, live.container, is_strict=is_strict, as_user=as_user)
             helper = await stack.enter_async_context(a_helper(order))

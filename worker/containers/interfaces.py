@@ -1,7 +1,7 @@
 """Interfaces of the parts that the local engine uses: runtime, images, networks, volumes, ports."""
 
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 from common.model.container_spec import Mount
@@ -313,12 +313,8 @@ class Volumes(Protocol):
         """Registers, after a restart, that a container uses a volume."""
         ...
 
-    async def wait_for_backups(self, names: Collection[str]) -> None:
-        """Returns once no backup or standby holds any of these volumes."""
-        ...
-
-    def writing(self, names: Collection[str]) -> AbstractContextManager[None]:
-        """Marks a copy into these volumes.
+    def writing(self, names: Collection[str]) -> AbstractAsyncContextManager[None]:
+        """Marks a copy into these volumes, once no backup or standby holds any of them.
 
         Raises:
             UnavailableError: one is being moved.

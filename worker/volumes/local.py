@@ -391,7 +391,7 @@ class LocalVolumes:
 
     async def _fill_empty(self, name: str, layers: Sequence[str], target: str) -> None:
         if name not in self._backed_up:  # its last holder has only just gone
-            with self.writing((name,)):
+            async with self.writing((name,)):
                 await on_disk(self._disk.fill_empty, self._records.by_name[name], layers, target)
 
     async def _check_usable(self, name: str, container_id: str) -> None:
@@ -426,24 +426,21 @@ class LocalVolumes:
         if is_task and not read_only:
             self._writable.setdefault(container_id, set()).add(name)
 
-    @contextmanager
-    def writing(self, names: Collection[str]) -> Iterator[None]:
-        """Marks a copy into these volumes, which the final pass of a move waits for.
+    @asynccontextmanager
+    async def writing(self, names: Collection[str]) -> AsyncIterator[None]:
+        """Marks a copy into these volumes, once no backup or standby holds any. Freezes and moves wait for its end.
 
         Raises:
-            UnavailableError: a backup holds one; or a move has frozen it, or has installed it and not ended yet.
+            UnavailableError: a move has frozen one, or has installed it and not ended yet.
         """
+        await self._wait_for_backups(names)
         self._refuse_moved(names)
-        for name in self._backed_up.intersection(names):
-            raise UnavailableError(
-                f"volume {name} is being backed up or copied to a standby", hint="try again shortly"
-            )
         with self._counted(names):
             yield
 
     @contextmanager
     def backing_up(self, names: Collection[str]) -> Iterator[None]:
-        """While it is open, no further container starts with these volumes, and copies into them are refused."""
+        """While it is open, further containers with these volumes wait, and so do copies into them."""
         self._backed_up.update(names)
         try:
             yield
@@ -451,14 +448,13 @@ class LocalVolumes:
             self._backed_up.difference_update(names)
             self._holder_left.notify()
 
-    async def wait_for_backups(self, names: Collection[str]) -> None:
-        """Returns once no backup or standby holds any of these volumes."""
+    async def _wait_for_backups(self, names: Collection[str]) -> None:
         await self._holder_left.until(lambda: self._backed_up.isdisjoint(names))
 
     @asynccontextmanager
     async def _locked_for_use(self, name: str) -> AsyncIterator[None]:
         """Locks a volume that a container is about to use, once no backup holds it."""
-        await self.wait_for_backups((name,))
+        await self._wait_for_backups((name,))
         with self._counted((name,)):
             async with self._records.lock(name):
                 yield

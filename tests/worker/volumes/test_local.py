@@ -14,13 +14,12 @@ from common.errors import (
     NotFoundError,
     NotImplementedHereError,
     SystemFailureError,
-    UnavailableError,
 )
 from common.events import EventLog
 from common.model.container_spec import Driver, Mount, MountType, VolumeOptions
 from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeGuard
-from tests.support.fake_clock import FakeClock
+from tests.support.fake_clock import FakeClock, settle
 from worker.volumes.disk import Mounting
 from worker.volumes.local import LocalVolumes, Pruned
 
@@ -368,8 +367,21 @@ async def test_nothing_begins_to_write_while_a_backup_holds_a_volume(tmp_path: P
         await volumes.acquire(
             mount("db"), "next", layers=[]
         )  # as an update does before it stops c1
-        with pytest.raises(UnavailableError, match="being backed up"), volumes.writing(["db"]):
-            pass
         assert volumes.is_idle("db")
     await start
     assert volumes.running("db") == ["c1"]
+
+
+async def test_a_copy_waits_for_every_freeze_that_begins_before_it(tmp_path: Path) -> None:
+    volumes = await volumes_in(tmp_path)
+
+    async def copy():
+        async with volumes.writing(["db", "files"]):
+            return volumes.is_being_written("db")
+
+    copying = asyncio.create_task(copy())
+    for name in ("db", "files", "db"):
+        with volumes.backing_up([name]):
+            await settle()
+            assert (copying.done(), volumes.is_being_written("db")) == (False, False)
+    assert await copying

@@ -148,8 +148,9 @@ async def test_the_source_stays_frozen_across_a_restart_until_the_move_ends(tmp_
 
         with pytest.raises(UnavailableError, match="being moved"):
             await a.run_container("mine", "db", is_task=False)
-        with pytest.raises(UnavailableError, match="being moved"), a.volumes.writing(["db"]):
-            pass
+        with pytest.raises(UnavailableError, match="being moved"):
+            async with a.volumes.writing(["db"]):
+                pass
         with pytest.raises(ConflictError, match="being moved"):
             await a.volumes.staging.check_install(Volume(name="db", created_at=1.0))
         a.assign()
