@@ -78,7 +78,7 @@ class Dispatcher:
         clock: Clock,
         rng: random.Random,
         managers: Callable[[], tuple[str, ...]] = tuple,
-        node_told: Callable[[Node], NodeTold | None] = lambda _: None,
+        node_told: Callable[[Node, tuple[str, ...]], NodeTold | None] = lambda *_: None,
         ask_registry: AskRegistry = ask_no_registry,
         *,
         allowance: Callable[[], float] = float,
@@ -496,8 +496,7 @@ class Dispatcher:
     def node_told(self, node_id: str) -> NodeTold | None:
         """The desired role and certificate of a node, and its managers."""
         node = self._store.state.nodes.get(node_id)
-        told = None if node is None else self._node_told(node)
-        return None if told is None else replace(told, managers=self.managers())
+        return None if node is None else self._node_told(node, self.managers())
 
     def when_leading(self, do: Callable[[], None]) -> None:
         """Calls ``do`` once it is confirmed that this manager led at the time of this call; drops it otherwise."""

@@ -25,7 +25,9 @@ def issuer_of(node: Node) -> bytes:
     return b"" if tls_info is None else tls_info.cert_issuer_public_key
 
 
-def node_told_for(root: RootCa, node: Node, *, is_member: bool, is_turn: bool) -> NodeTold:
+def node_told_for(
+    root: RootCa, node: Node, managers: tuple[str, ...] = (), *, is_member: bool, is_turn: bool
+) -> NodeTold:
     """The desired role and certificate of a node. Before its turn it is not asked to renew.
 
     Raises:
@@ -36,6 +38,7 @@ def node_told_for(root: RootCa, node: Node, *, is_member: bool, is_turn: bool) -
         role=certificate_role(node, is_member=is_member),
         trust=trust_of(root),
         issuer=wanted if is_turn or issuer_of(node) == wanted else b"",
+        managers=managers,
     )
 
 

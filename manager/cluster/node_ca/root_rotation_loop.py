@@ -49,13 +49,15 @@ class RootRotationLoop:
         self._requested_issuer = b""
         """The issuer of the requested certificates."""
 
-    def node_told(self, node: Node) -> NodeTold | None:
-        """The desired role and certificate of a node; None: not known yet."""
+    def node_told(self, node: Node, managers: tuple[str, ...] = ()) -> NodeTold | None:
+        """The desired role and certificate of a node, with its managers; None: not known yet."""
         root = self._root()
         if root is None or not self._is_loaded:
             return None
         is_turn = node.id in self._requested and issuer_key(root) == self._requested_issuer
-        return node_told_for(root, node, is_member=self._is_member(node.id), is_turn=is_turn)
+        return node_told_for(
+            root, node, managers, is_member=self._is_member(node.id), is_turn=is_turn
+        )
 
     async def run(self, epoch_store: Store) -> Never:
         """Runs while this manager leads; ``epoch_store`` is the store for this leader epoch."""

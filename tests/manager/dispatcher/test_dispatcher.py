@@ -74,7 +74,7 @@ class World:
             self.store,
             self.clock,
             random.Random(2),
-            node_told=lambda node: self.told,
+            node_told=lambda node, managers: self.told and replace(self.told, managers=managers),
             allowance=lambda: self.allowance_seconds,
         )
         self.group: asyncio.TaskGroup | None = None
