@@ -72,13 +72,14 @@ def main() -> None:
     print("chaos: nothing broke", flush=True)
 
 
-def run_unit_tests(*arguments: str, **environment: object) -> None:
+def run_pytest(*arguments: str, **environment: object) -> None:
     """Runs pytest with these environment variables. If it fails, says how to repeat that and exits."""
     variables = {name: str(value) for name, value in environment.items()}
-    # A simulation may take many minutes, and dumping the stack of a busy interpreter can crash it.
-    no_dump = "--override-ini=faulthandler_timeout=0"
+    if arguments[0].startswith("tests"):
+        # A simulation may take many minutes, and dumping the stack of a busy interpreter can crash it.
+        arguments += ("--override-ini=faulthandler_timeout=0",)
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", no_dump, *arguments],
+        [sys.executable, "-m", "pytest", "-q", *arguments],
         env=os.environ | variables,
         cwd=REPOSITORY,
         check=False,
@@ -91,14 +92,14 @@ def run_unit_tests(*arguments: str, **environment: object) -> None:
 def check_properties(seed: int, _rounds: int) -> None:
     """Every property test with new examples, ten times as many (tests/conftest.py)."""
     print(f"==> properties: seed {seed}; keep a failing input as an @example", flush=True)
-    run_unit_tests("tests", SWARMD_PROPERTY_SEED=seed, PYTHONHASHSEED=seed % 2**32)
+    run_pytest("tests", SWARMD_PROPERTY_SEED=seed, PYTHONHASHSEED=seed % 2**32)
 
 
 def simulate(seed: int, rounds: int) -> None:
     """The whole cluster in one process and virtual time, a seed a run."""
     count = rounds * SEEDS_PER_ROUND
     print(f"==> simulation: seeds {seed} to {seed + count - 1}", flush=True)
-    run_unit_tests(
+    run_pytest(
         "tests/simulation",
         "-x",
         SWARMD_SEEDS=f"{seed}:{seed + count}",
@@ -112,7 +113,7 @@ def simulate(seed: int, rounds: int) -> None:
 def check_releases(seed: int, rounds: int) -> None:
     """Simulated releases that are judged by their requests, then real ones."""
     print("==> releases: simulated good and bad ones under traffic", flush=True)
-    run_unit_tests(
+    run_pytest(
         "tests/simulation/test_error_rates.py",
         "tests/simulation/test_unanswered_requests.py",
         "-s",
@@ -127,7 +128,7 @@ def simulate_agents(seed: int, rounds: int) -> None:
     """One leader with 5,000 agents in one process and virtual time, a seed a run."""
     count = max(1, rounds // ROUNDS_PER_FLEET)
     print(f"==> {FLEET_AGENTS} agents: seeds {seed} to {seed + count - 1}", flush=True)
-    run_unit_tests(
+    run_pytest(
         "tests/simulation/test_dispatch.py",
         "-x",
         SWARMD_AGENTS=FLEET_AGENTS,
@@ -140,7 +141,7 @@ def run_exhaustive_forms(_seed: int, _rounds: int) -> None:
     for suite in ("tests", "integration"):  # apart: tests/conftest.py disables fsync
         paths = exhaustive.files(REPOSITORY, suite)
         print(f"==> exhaustive: {len(paths)} files in {suite}/; keep the machine idle", flush=True)
-        run_unit_tests(*paths, SWARMD_EXHAUSTIVE=1)
+        run_pytest(*paths, SWARMD_EXHAUSTIVE=1)
 
 
 def break_standbys(seed: int, rounds: int) -> None:
