@@ -3,15 +3,14 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from common.model.service import Service
+from common.model.standby import FailoverOutlook
 from common.services.jobs import is_one_off
-from common.services.service_volumes import volumes_of_service
-from common.services.standby_labels import accepted_loss_of, lease_of
 from manager.cluster.reasons import Code, Reason
 from manager.store.state import State
-from manager.volumes.claims import live_users, tasks_mounting
+from manager.volumes.claims import is_node_ready, live_users, tasks_mounting
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.needs import needs_of_copy
+from manager.volumes.standbys import source_copies
 
 
 def essential(group: VolumeGroup) -> VolumeGroup:
@@ -42,6 +41,19 @@ def arriving_groups(state: State) -> Iterator[tuple[str, VolumeGroup]]:
             yield group.target_id, VolumeGroup(node_id=recovery.node_id, copies=copies, users=users)
 
 
+def services_with_room(state: State) -> Iterator[str]:
+    """The names of the services for whose failover a node may be reserving room."""
+    for _, group in arriving_groups(state):
+        yield from (service.spec.name for service in group.services)
+    for standby in state.standbys.values():
+        if not (
+            standby.outlook is FailoverOutlook.REFUSED or is_node_ready(state, standby.source_id)
+        ):
+            yield from (
+                user.service for copy in source_copies(state, standby) for user in copy.users
+            )
+
+
 def quoting(
     state: State, code: Code, sentence: str, volumes: Iterable[str], services: Iterable[str] = ()
 ) -> Reason:
@@ -54,15 +66,3 @@ def quoting(
             users.update(need.service.spec.name for need in needs_of_copy(state, copy))
             users.update(task.service_name for task in tasks_mounting(state, copy.node_id, (name,)))
     return Reason(code, quote=sentence, services=tuple(sorted(users)), volumes=names)
-
-
-def lease_for_job(state: State, job: Service) -> float | None:
-    """The lease of the services that fail over with a volume that the job writes to; None if there are none.
-
-    Without it a run would prevent the failover, even one that was never reported: a node that is only cut off may
-    have started it. The longest lease is enough, since the failover waits for that one anyway.
-    """
-    names = (one.name for one in volumes_of_service(job, 1) if one.writes)
-    others = (other for name in names for other in state.volumes.services_mounting(name))
-    leases = (lease_of(other) for other in others if accepted_loss_of(other))
-    return max(filter(None, leases), default=None)
