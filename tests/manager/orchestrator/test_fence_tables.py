@@ -12,8 +12,11 @@ from common.model.task import ContainerStatus, Task, TaskLease, TaskSpec, TaskSt
 from common.services import disconnect
 from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from manager.orchestrator import lease_expiry, task_leases
+from manager.store.changes import Create, Update
+from manager.store.decision import Decision
 from tests.support.builders import NOW, service
 from tests.support.data_builders import (
+    as_job,
     as_manager,
     disconnected,
     down,
@@ -23,7 +26,7 @@ from tests.support.data_builders import (
 )
 from tests.support.fake_clock import FakeBootClock, FakeClock
 from tests.support.mutation import Tables
-from tests.support.volume_builders import new_node, tracking
+from tests.support.volume_builders import mounting, new_node, tracking
 from worker.agent import lease as agent_lease
 
 TABLES = Tables()
@@ -284,6 +287,27 @@ def next_lease(*objects):
         return UNCHANGED
     (update,) = changes
     return update.object.lease
+
+
+JOBS = {  # the job's mount, the change of its task, and that task's labels afterwards
+    "the longest lease of those that fail over": ("data", Create(object=task()), stop_after(25)),
+    "a lease of its own": ("data", Create(object=LEASED), LABEL),
+    "a task that exists already": ("data", Update(object=task()), {}),
+    "it only reads": ("data:ro", Create(object=task()), {}),
+    "another volume": ("wal", Create(object=task()), {}),
+}
+
+
+@TABLES.add(JOBS)
+def lease_of_a_job(mount, change):
+    state = tracking(
+        protected(mounting("data")),
+        protected(mounting("data", name="queue"), lease_seconds=25),
+        labelled(mounting("data", name="no-failover"), stop_after(60)),
+    )
+    job = as_job(mounting(mount, name="job"))
+    (after,) = task_leases.with_job_leases(state, job, Decision(changes=(change,))).changes
+    return after.object.service_labels
 
 
 EXITING = {
