@@ -22,7 +22,7 @@ from integration.support.operated_swarm import ENGINES, Engine, OperatedSwarm, o
 from tests.support.careless_operator import Operator, StuckError
 
 OPERATIONS_PER_ROUND = 10
-RELEASES = {"0.3.0": former_release.V0_3_0}
+RELEASES = {"0.3.0": former_release.V0_3_0, "0.4.0": former_release.V0_4_0}
 
 
 def run_operator(seed: int, rounds: int) -> None:

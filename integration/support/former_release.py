@@ -2,6 +2,7 @@
 
 import functools
 import hashlib
+import os
 import shutil
 import subprocess
 import tempfile
@@ -11,6 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from integration.support.fork_server import SWARMD, fork
 from integration.support.host import REPOSITORY, Host, Release
 from integration.support.links import run
 from integration.support.one_at_a_time import one_at_a_time
@@ -49,6 +51,11 @@ def checkout(commit: str) -> Release:
 
 def switch(host: Host, release: Release) -> None:
     """Stops a host's swarmd, whose containers go on, and starts that of another release on the same data."""
+    if host.is_forked and release.can_fork:
+        # On a busy machine, a fork server's first start takes so long that the node would be marked as down.
+        with Path(os.devnull).open("r+b") as null:
+            words, streams = ["--version"], [null.fileno()] * 3
+            assert fork(release.python, SWARMD, words, release.environment, streams).wait() == 0
     host.stop()
     host.release = release
     host.start()

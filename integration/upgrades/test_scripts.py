@@ -22,11 +22,11 @@ from integration.support import former_release
 from integration.support.cluster import lab
 from integration.support.engine_types import Types
 from integration.support.exhaustive import IS_EXHAUSTIVE
-from integration.support.former_release import V0_1_0, V0_2_0, V0_3_0, switch
+from integration.support.former_release import V0_1_0, V0_2_0, V0_3_0, V0_4_0, switch
 from integration.support.host import TODAY, Host, Release, wait_for
 from tests.support.swarmctl_commands import COMMANDS
 
-SINCE_0_2_0 = ("0.2.0", "0.3.0")
+SINCE_0_2_0 = ("0.2.0", "0.3.0", "0.4.0")
 RELEASES = (pytest.param("0.1.0", marks=pytest.mark.exhaustive), *SINCE_0_2_0)
 TYPES = Types()
 ENDPOINTS = {
@@ -145,7 +145,7 @@ class Edit:
     command: str = "service update"
     since: str = "0.2.0"
     differs_from: str = ""
-    """The release with another result. Today's is that of the other release."""
+    """The release with another result. Today's is that of the other releases."""
     warning: str = ""
     """Part of the warning that says what to type instead."""
     harmless: str = ""
@@ -496,9 +496,10 @@ def seen() -> dict[str, Seen]:
             upgrade(host, former_release.checkout(V0_2_0), "0.2.0")
         found["0.2.0"] = look(host, run_scripts(host, scripts))
         found["0.2.0"].edits.update(run_edits(host, "0.2.0"))
-        upgrade(host, former_release.checkout(V0_3_0), "0.3.0")
-        found["0.3.0"] = look(host, {})  # its scripts give what those of 0.2.0 give
-        found["0.3.0"].edits.update(run_edits(host, "0.3.0"))
+        for version, commit in (("0.3.0", V0_3_0), ("0.4.0", V0_4_0)):
+            upgrade(host, former_release.checkout(commit), version)
+            found[version] = look(host, {})  # its scripts give what those of 0.2.0 give
+            found[version].edits.update(run_edits(host, version))
         upgrade(host, TODAY, VERSION)
         found["today"] = look(host, {})  # before another deploy changes the stack's history
         found["today"].texts.update(run_scripts(host, scripts))
@@ -632,7 +633,7 @@ def test_every_add_and_rm_flag_has_an_edit_that_changes_its_field(seen: dict[str
     declared = {
         key(name, parameter.label)
         for name, command in COMMANDS.items()
-        if name != "access update"  # no release has it; test_access_update.py tries each flag
+        if name != "access update"  # test_access_update.py tries each flag
         for parameter in command.parameters
         if parameter.multiple and re.fullmatch("--.+-(add|rm|drop)", parameter.label)
     }
