@@ -18,7 +18,15 @@ from common.protocol.network_records import (
 )
 from integration.routes.test_route_auth import AuthService
 from integration.routes.test_router import LOGIN, certificate_of, seen, status_of
-from integration.support.lone_router import PORT, lone_router, self_signed, send, session, until
+from integration.support.lone_router import (
+    PORT,
+    haproxy_version,
+    lone_router,
+    self_signed,
+    send,
+    session,
+    until,
+)
 from worker.router import maps
 from worker.router.runtime_api import AWAIT_THREADS, RefusedError
 
@@ -62,8 +70,11 @@ async def test_a_wildcard_matches_one_valid_label(lone):
         "a b",
     )
     for name in ("shop.test", "ashop.test", f"{ONE}.x", *(f"{one}.shop.test" for one in labels)):
+        # Depending on its patch level, a newer HAProxy itself refuses characters that no URL's host can have.
+        may_refuse = haproxy_version() > (2, 6) and set(name) & set("ä/@ ")
+        refusals = (400, 404) if may_refuse else (404,)
         for secure in (True, False):
-            assert await status_of(name, secure=secure) == 404, name
+            assert await status_of(name, secure=secure) in refusals, name
     assert await status_of(f"{ONE}:@evil.test", secure=False) == 400
     status, headers, _ = await send("PR-1.shop.test.:80", "/a?b", secure=False)
     assert (status, headers["location"]) == (308, f"https://{ONE}/a?b")
