@@ -50,6 +50,11 @@ FLEET_AGENTS, ROUNDS_PER_FLEET = 5000, 5
 CHANGES_PER_ROUND = 4
 SERVICES_MAX = 4
 REPLICAS_MAX = 5
+SEEDED_INTEGRATION_TESTS = (
+    "integration/builds/test_buildx.py::test_all_clients_build_the_same_image_from_a_random_context",
+    "integration/routes/test_differences.py",
+    "integration/routes/test_paths.py",
+)
 
 
 def main() -> None:
@@ -136,12 +141,13 @@ def simulate_agents(seed: int, rounds: int) -> None:
     )
 
 
-def run_exhaustive_forms(_seed: int, _rounds: int) -> None:
+def run_exhaustive_forms(seed: int, rounds: int) -> None:
     """The tests that CI shortens or leaves out. They run one at a time, because some have wall-clock bounds."""
     for suite in ("tests", "integration"):  # apart: tests/conftest.py disables fsync
         paths = exhaustive.files(REPOSITORY, suite)
         print(f"==> exhaustive: {len(paths)} files in {suite}/; keep the machine idle", flush=True)
-        run_pytest(*paths, SWARMD_EXHAUSTIVE=1)
+        run_pytest(*paths, SWARMD_EXHAUSTIVE=1, SWARMD_RELEASE_SEED=seed)
+    run_pytest(*SEEDED_INTEGRATION_TESTS, SWARMD_SEEDS=f"{seed}:{seed + rounds * SEEDS_PER_ROUND}")
 
 
 def break_standbys(seed: int, rounds: int) -> None:
