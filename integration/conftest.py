@@ -21,13 +21,15 @@ __all__ = ["make_root", "make_runtime", "make_world"]
 _numbers = itertools.count(1)
 LOG_LINES = 80
 LONGEST = (
+    "upgrades/test_from_0_4_0",
     "hosts/test_daemon", "managers/test_managers", "dashboard/test_dashboard", "managers/test_replication",
     "stacks/test_stack_application", "hosts/test_cluster_over_ssh", "hosts/test_power_cuts", "services/test_releases",
     "volumes/test_stateful", "test_main_jobs", "stacks/test_stacks", "services/test_updates_under_load",
     "upgrades/test_from_0_2_0", "backups/test_consistency", "hosts/test_leaving_hosts", "hosts/test_full_disk",
     "services/test_services", "access/test_pipeline", "networks/test_addresses", "images/test_image_sharing",
     "upgrades/test_scripts", "stacks/test_migrations", "clients/test_swarmctl", "managers/test_through_a_follower",
-    "routes/test_acme", "routes/test_dns",
+    "routes/test_acme", "routes/test_dns", "access/test_forward", "stacks/test_shipped_files",
+    "volumes/test_failed_disk", "volumes/test_last_sync",
     "hosts/test_damaged_files", "volumes/test_standby_faults", "containers/test_real_software",
     "containers/test_start_faults", "volumes/test_standby", "backups/test_lose_every_host", "backups/test_lost_host",
     "routes/test_swarm_routes", "metrics/test_monitoring", "clients/test_docker_networks",

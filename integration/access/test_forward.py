@@ -19,8 +19,6 @@ from integration.support.cluster import lab
 from integration.support.encrypted_hosts import in_namespace
 from integration.support.host import NOT_PULLED, TODAY, wait_for
 
-pytestmark = pytest.mark.exhaustive
-
 CI = {"SWARM_ACCESS": "ci.tar"}
 PLAIN = {"SWARM_ACCESS": "plain.tar"}
 SERVERS = """
@@ -168,6 +166,7 @@ def test_a_credential_reaches_unpublished_ports_through_a_follower():
         assert sum("shop_echo.1" in one and "port=7" in one for one in own) == 9, own
 
 
+@pytest.mark.exhaustive
 def test_a_manager_or_node_of_0_3_0_is_named():
     with lab(f"swarmd-fo{os.getpid()}", ("m1", "m2", "w1")) as cluster:
         cluster["m2"].release = cluster["w1"].release = former_release.checkout(

@@ -191,7 +191,6 @@ def test_records_follow_a_drain_and_leave_foreign_ones_alone(swarm):
     assert "taken.example.com" in swarm.ctl("route", "dns").stdout
 
 
-@pytest.mark.exhaustive
 def test_a_dead_worker_and_a_dead_leader_leave_dns_within_a_minute(swarm):
     swarm.create("site", "www.example.com")
     swarm.use_records()

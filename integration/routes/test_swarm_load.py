@@ -1,4 +1,4 @@
-"""Error rates, autoscaling, sleep and previews on two hosts. The tests share the swarm."""
+"""Error rates, alerts, autoscaling, sleep and previews on two hosts. The tests share the swarm."""
 
 import contextlib
 import json
@@ -8,10 +8,12 @@ import pytest
 
 from integration.chaos import failing_releases
 from integration.support.ci_runner import ci_runner
+from integration.support.encrypted_hosts import in_namespace
 from integration.support.host import REPOSITORY, wait_for, wait_until_gone
 from integration.support.routes.application import IMAGE
 from integration.support.routes.clients import Answer
-from integration.support.routes.swarm import HOME, routed_swarm
+from integration.support.routes.swarm import HOME, Site, routed_swarm
+from tests.support.webhook_receiver import webhook_receiver
 
 
 @pytest.fixture(scope="module")
@@ -34,6 +36,24 @@ def scaling(swarm, name):
 
 def test_a_release_that_fails_requests_is_rolled_back(swarm):
     failing_releases.deploy(swarm, failing_releases.ROLLING, fails=True)
+
+
+def test_a_failing_site_raises_an_alert_and_route_logs_shows_its_requests(swarm):
+    home, site = swarm.cluster[HOME], Site("broken", ["broken.test"], 1, 1)
+    swarm.ctl("service", "create", *swarm.flags_of(site), "--env=FAIL=100", IMAGE)
+    with webhook_receiver(in_namespace(home.namespace), home.address) as receiver:
+        home.ctl("webhook", "set", "--delay=1s", "-", text=receiver.url)
+
+        def is_reported():
+            assert swarm.ask("w1", "broken.test/cart?token=s3cret").status == 500
+            return "broken route-failing" in receiver.changes("appeared")
+
+        wait_for("the alert", is_reported, seconds=120)
+        home.ctl("webhook", "rm")
+    assert any("paths: /cart" in call["text"] for call in receiver.calls)
+    logged = swarm.ctl("route", "logs", "broken.test", "--format={{.Node}} {{.Status}} {{.Path}}")
+    assert set(logged.stdout.splitlines()) == {"w1 500 /cart"}
+    swarm.ctl("service", "rm", "broken")
 
 
 def test_an_idle_service_sleeps_and_a_request_wakes_it(swarm):

@@ -10,8 +10,6 @@ from integration.services.test_secrets import content, places_with
 from integration.support.host import Host, wait_for
 from worker.containers.secret_env import is_in_memory
 
-pytestmark = pytest.mark.exhaustive
-
 MARK = "tr0ub4dor"
 FIRST, SECOND = f"{MARK}/1 {{{{.Task.ID}}}}", f"{MARK}/2"
 IS_SET = '[ "$$PASSWORD" = "$$(cat /run/secrets/db)" ]'
@@ -114,6 +112,7 @@ def test_from_the_compose_file_to_every_process(host: Host, tmp_path_factory) ->
 
 
 @pytest.mark.skipif(not shutil.which("crun"), reason="needs crun")
+@pytest.mark.exhaustive
 def test_an_oci_runtime_stores_no_value_on_a_disk(host: Host) -> None:
     host.ctl("secret", "create", "db", "-", text=FIRST)
     host.ctl(

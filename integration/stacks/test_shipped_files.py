@@ -2,13 +2,10 @@
 
 import os
 
-import pytest
-
 from integration.support.ci_runner import ci_runner
 from integration.support.cluster import lab
 from integration.support.host import wait_for
 
-pytestmark = pytest.mark.exhaustive
 CI = {"SWARM_ACCESS": "shop-ci.tar"}
 SERVICES = """\
 services:

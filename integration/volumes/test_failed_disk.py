@@ -5,8 +5,6 @@ import os
 import struct
 from pathlib import Path
 
-import pytest
-
 from cli.lab.programs import run
 from integration.support.cluster import lab
 from integration.support.host import wait_for
@@ -27,7 +25,6 @@ def shut_down(directory, image):
         os.close(descriptor)
 
 
-@pytest.mark.exhaustive
 def test_the_database_fails_over_and_its_old_copy_returns_as_stale(tmp_path):
     image = tmp_path / "volumes.img"
     with image.open("wb") as file:

@@ -3,8 +3,6 @@
 import os
 import socket
 
-import pytest
-
 from integration.support.cluster import lab
 from integration.support.host import wait_for
 from integration.support.systemd import under_systemd
@@ -13,7 +11,6 @@ from worker.volumes.disk import STANDBYS
 SERVE = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; sleep 9999 & wait'
 
 
-@pytest.mark.exhaustive
 def test_a_restart_stops_nothing_and_a_shutdown_ends_with_a_sync(tmp_path):
     state = tmp_path / "state"
     with (
