@@ -43,7 +43,6 @@ ALLOWED = {
     },
     "only a printed text depends on it, mostly to avoid a repetition": {
         "cli/swarmctl/build/build.py:build_image",
-        "manager/status/problems/standbys.py:_visible",
         "cli/swarmctl/compose/rehearsal.py:_failed",
         "cli/swarmctl/compose/run.py:_fail",
         "cli/swarmctl/compose/shared_volumes.py:mentions",
