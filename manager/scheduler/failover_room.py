@@ -137,7 +137,13 @@ class FailoverRoom:
                 services.update(one.service_name for one in reservations)
         if not hosts:
             return ""
-        return f"{and_more(sorted(hosts))} reserves room for the failover of {named('service', sorted(services))}"
+        # The text is stored in the task, where a credential for only its stack can read it.
+        waiting = self._state.services.get(service_id)
+        if stack := waiting and stack_of(waiting):
+            found = filter(None, map(self._state.service_named, services))
+            services = {service.spec.name for service in found if stack_of(service) == stack}
+        subject = named("service", sorted(services)) if services else "a service of another stack"
+        return f"{and_more(sorted(hosts))} reserves room for the failover of {subject}"
 
     def release_all(self) -> None:
         """Gives back all room."""

@@ -3,14 +3,12 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from common.model.standby import FailoverOutlook
 from common.services.jobs import is_one_off
 from manager.cluster.reasons import Code, Reason
 from manager.store.state import State
-from manager.volumes.claims import is_node_ready, live_users, tasks_mounting
+from manager.volumes.claims import live_users, tasks_mounting
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.needs import needs_of_copy
-from manager.volumes.standbys import source_copies
 
 
 def essential(group: VolumeGroup) -> VolumeGroup:
@@ -39,19 +37,6 @@ def arriving_groups(state: State) -> Iterator[tuple[str, VolumeGroup]]:
             )
             users = tuple(user for copy in copies for user in live_users(state, copy))
             yield group.target_id, VolumeGroup(node_id=recovery.node_id, copies=copies, users=users)
-
-
-def services_with_room(state: State) -> Iterator[str]:
-    """The names of the services for whose failover a node may be reserving room."""
-    for _, group in arriving_groups(state):
-        yield from (service.spec.name for service in group.services)
-    for standby in state.standbys.values():
-        if not (
-            standby.outlook is FailoverOutlook.REFUSED or is_node_ready(state, standby.source_id)
-        ):
-            yield from (
-                user.service for copy in source_copies(state, standby) for user in copy.users
-            )
 
 
 def quoting(

@@ -24,7 +24,7 @@ from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import LiveUser, name_of_node
-from manager.volumes.failovers import quoting, services_with_room
+from manager.volumes.failovers import quoting
 from manager.volumes.groups import VolumeGroup, group_of, groups_on
 
 START_SECONDS: Final = 5.0
@@ -212,7 +212,7 @@ class Effects:
         state, name = self._state, service.spec.name
         if not said:
             return Reason(Code.NOT_REPLACED, arguments=(name,))
-        # A task may wait for a dependency, for reserved room, or for a move with other users of its volumes.
+        # A task may wait for a dependency, or for a move with other users of its volumes.
         own = {
             volume.name
             for task in state.tasks_of_service(service.id)
@@ -220,7 +220,7 @@ class Effects:
         }
         groups = (group_of(state, copy) for volume in own for copy in state.volumes.named(volume))
         volumes = own.union(*(group.names for group in groups))
-        services = name, *dependencies_of(service), *services_with_room(state)
+        services = name, *dependencies_of(service)
         return replace(
             quoting(state, Code.TASK_PROBLEMS, said, volumes, services), arguments=(name,)
         )

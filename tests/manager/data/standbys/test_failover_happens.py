@@ -209,6 +209,16 @@ async def test_a_stateless_replacement_does_not_take_the_room():
         assert RESERVED not in one.made.reasons("web").pop()
 
 
+async def test_a_waiting_task_names_no_service_of_another_stack():
+    async with site(FAILOVER) as swarm:
+        await crowded(swarm)
+        await swarm.world.change_spec("web", labels={"com.docker.stack.namespace": "blog"})
+        await swarm.lose()
+        await swarm.advance(1)
+        [reason] = swarm.made.reasons("web")
+        assert "w2 reserves room for the failover of a service of another stack" in reason
+
+
 async def test_nor_its_host_port():
     ports = EndpointSpec(
         ports=(PortConfig(target_port=1, published_port=80, publish_mode=PublishMode.HOST),)
