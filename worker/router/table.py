@@ -3,7 +3,7 @@
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
 
 from common.network.data_path import stand_in_text
@@ -40,15 +40,14 @@ class RouteTable:
     def __init__(self) -> None:
         self.hosts: dict[str, HostRecord] = {}
         self.certificates: dict[str, bytes] = {}
-        self._is_saved = False
+        self._is_saved = True
+        """Until the managers' records arrive, the proxy may have connections to tasks that these do not list."""
         self._endpoints: dict[str, EndpointRecord] = {}
         """Of tasks with routes, by key."""
         self._serving: dict[str, dict[_Ports, dict[str, list[str]]]] = {}
         """The addresses of those that may get requests: by service, ports and key. Few tasks differ in their ports."""
         self._stopping: dict[str, EndpointRecord] = {}
         """Those that may have got requests, and get no more, by key."""
-        self._is_current = False
-        """Whether it knows every task that the proxy may have connections to: saved records can be outdated."""
         self._routes: defaultdict[str, dict[tuple[str, str], int]] = defaultdict(dict)
         """By service, the port of each host and path."""
         self._canaries: dict[str, frozenset[str]] = {}
@@ -68,7 +67,6 @@ class RouteTable:
         is_saved = isinstance(settings, RouterRecord) and settings.is_saved
         if self._is_saved and not is_saved:
             changed = {*changed, *(f"certificate/{host}" for host in self.certificates)}
-        self._is_saved = is_saved
         for key in changed:
             kind, _, name = key.partition("/")
             record = records.get(key)
@@ -85,7 +83,7 @@ class RouteTable:
                         was_queued.setdefault(one.service_id, self.is_queued(one.service_id))
                         with_changed_tasks.add(one.service_id)
                 self._put_endpoint(key, record, touched)
-        self._is_current = not is_saved
+        self._is_saved = is_saved
         self._touch_services(was_queued, with_changed_tasks, touched)
         return touched
 
@@ -102,11 +100,6 @@ class RouteTable:
 
     def _put_host(self, name: str, record: HostRecord | None, touched: Touched) -> None:
         before = self.hosts.pop(name, None)
-        if record is not None and before is not None and _only_expects_tasks(before, record):
-            self.hosts[name] = record
-            for served in record.routes:
-                self._awaited.add(served.service_id)
-            return
         for served in before.routes if before else ():
             touched.upstreams.update(self._upstreams_of(served.service_id))
             del self._routes[served.service_id][name, served.route.path]
@@ -143,7 +136,7 @@ class RouteTable:
             touched.certificates.add(name)
 
     def _put_endpoint(self, key: str, record: Record | None, touched: Touched) -> None:
-        may_have_served = self._stopping.pop(key, None) is not None or not self._is_current
+        may_have_served = self._stopping.pop(key, None) is not None or self._is_saved
         if (before := self._endpoints.pop(key, None)) is not None:
             may_have_served |= before.is_serving
             self._forget_endpoint(key, before)
@@ -216,12 +209,6 @@ class RouteTable:
                     side = canaries if self._endpoints[key].task_id in canary_ids else others
                     side.update(f"{address}:{port:d}" for address in addresses)
         return frozenset(canaries if upstream.is_canary else others or canaries)
-
-
-def _only_expects_tasks(before: HostRecord, now: HostRecord) -> bool:
-    """Whether this is the change that comes with the first task of a service."""
-    routes = tuple(replace(one, expects_task=True) for one in before.routes)
-    return before != now and replace(before, routes=routes) == now
 
 
 def _routed_ports(task: EndpointRecord) -> _Ports:

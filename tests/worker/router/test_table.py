@@ -50,10 +50,11 @@ def test_all_hosts_of_a_service_stop_queuing_with_its_first_record():
     assert put(table, host("a", expects_task=False)) == {"a.test", "other.test"}
 
 
-def test_a_new_service_touches_its_host_only_if_its_requests_begin_to_wait():
+def test_requests_wait_once_a_service_expects_a_task_and_has_none():
     table = RouteTable()
     put(table, host("a", expects_task=False), host("b", expects_task=False))
-    assert put(table, host("a"), endpoint("a"), host("b")) == {"b.test"}
+    assert put(table, host("a"), endpoint("a"), host("b")) == {"a.test", "b.test"}
+    assert (table.is_queued("a"), table.is_queued("b")) == (False, True)
     assert put(table, endpoint("a", is_serving=False)) == {"a.test"}
     assert table.is_queued("a")
 
