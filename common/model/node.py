@@ -99,6 +99,7 @@ class NodeAddresses:
     """Whether the data path address belongs to an interface of the host, rather than to a NAT gateway."""
 
 
+UNVERIFIED_PROXIES_MAX: Final = 10
 SOURCE_ADDRESSES_MAX = 32
 """Of ``NodeDescription.source_addresses``; half of them for each version of IP."""
 EVENTS_KEPT = 3
@@ -126,6 +127,8 @@ class RouterReport:
     """Why it does not, although the node is a router."""
     is_stopped: bool = False
     """Because of the fault no proxy runs at all, not even an earlier one."""
+    unverified_proxies: tuple[str, ...] = ()
+    """Subnets of nodes and bridges that are cut out of the trusted proxies, and have lately named a client."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -139,8 +139,10 @@ async def nodes_and_bridges_are_left_out_without_a_reload(lone):
     lone.router.bridges = lambda: [ip_network("127.0.1.128/25")]
     await lone.router.follow_bridges()
     for source in own:
-        assert await client_of(source, forged) == source
-        assert await client_of(PROXY, f"{forged}, {source}") == source, "through the proxy"
+        assert await client_of(source) == source
+        assert await client_of(PROXY, f"X-Forwarded-For: {source}") == source
+        assert await client_of(source, forged) == UNKNOWN
+        assert await client_of(PROXY, f"{forged}, {source}") == UNKNOWN, "through the proxy"
     assert await client_of(PROXY, forged) == "192.0.2.7"
 
     lone.records = {key: one for key, one in lone.records.items() if key != "node/n2"}
@@ -148,6 +150,38 @@ async def nodes_and_bridges_are_left_out_without_a_reload(lone):
     await lone.sync()
     assert [await client_of(source, forged) for source in own] == ["192.0.2.7"] * 3
     assert lone.pid() == pid
+
+
+async def test_allow_must_admit_both_an_unverified_proxy_and_its_client(lone):
+    node = "127.0.1.20"
+    lone.put(
+        RouterRecord(trusted_proxies=(PROXIES,)), NodeRecord(node_id="n2", number=2, address=node)
+    )
+    for allowed, client, status in (
+        (PROXIES, "192.0.2.7", 403),
+        ("192.0.2.7", "192.0.2.7", 403),
+        (f"192.0.2.7 {node}", "192.0.2.7", 200),
+        (f"2001:db8::7 {node}", "2001:db8::7", 200),
+        (f"192.0.2.7 {node}", "192.0.2.7, 6.6.6.6", 403),
+        ("0.0.0.0/0", "junk", 403),
+        ("0.0.0.0/0", "", 403),
+    ):
+        lone.serve("office", OFFICE, [2], allow=allowed)
+        await lone.sync()
+        for source, hops in ((node, client), (PROXY, f"{client}, ::ffff:{node}")):
+            headers = ("X-Forwarded-Proto: https", f"X-Forwarded-For: {hops}")
+            answer = await send(OFFICE, source=source, secure=False, headers=headers)
+            assert answer[0] == status, (allowed, hops)
+
+    async def is_reported():
+        return lone.router.report.unverified_proxies == (f"{node}/32",)
+
+    lone.router.check()
+    await until("the report", is_reported)
+    lone.put(RouterRecord(trusted_proxies=(PROXIES, f"{node}/32")))
+    await lone.sync()
+    assert await client_of(node, "X-Forwarded-For: 192.0.2.7") == "192.0.2.7"
+    assert lone.router.report.unverified_proxies == ()
 
 
 class Connection:

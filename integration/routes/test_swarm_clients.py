@@ -59,10 +59,10 @@ def container(host, network):
     return entering(host.engine.get(f"/containers/{network}/json")["State"]["Pid"])
 
 
-def seen(enter, router, *flags):
+def seen(enter, router, *flags, named=FORGED):
     """The client and the peer that the task sees; nothing if the request fails."""
     url = f"https://[{router}]/" if ":" in router else f"https://{router}/"
-    headers = ("-HHost: echo.test", f"-HX-Forwarded-For: {FORGED}")
+    headers = ("-HHost: echo.test", f"-HX-Forwarded-For:{named}")
     return run(*enter, "curl", "-fsk", "-m5", *headers, *flags, url, check=False).stdout.split()
 
 
@@ -82,20 +82,24 @@ def test_no_task_passes_for_a_proxy_or_for_a_router(cluster):
     bridge = ip_network(f"{gateway}/16", strict=False)
     assert {pid for pid, line in home.processes() if "haproxy" in line} <= {*proxies}, "no reload"
 
+    def address_of(enter, router, *flags):
+        assert seen(enter, router, *flags)[0] == "0.0.0.0"
+        return seen(enter, router, *flags, named="")[0]
+
     def no_task_is_believed():
         for router in (home.address, SECOND.format(1), gateway):
-            assert ip_address(seen(near, router)[0]) in bridge
-        assert ip_address(seen(bare, home.address)[0]) in ip_network(default_bridge)
-        assert seen(far, home.address)[0] == worker.address
-        assert seen(far, SECOND.format(1))[0] == SECOND.format(2)
-        assert seen(far6, IPV6.format(1))[0] == IPV6.format(2)
+            assert ip_address(address_of(near, router)) in bridge
+        assert ip_address(address_of(bare, home.address)) in ip_network(default_bridge)
+        assert address_of(far, home.address) == worker.address
+        assert address_of(far, SECOND.format(1)) == SECOND.format(2)
+        assert address_of(far6, IPV6.format(1)) == IPV6.format(2)
 
     no_task_is_believed()
     # No task can join its network, so a container there may be a proxy.
     assert [seen(plain, one)[0] for one in (home.address, IPV6.format(1))] == [FORGED] * 2
     own_gateway = run(*plain, "ip", "route", "show", "default").stdout.split()[2]
-    as_host = seen(inside(home.name), home.address, "--interface", own_gateway)
-    assert as_host[0] in (own_gateway, home.address)
+    as_host = address_of(inside(home.name), home.address, "--interface", own_gateway)
+    assert as_host in (own_gateway, home.address)
 
     subnet = ip_network(home.ctl("route", "settings", "--format={{.RouterSubnet}}").stdout.strip())
     wait_for("the second router", lambda: seen(outside, worker.address))
@@ -125,6 +129,8 @@ def test_no_task_passes_for_a_proxy_or_for_a_router(cluster):
 
     assert "WARNING" not in home.ctl("service", "update", "--route-add=b.test:80", "echo").stderr
 
+    advice = f"swarm update --route-trusted-proxy-add {worker.address}/32"
+    wait_for("the note", lambda: advice in home.ctl("status").stderr)
     done = home.ctl("swarm", "update", f"--route-trusted-proxy-add={worker.address}")
     assert "cannot tell a proxy on node w1 from the tasks there" in done.stderr
     wait_for("a proxy on a node", lambda: seen(inside(worker.name), home.address)[:1] == [FORGED])

@@ -5,8 +5,10 @@ from contextlib import suppress
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from common.model.node import SOURCE_ADDRESSES_MAX, Node, node_name
+from common.model.node import SOURCE_ADDRESSES_MAX, UNVERIFIED_PROXIES_MAX, Node, node_name
+from common.routes.labels import subnets as parse_subnets
 from common.text.wording import named
+from manager.routes.routers import routing_of
 from manager.store.state import State
 
 _LOOPBACK: Final = ("127.0.0.0/8", "::1")
@@ -50,6 +52,25 @@ def overlap_warnings(
         yield "tasks on the network host can connect from a loopback address, and forge a client's address"
     if any(one.spec.driver.name == "macvlan" for one in state.networks.values()):
         yield "a task on a macvlan network can forge a client's address if its own is in a listed subnet"
+
+
+def unverified_proxies(state: State, router: Node) -> Iterator[tuple[str, Node | None]]:
+    """The subnets that a router reports, each with its node; a bridge has none.
+
+    They come from an agent, and lead to advice to trust them. So invalid and unlisted ones are left out.
+    """
+    reported = router.description.router.unverified_proxies[:UNVERIFIED_PROXIES_MAX]
+    try:
+        found = [*map(ip_network, parse_subnets(" ".join(reported))[:UNVERIFIED_PROXIES_MAX])]
+    except ValueError:
+        return
+    listed = routing_of(state).trusted_proxies
+    for subnet in found:
+        nodes = state.nodes.values() if subnet.num_addresses == 1 else ()
+        owner = next((node for node in nodes if str(subnet[0]) in source_addresses(node)), None)
+        is_trusted = owner is not None and str(subnet) in listed
+        if not is_trusted and any(map(subnet.overlaps, map(ip_network, listed))):
+            yield str(subnet), owner
 
 
 def nodes_named(nodes: Iterable[Node]) -> str:

@@ -46,6 +46,7 @@ CHALLENGES: Final = "challenges.map"
 RESUMED: Final = "resumed.map"
 """``SERVICE/HOST/PATH`` to the ``backend``, ``sticky`` and ``held`` of ``Options``, for the queue and forward auth."""
 NODE: Final = "node.map"
+"""Has ``drained`` while the node is. HAProxy adds the time at which each unverified subnet last named a client."""
 TRUSTED, BALANCERS = "trusted.map", "balancers.map"
 """Written by ``peers.py``."""
 ALL: Final = (

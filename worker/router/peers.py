@@ -2,13 +2,18 @@
 
 The longest prefix decides. Tasks are cut out of the listed subnets: they connect from a bridge of this node, or
 with an address of their own node. A node's address that is listed exactly stays, for a proxy on that host.
+
+What is cut out is *unverified*: a peer there may be a proxy or a task. The value of its entry is its own subnet.
 """
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
+from itertools import product
 from typing import Final
 
+from common.model.node import UNVERIFIED_PROXIES_MAX
 from common.protocol.network_records import NodeRecord, Record, RouterRecord
 from common.routes.labels import subnets
 from worker.router import maps
@@ -17,7 +22,9 @@ UNKNOWN: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
 """The address of a client that a proxy has not named readably."""
 LISTED, EXCLUDED = "1", "0"
 Subnet = IPv4Network | IPv6Network
-_NEVER: Final = (ip_network(UNKNOWN), ip_network("fe80::/10"))
+REPORTED_SECONDS: Final = 3600
+"""How long an unverified proxy is reported after its last request."""
+_LINK_LOCAL: Final = ip_network("fe80::/10")
 """Containers have link-local addresses on their bridges, too."""
 _6TO4: Final = "2002::/16"
 """HAProxy would look such an address up again by the IPv4 address in it."""
@@ -69,11 +76,12 @@ class Peers:
         """Of both maps; the same object until they change."""
         if self._entries is None:
             found: dict[tuple[str, str], str] = {}
-            closed = (*_NEVER, *self._bridges)
+            of_tasks = (_LINK_LOCAL, *self._bridges)
             for name, listed in self._lists.items():
-                kept = (one for one in listed if not any(_is_in(one, other) for other in closed))
-                found |= {(name, one): EXCLUDED for one in (_6TO4, *map(str, closed))}
-                found |= {(name, str(one)): LISTED for one in kept}
+                found[name, _6TO4] = EXCLUDED
+                found |= {(name, str(subnet)): LISTED for subnet in listed}
+                found |= {(name, subnet): subnet for subnet in _overlaps(listed, of_tasks)}
+                found[name, f"{UNKNOWN}/32"] = EXCLUDED
             for of_node in self._of_nodes.values():
                 found |= of_node
             self._entries = found
@@ -93,7 +101,22 @@ class Peers:
                 own = ip_network(ip_address(text).packed)
                 for name, listed in self._lists.items():
                     if own not in listed and any(_covers(one, own) for one in listed):
-                        yield (name, str(own)), EXCLUDED
+                        yield (name, str(own)), str(own)
+
+
+def unverified_in(node_map: str, now: float) -> tuple[str, ...]:
+    """The unverified subnets that have lately named a client, from HAProxy's listing of ``maps.NODE``."""
+    seen = re.findall(r"^\S+ (\S+/[0-9]+) ([0-9]+)$", node_map, re.MULTILINE)
+    recent = {subnet for subnet, at in seen if now - int(at) < REPORTED_SECONDS}
+    return tuple(sorted(recent)[:UNVERIFIED_PROXIES_MAX])
+
+
+def _overlaps(listed: Iterable[Subnet], of_tasks: Iterable[Subnet]) -> Iterator[str]:
+    for subnet, own in product(listed, of_tasks):
+        if _is_in(subnet, own):
+            yield str(subnet)
+        elif _covers(subnet, own):
+            yield str(own)
 
 
 def _is_in(inner: Subnet, outer: Subnet) -> bool:
@@ -102,5 +125,6 @@ def _is_in(inner: Subnet, outer: Subnet) -> bool:
 
 def _covers(listed: Subnet, own: Subnet) -> bool:
     """HAProxy also finds an IPv4 address in an IPv6 subnet such as ``::/0``."""
-    is_ipv4 = isinstance(own, IPv4Network)
-    return _is_in(own, listed) or (is_ipv4 and ip_address(f"::ffff:{own[0]}") in listed)
+    if isinstance(own, IPv4Network) and isinstance(listed, IPv6Network):
+        return listed.overlaps(IPv6Network(f"::ffff:{own[0]}/{96 + own.prefixlen}"))
+    return _is_in(own, listed)

@@ -16,11 +16,12 @@ from common.model.node import RouterReport
 from common.protocol.load_messages import LoadReport, MeasureLoad
 from common.protocol.network_records import ROUTER_KEY, Record, RouterRecord
 from common.system.clock import Clock
+from worker.router import maps
 from worker.router.account import Account, Visits
 from worker.router.certificates import Certificates
 from worker.router.load_reports import Load
 from worker.router.map_sources import MapSources
-from worker.router.peers import Peers, Subnet
+from worker.router.peers import Peers, Subnet, unverified_in
 from worker.router.pool import PoolExhaustedError
 from worker.router.request_log import RequestLogger
 from worker.router.results import Results
@@ -58,6 +59,7 @@ class Router:
         """Of the current worker; None: not known."""
         self._is_check_due = False
         self._upgrade_fault = ""
+        self._unverified: tuple[str, ...] = ()
         self.report = RouterReport()
         self.streams = Streams(directory, clock)
         self.log = RequestLogger(directory / CHROOT, clock)
@@ -119,6 +121,7 @@ class Router:
                         continue
                     if self._is_check_due:
                         await self._check(self._table, self._settings)
+                        await self._read_unverified(self._settings)
                     await self._apply(self._table, self._settings, Touched())
                 if self._state is None and self.report.fault:
                     pause = None
@@ -232,7 +235,8 @@ class Router:
         self._applied_bridges = bridges
         refused = min(self._certificates.refused, default="")
         fault = refused and f"HAProxy cannot use the certificate of {refused}"
-        self._show(RouterReport(is_serving=True, fault=fault or self._upgrade_fault))
+        fault = fault or self._upgrade_fault
+        self._show(RouterReport(is_serving=True, fault=fault, unverified_proxies=self._unverified))
 
     async def _open_queue(self, table: RouteTable) -> None:
         """Until this has opened the socket, HAProxy keeps trying to connect."""
@@ -271,6 +275,15 @@ class Router:
         if self._workers.api is None:
             table.certificates = self._certificates.saved(table.hosts)
         return self._workers.api is None and bool(table.certificates)
+
+    async def _read_unverified(self, settings: RouterRecord) -> None:
+        if settings.trusted_proxies and (api := self._workers.api):
+            try:
+                listing = await api.ask(f"show map {maps.NODE}")
+            except (SwarmdError, OSError) as error:
+                _log.warning("cannot read which proxies are unverified: %r", error)
+            else:
+                self._unverified = unverified_in(listing, self._clock.now())
 
     def _take_sample(self, visits: Mapping[str, Visits]) -> None:
         self.results.add(visits, self.log.routes.take())
@@ -365,7 +378,7 @@ class Router:
         if (api := self._workers.api) is None:
             raise SystemFailureError("HAProxy has exited")
         await self.account.follow(api, state.pool, table)
-        self._state, self._upgrade_fault = state, ""
+        self._state, self._upgrade_fault, self._unverified = state, "", ()
 
     async def _start(self, number: int, wanted: Mapping[str, bytes]) -> None:
         """One certificate must not end all routes: each further attempt leaves out one that HAProxy has named."""

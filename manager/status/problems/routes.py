@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from common.errors import InvalidInputError
 from common.model.engine_json import rfc3339
+from common.model.node import Node, node_name
 from common.model.routes import ROUTING_ID, Certificate, RouteHost, Source, UserCertificate
 from common.model.service import Outcome, Service
 from common.routes.labels import known_routes, plain_routes
@@ -21,6 +22,7 @@ from manager.routes.certificates import (
 from manager.routes.claims import stack_of
 from manager.routes.closed_paths import latest_release
 from manager.routes.forward_auth import auth_faults
+from manager.routes.proxies import unverified_proxies
 from manager.routes.routers import is_serving, routing_of, selected_nodes
 from manager.routes.view import RouteView
 from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem, swarmctl
@@ -63,6 +65,8 @@ class RouteCheck:
         for node, fault in faults:
             state = "routes impaired" if is_serving(self._state, node) else "serves no routes"
             yield node_problem(node, "router", state, fault, severity=severity)
+        for node in () if self._view.is_confined else nodes:
+            yield from self._proxy_notes(node)
         if not nodes and (constraints := routing_of(self._state).constraints):
             which = "" if self._view.is_confined else f": {', '.join(constraints)}"
             yield Problem(
@@ -75,6 +79,26 @@ class RouteCheck:
                 command=swarmctl("node ls"),
                 reasons=(f"no node that is up satisfies the constraints for routers{which}",),
             )
+
+    def _proxy_notes(self, router: Node) -> Iterator[Problem]:
+        """Only a note: the routes may work as intended, and any task can send such a request."""
+        reasons, commands = [], []
+        for subnet, node in unverified_proxies(self._state, router):
+            where, advice = "a bridge of tasks", "move it to a bridge network of its own"
+            if node is not None:
+                commands.append(swarmctl("swarm update --route-trusted-proxy-add", subnet))
+                where = f"node {node_name(node)}"
+                advice = f"trust it and all tasks of that node with `{commands[-1]}`"
+            reasons.append(
+                f"X-Forwarded-For from {subnet} ({where}) is not trusted, so applications get the client "
+                f"0.0.0.0, and `allow` must admit both addresses: if that is your proxy, {advice}"
+            )
+        if reasons:
+            command = commands[0] if commands else swarmctl("route settings")
+            note = node_problem(
+                router, "unverified-proxy", "proxy not trusted", *reasons, command=command
+            )
+            yield replace(note, is_note=True)
 
     def service_problems(self, service: Service) -> Iterator[Problem]:
         """Its routes that are not served or closed, and the certificates of the hosts whose first route it has."""

@@ -6,7 +6,7 @@ import pytest
 
 from common.protocol.network_records import NodeRecord, RouterRecord, record_key
 from worker.router import maps
-from worker.router.peers import LISTED, Peers
+from worker.router.peers import LISTED, REPORTED_SECONDS, Peers, unverified_in
 
 NODE = NodeRecord(
     node_id="n2", number=2, address="10.0.0.2", other_addresses=("10.1.0.2", "fd00::2", "x\ny")
@@ -73,3 +73,22 @@ def test_the_log_names_only_what_a_list_would_have_covered():
 def test_a_list_has_only_subnets():
     with pytest.raises(ValueError, match="invalid address"):
         peers_of(balancers=("10.0.0.0/8; shutdown",))
+
+
+@pytest.mark.parametrize(
+    ("listed", "unverified"),
+    [
+        ("192.0.2.0/24", []),
+        ("10.0.0.0/24", ["10.0.0.2/32"]),
+        ("172.16.0.0/12", ["172.18.0.0/16"]),
+        ("172.18.0.3/32", ["172.18.0.3/32"]),
+        ("::ffff:172.18.0.3/128", ["172.18.0.0/16"]),
+    ],
+)
+def test_only_what_is_cut_out_of_a_list_is_unverified(listed, unverified):
+    assert [value for value in peers_of(listed).entries().values() if "/" in value] == unverified
+
+
+def test_an_unverified_proxy_is_reported_for_an_hour():
+    listing = "0x1 drained 1\n0x2 10.0.0.2/32 100\n0x3 fd01::/64 101\n"
+    assert unverified_in(listing, 100 + REPORTED_SECONDS) == ("fd01::/64",)

@@ -2,6 +2,10 @@
 
 ``src`` is the peer, or the client that a load balancer has named by the PROXY protocol. If that is a trusted proxy,
 ``txn.client`` is the client that it has named. Both are addresses: ``UNKNOWN`` stands for an unreadable one.
+
+An unverified proxy (``peers.py``) may be a task that lies, or a proxy whose visitors must not gain the rights of its
+address. So it is ``txn.client``, the client that it names is ``txn.claimed``, and ``allow`` must admit both. Tasks get
+neither. Its scheme is believed, which forges no address.
 """
 
 from collections.abc import Iterator
@@ -10,11 +14,10 @@ from typing import Final
 from worker.router import maps
 from worker.router.peers import LISTED, UNKNOWN
 from worker.router.rules.backends import NEXT
-from worker.router.rules.terms import HOST
+from worker.router.rules.terms import HOST, has
 
 TRUSTED_HOPS: Final = 3
 """How many trusted proxies in a row are skipped to find the client."""
-IS_KNOWN: Final = f"!{{ var(txn.client) -m ip {UNKNOWN} }}"
 NETWORK: Final = "set-var(txn.network) var(txn.client),bytes(0,8),hex"
 """For limits, a client is an IPv4 address or an IPv6 /64. ``ipmask`` would take 6to4 for IPv4 in HAProxy 3."""
 _MISSPELLED_REAL_IP: Final = ("x_real_ip", "x-real_ip", "x_real-ip")
@@ -66,8 +69,8 @@ def forwarded_rules(*, has_trusted: bool) -> Iterator[str]:
 
 def added_headers(*, has_trusted: bool) -> Iterator[str]:
     """The last of ``forwarded_rules``."""
-    address, scheme = client_samples(has_trusted=has_trusted)
-    text = address if has_trusted else "var(sess.client)"
+    _, scheme = client_samples(has_trusted=has_trusted)
+    text = "var(txn.hop)" if has_trusted else "var(sess.client)"
     yield f"add-header x-forwarded-for %[{text}]"
     yield f"add-header x-forwarded-proto %[{scheme}]"
     yield f"add-header x-forwarded-host %[{HOST}]"
@@ -75,22 +78,41 @@ def added_headers(*, has_trusted: bool) -> Iterator[str]:
 
 
 def _trusted_proxy_rules() -> Iterator[str]:
-    """``txn.hop`` moves towards the client while it is a trusted proxy and another entry precedes it."""
-    is_trusted = _is_listed("var(txn.hop)", maps.TRUSTED)
+    """``txn.hop`` moves towards the client while it is a proxy and another entry precedes it. Tasks get the result."""
+    entry = f"var(txn.hop),map_ip({maps.TRUSTED})"
+    is_proxy = f"{{ {entry} -m sub {LISTED} / }}"
     yield from ("set-var(txn.hop) src", "set-var(txn.proto) var(sess.proto)")
     # Of a list, the first value is the scheme that the client has used.
     for scheme, names in (("http", "http ws"), ("https", "https wss")):
         is_stated = f"{{ req.hdr(x-forwarded-proto,1) -i -m str {names} }}"
-        yield f"set-var(txn.proto) str({scheme}) if {is_stated} {is_trusted}"
+        yield f"set-var(txn.proto) str({scheme}) if {is_stated} {is_proxy}"
     # HAProxy does not split within quotes, so a client's open quote would hide the entries that proxies append.
-    yield rf"""replace-header x-forwarded-for '^.*"(.*)' 'unknown\1' if {is_trusted}"""
+    yield rf"""replace-header x-forwarded-for '^.*"(.*)' 'unknown\1' if {is_proxy}"""
     for hop in range(1, TRUSTED_HOPS + 1):
-        yield f"set-var(txn.hop) 'req.hdr(x-forwarded-for,-{hop}),{_ADDRESS}' if {is_trusted}"
+        named = f"req.hdr(x-forwarded-for,-{hop})"
+        is_first_unverified = f"{{ {named} -m found }} {{ {entry} -m sub / }} !{has('unverified')}"
+        yield f"set-var(txn.unverified) var(txn.hop) if {is_first_unverified}"
+        yield f"set-var(txn.hop) '{named},{_ADDRESS}' if {is_proxy}"
     has_more = f"{{ req.hdr(x-forwarded-for,-{TRUSTED_HOPS + 1}) -m found }}"
     yield f"set-var(txn.client) ipv4({UNKNOWN})"
     # Only a header's fetch turns a text into an address and leaves it as it is.
     yield "set-header x-real-ip %[var(txn.hop)]"
-    yield f"set-var(txn.client) req.hdr_ip(x-real-ip) unless {has_more} {is_trusted}"
+    yield f"set-var(txn.client) req.hdr_ip(x-real-ip) unless {has_more} {is_proxy}"
+    yield f"set-var(txn.client) {_unmapped('var(txn.client)')}"
+    yield "set-var(txn.hop) var(txn.client)"
+    yield from _unverified_proxy_rules()
+
+
+def _unverified_proxy_rules() -> Iterator[str]:
+    for rule in (
+        f"set-var(txn.hop) ipv4({UNKNOWN})",
+        "set-var(txn.claimed) var(txn.client)",
+        "set-header x-real-ip %[var(txn.unverified)]",
+        "set-var(txn.client) req.hdr_ip(x-real-ip)",
+        # By subnet, so that no client can make the map grow.
+        f"set-map({maps.NODE}) %[var(txn.unverified),map_ip({maps.TRUSTED})] %[date]",
+    ):
+        yield f"{rule} if {has('unverified')}"
     yield f"set-var(txn.client) {_unmapped('var(txn.client)')}"
 
 

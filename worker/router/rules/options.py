@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from worker.router import maps
+from worker.router.peers import UNKNOWN
 from worker.router.rules import compression
 from worker.router.rules.auth import auth_rules, basic_auth_rules
 from worker.router.rules.canaries import canary_rules
-from worker.router.rules.clients import IS_KNOWN
 from worker.router.rules.queue import queue_rules
 from worker.router.rules.rate_limits import rate_limit_rules
 from worker.router.rules.records import Record
@@ -51,10 +51,16 @@ def _stages(*, compresses: bool) -> Iterator[tuple[tuple[str, ...], Iterable[str
 
 
 def _allow_rules() -> Iterator[str]:
-    yield f"set-var(txn.hex) var(txn.client),hex if {has('allow')} {IS_KNOWN}"
-    yield f"set-var(txn.digits) var(txn.hex),length if {has('allow')}"
     subnet = f"var(txn.allow),concat(/,txn.digits),concat(/,txn.hex),map_beg({maps.SUBNETS})"
-    yield f"return {page(403, 'Forbidden')} if {has('allow')} !{{ {subnet} -m found }}"
+    for address, applies in (
+        ("var(txn.client)", has("allow")),
+        ("var(txn.claimed)", f"{has('claimed')} {has('allow')}"),
+    ):
+        yield f"set-var(txn.digits) {address},hex,set-var(txn.hex),length if {applies}"
+        yield (
+            f"return {page(403, 'Forbidden')} "
+            f"if {applies} !{{ {subnet} -m found }} || {applies} {{ {address} -m ip {UNKNOWN} }}"
+        )
 
 
 def _page_rules() -> Iterator[str]:

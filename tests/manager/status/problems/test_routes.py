@@ -136,3 +136,23 @@ def test_a_router_that_serves_despite_a_fault_is_only_impaired():
         "routes impaired",
         "warning",
     )
+
+
+@pytest.mark.parametrize(
+    ("reported", "listed", "advice"),
+    [
+        ("10.0.0.2/32", "10.0.0.0/24", "`swarmctl swarm update --route-trusted-proxy-add 10.0.0.2/32`"),
+        ("172.18.0.0/16", "172.16.0.0/12", "a bridge network of its own"),
+        ("0.0.0.0/0", "10.0.0.0/24", "a bridge network of its own"),
+        ("10.0.0.2/32", "10.0.0.2/32", ""),
+        ("10.0.0.2/32", "192.0.2.0/24", ""),
+        ("10.0.0.2; reboot", "10.0.0.0/24", ""),
+    ],
+)  # fmt: skip
+def test_an_unverified_proxy_is_a_note_with_advice(reported, listed, advice):
+    node = router(report=RouterReport(is_serving=True, unverified_proxies=(reported,)))
+    node = replace(node, status=replace(node.status, addr="10.0.0.2"))
+    state = swarm_of(node, WEB, host(), Routing(id=ROUTING_ID, trusted_proxies=(listed,)))
+    notes = RouteCheck(state, DAY).router_problems()
+    found = [(note.is_note, note.reasons[0][-len(advice) :]) for note in notes]
+    assert found == ([(True, advice)] if advice else [])
