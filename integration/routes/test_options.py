@@ -194,6 +194,25 @@ async def test_only_browsers_may_cache_the_responses_of_a_protected_route(lone):
         assert [name for name in found if name.endswith("-control")] == ["cache-control"]
 
 
+async def test_a_cdn_that_is_admitted_by_its_own_address_may_cache_public_responses(lone):
+    async def caching(sent="public"):
+        path = path_for(f"Cache-Control: {sent}")
+        status, found = await head_of(path, "X-Forwarded-For: 127.0.0.1", LOGIN)
+        assert status == 200
+        return found["cache-control"]
+
+    for trusted, wanted in (
+        ((), "public"),
+        (("192.0.2.1",), "public"),
+        (("127.0.0.1",), "private"),
+    ):
+        lone.put(RouterRecord(trusted_proxies=trusted))
+        await serve(lone, allow="127.0.0.1")
+        assert (await caching(), await caching("max-age=9")) == ([wanted], ["private, max-age=9"])
+        await serve(lone, allow="127.0.0.1", basic_auth="users")
+        assert await caching() == ["private"]
+
+
 async def test_forward_auth_comes_after_the_limit_and_its_answers_have_the_headers(lone):
     lone.serve("auth", "auth.test", [TASK])
     for decision, status, caching in (

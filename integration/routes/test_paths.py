@@ -244,3 +244,6 @@ async def test_nothing_else_in_a_request_names_a_path(site):
         values = b" ".join(value for _, value in site.seen[0][1].headers).lower()
         assert b"/admin" not in values
         assert b"h2c" not in values
+    await site.serve(("", "/admin"))
+    await site.ask("/", headers=overrides)
+    assert [value for _, value in site.seen[0][1].headers].count(b"/admin") == len(overrides)

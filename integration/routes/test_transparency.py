@@ -240,10 +240,11 @@ async def test_a_client_that_leaves_ends_its_request_and_is_no_error_of_the_task
         client.flush()
         await lone.tasks.until_open(0)
     # TCP does not tell a half-close from a close.
-    async with connect() as (_, writer):
+    async with connect() as (reader, writer):
         writer.write(f"GET /poll HTTP/1.1\r\nHost: {SHOP}\r\n\r\n".encode())
         await lone.tasks.until_open(1)
         writer.get_extra_info("socket").shutdown(socket.SHUT_WR)
+        assert b" 400 " in await reader.readuntil(b"closed its sending side")
         await lone.tasks.until_open(0)
     assert lone.tasks.visits == {TASKS[0]: 8}
     assert [one.errors for one in (await lone.router.measure(WANTED)).responses] == [0]

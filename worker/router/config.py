@@ -41,6 +41,11 @@ CERTIFICATE_LIST: Final = "certificates.list"
 KEEPS_IDLE_CLIENTS: Final = "option idle-close-on-response"
 _ENDS_WITH_CLIENT: Final = "option abortonclose"
 """Without it, a task or the queue would keep the quiet request of a client that has left."""
+_HALF_CLOSED: Final = "http-error " + page(
+    400,
+    "Bad Request: the body is invalid, or the client closed its sending side before the response",
+)
+"""TCP does not tell such a client from one that has left."""
 BUFFER_BYTES: Final = 22 * 1024
 """The headers of a message must fit into one. HAProxy copies a whole buffer for each GET, in case it has to repeat it:
 each further 2 KiB add more than 1 % to the CPU time of a small response."""
@@ -137,7 +142,7 @@ def _with_shared_rules(
     for number, (title, lines) in enumerate(backends):
         if not number:
             rules = (line for line in lines if line.startswith(_HTTP_RULES))
-            yield f"defaults {name}", (*_defaults(machine), *rules)
+            yield f"defaults {name}", (*_defaults(machine), _HALF_CLOSED, *rules)
         yield title, [line for line in lines if not line.startswith(_HTTP_RULES)]
 
 

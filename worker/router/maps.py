@@ -25,6 +25,8 @@ WILDCARDS: Final = "wildcards.map"
 """Likewise for ``*.NAME``. In ``HOSTS``, a request with that very text as its host would match."""
 PATHS: Final = "paths.map"
 """``HOST/PATH/`` to the value of a route: the name of its backend, or its ``Options`` as a ``_record``."""
+GUARDED: Final = "guarded.map"
+"""The names and wildcards with paths of which one can refuse a request."""
 SUBNETS: Final = "subnets.map"
 USERS: Final = "users.map"
 HEADERS: Final = "headers.map"
@@ -50,6 +52,7 @@ NODE: Final = "node.map"
 TRUSTED, BALANCERS = "trusted.map", "balancers.map"
 """Written by ``peers.py``."""
 ALL: Final = (
+    GUARDED,
     SUBNETS,
     USERS,
     HEADERS,
@@ -108,6 +111,10 @@ class Options(NamedTuple):
     """The route's own key in ``RESUMED``, if its requests can wait for an answer about them."""
 
 
+HARMLESS: Final = ("backend", "prefix", "sticky", "canary", "weight", "uptime", "held", "id")
+"""The fields of ``Options`` that refuse no request. Any other is taken for a protection."""
+
+
 class Destination(NamedTuple):
     """Where the requests of a route go now."""
 
@@ -134,6 +141,8 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
         found[names, record.host] = BY_PATH if has_paths else value
         if has_paths:
             found[PATHS, f"{record.host}{route.path}/"] = value
+            if any(text for name, text in options._asdict().items() if name not in HARMLESS):
+                found[GUARDED, record.host] = PRESENT
         found[RESUMED, _queued_key(served)] = _resumed(served, options)
         users = served.users if served.auth is None else served.auth.users
         found.update({(USERS, user): PRESENT for user in users})

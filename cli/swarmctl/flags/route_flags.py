@@ -59,8 +59,18 @@ def apply_routes(spec: Spec, given: Mapping[str, Any]) -> None:
 
 
 def repeated_labels(given: Mapping[str, Any]) -> list[str]:
-    """Warnings about values of ``--label`` and ``--label-add`` that a later one replaces."""
-    return list(repetition_warnings(_label_pairs(given)))
+    """Warnings about values of ``--label`` and ``--label-add`` that a later one replaces or adds to."""
+    pairs = _label_pairs(given)
+    warnings, last = (
+        list(repetition_warnings(pairs)),
+        {route.name for route in plain_routes(dict(pairs))},
+    )
+    if earlier := [route for route in plain_routes(joined_routes(pairs)) if route.name not in last]:
+        warnings.append(
+            f"label {LABEL} is repeated, so {_text(earlier, ', ')} is served too; before 0.4.0 only the last value "
+            "applied. List the routes that you want in one label, separated by commas"
+        )
+    return warnings
 
 
 def _label_pairs(given: Mapping[str, Any]) -> list[tuple[str, str]]:

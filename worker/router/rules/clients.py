@@ -20,6 +20,8 @@ TRUSTED_HOPS: Final = 3
 """How many trusted proxies in a row are skipped to find the client."""
 NETWORK: Final = "set-var(txn.network) var(txn.client),bytes(0,8),hex"
 """For limits, a client is an IPv4 address or an IPv6 /64. ``ipmask`` would take 6to4 for IPv4 in HAProxy 3."""
+UNTRUSTED_PROXY: Final = "set-var(txn.untrusted_proxy) bool(1)"
+"""Marks a request whose client is a proxy that is not trusted. ``allow`` then admits all its visitors, or none."""
 _MISSPELLED_REAL_IP: Final = ("x_real_ip", "x-real_ip", "x_real-ip")
 _OCTET: Final = "(?:0|[1-9][0-9]{0,2})"
 _IPV4, _IPV6 = rf"{_OCTET}(?:\.{_OCTET}){{3}}", "[0-9a-f]*:[0-9a-f]*:[0-9a-f:.]*"
@@ -82,6 +84,7 @@ def _trusted_proxy_rules() -> Iterator[str]:
     entry = f"var(txn.hop),map_ip({maps.TRUSTED})"
     is_proxy = f"{{ {entry} -m sub {LISTED} / }}"
     yield from ("set-var(txn.hop) src", "set-var(txn.proto) var(sess.proto)")
+    yield f"{UNTRUSTED_PROXY} if !{is_proxy} {{ req.fhdr(x-forwarded-for) -m found }}"
     # Of a list, the first value is the scheme that the client has used.
     for scheme, names in (("http", "http ws"), ("https", "https wss")):
         is_stated = f"{{ req.hdr(x-forwarded-proto,1) -i -m str {names} }}"

@@ -23,8 +23,6 @@ FREE_WORK: Final = 1500
 """Of each request: enough for a path such as ``/@scope%2fname``, and cheaper than a TLS handshake."""
 CLIENT_WORK_MAX, ROUTER_WORK_MAX = 500_000, 2_000_000
 """Beyond that, in each second."""
-_HARMLESS: Final = ("backend", "prefix", "sticky", "canary", "weight", "uptime", "held", "id")
-"""The fields of ``maps.Options`` that refuse no request. Any other is taken for a protection."""
 _PLAIN_ESCAPE: Final = "2[0-246-9a-c]|3[acde]|40|5[bde]|60|7[b-d]|[89a-f][0-9a-f]"
 """Decoded, these neither belong to the path of a route nor mean something to a server."""
 _UNUSUAL: Final = rf"[\x00-\x20#;\x5c]|//|/\.\.?(/|$)|/%20|%20(/|$)|%(?!{_PLAIN_ESCAPE})"
@@ -177,7 +175,7 @@ _PLACES: Final = {name: place for place, name in enumerate(maps.Options._fields,
 _CONSTANTS: Final = {
     "PATHS": f'"{maps.PATHS}"',
     "PREFIX": _PLACES["prefix"],
-    "HARMLESS": "{" + ", ".join(f"[{_PLACES[name]}] = true" for name in _HARMLESS) + "}",
+    "HARMLESS": "{" + ", ".join(f"[{_PLACES[name]}] = true" for name in maps.HARMLESS) + "}",
     "MATCHED_CHARACTERS": 2 * PATH_CHARACTERS_MAX + 1,  # a key of the map has up to two paths
     "READINGS_MAX": READINGS_MAX,
     "READINGS_BYTES_MAX": READINGS_BYTES_MAX,
@@ -193,7 +191,7 @@ SCRIPT: Final = "".join(f"local {name} = {value}\n" for name, value in _CONSTANT
 def path_rules() -> Iterator[str]:
     """Replaces ``BY_PATH`` in ``txn.to`` by the value of a route."""
     has_paths = f"{{ var(txn.to) -m str {maps.BY_PATH} }}"
-    yield from single_path_rules(has_paths)
+    yield from single_path_rules(has_paths, f"{{ var(txn.host),map_str({maps.GUARDED}) -m found }}")
     yield f"set-var(txn.path) path,lower,concat(/) if {has_paths} !{{ path_reg -i '{_UNUSUAL}' }}"
     yield f"set-var(txn.path) str(/) if {has_paths} !{has('path')} !{{ path -m found }}"
     yield f"{NETWORK} if {has_paths} !{has('path')}"
@@ -205,10 +203,10 @@ def path_rules() -> Iterator[str]:
     yield "allow if { var(txn.to) -m beg b }"
 
 
-def single_path_rules(condition: str) -> Iterator[str]:
+def single_path_rules(condition: str, is_guarded: str = "") -> Iterator[str]:
     """Where the path decides who may pass, nothing else in a request may name another one."""
     # Servers disagree on where an authority with other characters ends, and so on where the path begins.
     is_target = r"{ url_reg -i '^(\*$|https?://[a-z0-9.:-]+(/|$))' }"
     yield f"return {page(400, 'Bad Request')} if {condition} !{{ url_beg / }} !{is_target}"
     # Some PHP frameworks take the path from these, and PHP reads all three separators alike.
-    yield f"del-header '^x[-_.](original|rewrite)[-_.]url$' -m reg if {condition}"
+    yield f"del-header '^x[-_.](original|rewrite)[-_.]url$' -m reg if {condition} {is_guarded}"

@@ -94,6 +94,9 @@ def response_rules() -> Iterator[str]:
     yield f"set-var(txn.lines) lua.set_headers if {has('lines')}"
     yield f"set-header cache-control no-store if {has('no_store')}"
     yield f"allow unless {has('private')} || {has('no_store')}"
+    # A cache that "allow" admits by its own address could fetch the response for any of its visitors.
+    is_for_all = f"{has('untrusted_proxy')} !{{ fc_rcvd_proxy }} !{has('salt')} !{has('auth')}"
+    yield f"allow if {is_for_all} {{ res.hdr(cache-control) -i -m reg '^(public$|s-maxage=)' }}"
     yield from (f"del-header {name}" for name in _FOR_CDNS)
     yield r"replace-value cache-control '(?i)^(public|s-maxage|private)\s*(=.*)?$' private"
     # In each line, because some caches read only one.

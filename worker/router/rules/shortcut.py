@@ -10,7 +10,7 @@ from typing import Final
 
 from worker.router import unanswered
 from worker.router.rules.backends import NEXT
-from worker.router.rules.clients import added_headers, forwarded_rules
+from worker.router.rules.clients import UNTRUSTED_PROXY, added_headers, forwarded_rules
 from worker.router.rules.hosts import HOST_LOOKUP, plain_condition
 from worker.router.rules.terms import has
 
@@ -37,4 +37,5 @@ def first_rules(version: tuple[int, int], *, has_trusted: bool) -> Iterator[str]
     yield from (*_HAND_OVER, *unanswered.upload_rules(version))
     yield f"allow if {is_plain} !METH_CONNECT"
     yield unanswered.FRONTEND_RULE
+    yield f"{UNTRUSTED_PROXY} if {_IS_UNUSUAL} {{ req.fhdr_cnt(x-forwarded-for) gt 1 }}"
     yield from (f"{rule} if {_IS_UNUSUAL}" for rule in forwarded_rules(has_trusted=False))

@@ -88,5 +88,9 @@ def test_each_label_flag_can_bring_a_route_but_only_one_value_of_an_option() -> 
     assert spec["Labels"] == {ROUTE: "a.test:80,b.test:80", f"{ROUTE}.allow": "::2"}
     assert updated(spec, {"label-add": texts}) == spec
     assert update_warnings(spec, spec, {"label-add": texts}) == [
-        "label swarmd.route.allow is repeated, and only its last value applies: '::2'"
+        "label swarmd.route.allow is repeated, and only its last value applies: '::2'",
+        (
+            "label swarmd.route is repeated, so a.test:80 is served too; before 0.4.0 only the last value applied. "
+            "List the routes that you want in one label, separated by commas"
+        ),
     ]
