@@ -40,7 +40,7 @@ def check_users(state: State, spec: ServiceSpec, route: Route, before: Service |
     """Checks the secret of a route, unless ``before`` has used it for ``basic-auth`` already.
 
     Raises:
-        InvalidInputError: as ``users_of``, or the secret has placeholders.
+        InvalidInputError: as ``users_of``, or the secret has placeholders or an unusable hash.
         ConflictError: it has hashes, and an older manager could lead.
     """
     found = _reference(spec, route)
@@ -56,7 +56,12 @@ def check_users(state: State, spec: ServiceSpec, route: Route, before: Service |
             f"{ROUTE_BASIC_AUTH.name}: cannot use secret {secret.spec.name}: it is a template with placeholders",
             hint="write the passwords or their hashes into it",
         )
-    if users_of(state, spec, route)[1].hashed and not is_enabled(state.cluster(), PROTECTION):
+    _, users = users_of(state, spec, route)
+    if secret is not None and users.skipped:
+        raise InvalidInputError(
+            f"{ROUTE_BASIC_AUTH.name}: cannot use secret {secret.spec.name}: {users.skipped[0]}"
+        )
+    if users.hashed and not is_enabled(state.cluster(), PROTECTION):
         raise ConflictError(
             f"{ROUTE_BASIC_AUTH.name}: hashes need the feature {PROTECTION}, which this swarm has not enabled yet",
             hint="upgrade swarmd on all managers; `swarmctl status` lists them",

@@ -37,11 +37,13 @@ class _HostProblem(NamedTuple):
     reason: str
     command: str
     is_critical: bool = False
+    is_note: bool = False
 
 
 _STATES: Final = {
     "route-conflict": "route not served",
     "route-closed": "route closed",
+    "route-users": "users not admitted",
     "certificate-order": "no certificate",
     "certificate-renewal": "certificate not renewed",
 }
@@ -121,11 +123,13 @@ class RouteCheck:
     def _closed_routes(self, service: Service) -> Iterator[_HostProblem]:
         """``basic-auth`` and ``auth`` are settings, so they stay when their secret or service goes."""
         for route in (one for one in known_routes(service.spec.labels) if one.secret):
+            command = swarmctl("service inspect --pretty", service.spec.name)
             try:
-                users_of(self._state, service.spec, route)
+                for fault in users_of(self._state, service.spec, route)[1].skipped:
+                    reason = f"a user of secret {route.secret} cannot log in: {fault}"
+                    yield _HostProblem("route-users", reason, command, is_note=True)
             except InvalidInputError as error:
                 reason = f"every request for {route.name} is refused: {error}"
-                command = swarmctl("service inspect --pretty", service.spec.name)
                 yield _HostProblem("route-closed", reason, command, is_critical=True)
         for reason in auth_faults(self._state, service.spec):
             yield _HostProblem("route-closed", reason, swarmctl("route ls"), is_critical=True)
@@ -208,6 +212,7 @@ def _problem(service: Service, host_problems: Sequence[_HostProblem]) -> Problem
         state=_STATES[first.kind],
         severity=Severity.CRITICAL if first.is_critical else Severity.WARNING,
         command=first.command,
+        is_note=first.is_note,
         reasons=tuple(dict.fromkeys(one.reason for one in host_problems)),
     )
     if (more := len(problem.reasons) - REASONS_MAX) > 0:

@@ -115,6 +115,7 @@ def test_users_as_people_save_them():
     assert users_in(b"\xef\xbb\xbfann:a:b c\r\n\r\n# bob\r\nbob:x") == (
         (b"ann:a:b c", b"bob:x"),
         (),
+        (),
     )
 
 

@@ -124,6 +124,23 @@ def test_hashes_wait_for_the_feature():
         check_routes(state_of([Cluster(id="c"), users]), with_users(users).spec, None, ())
 
 
+@pytest.mark.parametrize(
+    ("line", "fault"),
+    [(b"bob:$P$" + b"x" * 31, "line 2 has a hash"), (SHA, "line 2 repeats a user")],
+)
+def test_an_unusable_hash_is_refused_but_a_stored_one_locks_no_other_user_out(line, fault):
+    users = secret("users", data=SHA + b"\n" + line)
+    stored = with_users(users)
+    with pytest.raises(InvalidInputError, match=fault):
+        check_routes(swarm_of(users), stored.spec, None, ())
+    state = swarm_of(router(), host(), users, stored)
+    check_routes(state, stored.spec, stored, ())
+    (route,) = served(RecordTable(state))
+    (note,) = RouteCheck(state, NOW).service_problems(stored)
+    assert (route.users, route.hashes) == ((), (SHA,))
+    assert (note.is_note, fault in note.reasons[0]) == (True, True)
+
+
 def test_a_placeholder_is_no_password():
     users = secret("users", data=b'ann:{{ secret "pw" }}\nbob:x')
     users = replace(users, spec=replace(users.spec, templating=Driver(name="golang")))

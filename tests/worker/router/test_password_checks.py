@@ -1,6 +1,8 @@
 """The hashes of htpasswd files, and the order and the bounds of their checks."""
 
 import asyncio
+import base64
+from urllib.parse import quote
 
 import pytest
 
@@ -47,12 +49,63 @@ def test_a_plain_list_keeps_a_password_that_looks_like_des():
         (b"a:" + HASHES[4].replace(b"=1000", b"=1000001"), "too slow"),
         (b"a:" + HASHES[4].replace(b"=1000", b"=09999999"), "damaged"),
         (b"a:$y$j9T$salt$hash", "unsupported"),
-        (b"a:%s\na:%s" % (HASHES[0], HASHES[1]), "line 2 repeats a user"),
     ],
 )
 def test_unusable_hashes(data, message):
     with pytest.raises(ValueError, match=message):
         users_in(data)
+
+
+ESCAPINGS = {
+    "compose": lambda text: text.replace(b"$", b"$$"),
+    "compose twice": lambda text: text.replace(b"$", b"$$$$"),
+    "shell": lambda text: text.replace(b"$", rb"\$"),
+    "compose in a shell": lambda text: text.replace(b"$", rb"\$\$"),
+    "PowerShell": lambda text: text.replace(b"$", b"`$"),
+    "YAML": lambda text: b" '%s'" % text,
+    "JSON": lambda text: b'"%s"' % text.replace(b"/", rb"\/").replace(b"$", rb"\u0024"),
+    "URL": lambda text: quote(text, safe="").encode(),
+    "URL twice": lambda text: quote(quote(text)).encode(),
+    "HTML": lambda text: text.replace(b"$", b"&#36;"),
+}
+
+
+@pytest.mark.parametrize("escaping", ESCAPINGS)
+def test_an_escaped_hash_is_restored(escaping):
+    for hashed in (*HASHES[:5], HASHES[6]):
+        text = ESCAPINGS[escaping](hashed)
+        for line in (b"ann:%s" % text, b'"ann:%s"' % text):
+            assert users_in(line) == ((), (b"ann:" + hashed,), ())
+
+
+def test_bcrypt_in_base64_is_restored():
+    assert users_in(b"ann:" + base64.b64encode(HASHES[0])).hashed == (b"ann:" + HASHES[0],)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["$7$salt$D", "$P$D", "$pbkdf2-sha256$29000$salt$D", "$md5,rounds=5$salt$$D", "$argon2id$v=19$x", "{SSHA512}D",
+     "{CRYPT}U5tJD1DWyFH7k", "{bcrypt}$2a$05$D", "pbkdf2_sha256$1$salt$D", "scrypt:32768:8:1$salt$D", "realm:D",
+     "!$6$salt$D", "$2y$05$cut", "$apr1$salt$D,bob:$apr1$salt$D"],
+)  # fmt: skip
+def test_any_other_hash_admits_no_user(text):
+    hashed = text.replace("$D", "$" + "0f" * 16).encode()
+    hashed = hashed[:-1] + b"0f" * 16 if hashed.endswith(b"D") else hashed
+    for escape in (bytes, *ESCAPINGS.values()):
+        plain, usable, (fault,) = users_in(b"bob:x\nann:" + escape(hashed))
+        assert (plain, usable, fault[:17]) == ((b"bob:x",), (), "line 2 has a hash")
+
+
+@pytest.mark.parametrize(
+    "password",
+    [b"$ecret$1", b"$$1$$abc", b"pa$$word", b"{abc}def", b'"100%24"', rb"a\$b", b"0f" * 16],
+)
+def test_a_password_stays_as_it_is_written(password):
+    assert users_in(b"ann:" + password).plain == (b"ann:" + password,)
+
+
+def test_plain_marks_a_password():
+    assert users_in(b"ann:{PLAIN}" + HASHES[0]) == ((b"ann:" + HASHES[0],), (), ())
 
 
 def checks_of(directory, *routes, hashed=HASHES[2]):
