@@ -104,6 +104,8 @@ REQUESTS: Final = feature("requests", "{label}", Stage.WRITE)
 ROUTES: Final = feature("routes", "a route", Stage.WRITE)._replace(when=When.ROUTED)
 ROUTE_PROTECTION: Final = feature("protection", "{label}", Stage.WRITE)
 """For options of routes: a manager of release 0.3.0 serves no route of a service with an option that it lacks."""
+ROUTE_GUARDS: Final = feature("guards", "{label}", Stage.WRITE)
+"""Likewise for a manager of release 0.4.0."""
 STANDBY: Final = feature("standby", "swarmd.volume.standby", Stage.WRITE)._replace(
     error=InvalidInputError  # the status code of release 0.3.0
 )

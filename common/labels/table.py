@@ -238,6 +238,14 @@ ROUTE_AUTH: Final = _route_option(
     Rollback.SETTING,
     needs.ROUTE_PROTECTION,
 )._replace(permission=Allowed.GRANTED_AUTH, manual="guides/route-auth.md#forward-auth")
+ROUTE_IDENTITY_HEADERS: Final = _route_option(
+    "identity-headers",
+    "list of header names, or `none`",
+    "further request headers that only the auth service can set",
+    "none",
+    Rollback.SETTING,
+    needs.ROUTE_GUARDS,
+)._replace(manual="guides/route-auth.md#identity-headers")
 ROUTE_ALLOW: Final = _route_option(
     "allow",
     "list of addresses and subnets, or `all`",

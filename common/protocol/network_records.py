@@ -125,6 +125,8 @@ class ForwardAuth:
     """A route of the auth service to the port that is asked; "" if there is none, or this route is exempt."""
     users: tuple[str, ...] = field(default=(), repr=False)
     """In place of ``ServedRoute.users``, which a router of release 0.3.0 would admit without asking."""
+    maintenance: str | None = None
+    """In place of ``Route.maintenance``, if that closes the route on routers that ignore ``Route.identity_headers``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,8 +17,9 @@ from common.routes.hosts import host_name, is_wildcard, route_host, wildcard_of
 LABEL: Final = table.ROUTE.name
 ROUTES_MAX: Final = 100
 PORTS_MAX: Final = 8
+IDENTITY_HEADERS_MAX: Final = 30
 ADDRESSES_MAX: Final = 500
-"""These three are per service. Each route counts the addresses that it allows."""
+"""These four are per service. Each route counts the addresses that it allows."""
 HEADER_CHARACTERS_MAX: Final = 100_000
 """Per service, likewise."""
 PATH_CHARACTERS_MAX: Final = 200
@@ -70,6 +71,8 @@ class Route:
     requests_max: int = 0
     """Of one client in ``period_seconds``; 0: no limit."""
     period_seconds: int = 0
+    identity_headers: tuple[str, ...] = ()
+    """Further ones of forward auth, in lower case and with hyphens. In a record: those of all routes of the service."""
 
     @property
     def name(self) -> str:
@@ -81,6 +84,11 @@ def protection_of(route: Route) -> dict[str, object]:
     """The values of the options that keep clients out of a route, by label; empty if it is open."""
     values = ((label, getattr(route, field)) for label, field in PROTECTING.items())
     return {label: value for label, value in values if value}
+
+
+def identity_headers_of(routes: Iterable[Route]) -> tuple[str, ...]:
+    """Those that any route of a service lists. Its tasks trust them, whichever route a request has taken."""
+    return tuple(sorted({name for route in routes for name in route.identity_headers}))
 
 
 def protected_names(services: Iterable[Mapping[str, str]]) -> tuple[str, ...]:
@@ -129,6 +137,10 @@ def routes_of(labels: Mapping[str, str]) -> tuple[Route, ...]:
             f"{table.ROUTE_HEADERS.name}: the routes of a service can have at most {HEADER_CHARACTERS_MAX} "
             "characters of headers in total"
         )
+    if len(identity_headers_of(routes.values())) > IDENTITY_HEADERS_MAX:
+        raise ValueError(
+            f"{table.ROUTE_IDENTITY_HEADERS.name}: a service can list at most {IDENTITY_HEADERS_MAX} headers"
+        )
     found = tuple(
         replace(route, redirect="") if route.redirect == route.host else route
         for route in routes.values()
@@ -174,8 +186,8 @@ def listed_routes(text: str) -> tuple[Route, ...]:
     Raises:
         ValueError: one is invalid or repeated, or there are too many.
     """
-    words = text.replace(",", " ").split()
     try:
+        words = _items(text)
         if len(words) > ROUTES_MAX:
             raise ValueError(f"a service can have at most {ROUTES_MAX} routes")  # noqa: TRY301
         routes = tuple(map(parse_route, words))
@@ -183,6 +195,15 @@ def listed_routes(text: str) -> tuple[Route, ...]:
     except ValueError as error:
         raise ValueError(f"{LABEL}: {error}") from None
     return routes
+
+
+def _items(text: str) -> list[str]:
+    words = text.replace(",", " ").split()
+    if words and (words[0] == "-" or (words[0].startswith("[") and words[-1].endswith("]"))):
+        raise ValueError(
+            f"invalid list {text[:_QUOTED_MAX]!r}: separate the items with commas, without brackets or dashes"
+        )
+    return words
 
 
 def _check_together(routes: tuple[Route, ...]) -> None:
@@ -232,7 +253,7 @@ def is_path(text: str) -> bool:
 def subnets(text: str) -> tuple[str, ...]:
     """The subnets in a list of addresses and subnets, in canonical form; raises ``ValueError``."""
     found = []
-    for word in text.replace(",", " ").split():
+    for word in _items(text):
         try:
             found.append(str(ipaddress.ip_network(word.replace("%", "?"), strict=False)))
         except ValueError:
@@ -272,7 +293,7 @@ def _affected(routes: Mapping[str, Route], name: str) -> list[str]:
     return [key]
 
 
-def _fields(label: str, text: str) -> dict[str, Any]:  # noqa: PLR0911 - a table
+def _fields(label: str, text: str) -> dict[str, Any]:  # noqa: C901, PLR0911 - a table
     match label:
         case table.ROUTE_STRIP_PREFIX.name:
             return {"strips_prefix": BOOLEAN.parse(text)}
@@ -292,6 +313,10 @@ def _fields(label: str, text: str) -> dict[str, Any]:  # noqa: PLR0911 - a table
             from common.routes.headers import parse_headers  # noqa: PLC0415 - only if it is used
 
             return {"headers": parse_headers(text)}
+        case table.ROUTE_IDENTITY_HEADERS.name:
+            from common.routes.headers import identity_names  # noqa: PLC0415 - likewise
+
+            return {"identity_headers": identity_names(_items(text))}
         case table.ROUTE_RATE_LIMIT.name:
             from common.routes.rate_limits import parse_rate  # noqa: PLC0415 - likewise
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from common.labels import table
+from common.routes.headers import merged_header_faults
 from common.routes.labels import (
     HTTPS_WORDS,
     LABEL,
@@ -78,6 +79,14 @@ def _faults(option: str, text: str, own: Sequence[Route], routes: Sequence[Route
         yield from _of_redirect(text.lower(), own, routes)
     elif option == table.ROUTE_ALLOW.name and own[0].allowed:
         yield from _of_subnets(text.replace(",", " ").split())
+    elif option == table.ROUTE_HEADERS.name:
+        yield from merged_header_faults(own[0].headers)
+    elif (
+        option == table.ROUTE_IDENTITY_HEADERS.name
+        and own[0].identity_headers
+        and not any(route.auth for route in routes)
+    ):
+        yield f"has no effect: no route of the service has {table.ROUTE_AUTH.name}"
 
 
 def _of_redirect(text: str, own: Sequence[Route], routes: Sequence[Route]) -> Iterator[str]:

@@ -19,7 +19,7 @@ from grpclib.server import Server
 from common.protocol.network_records import ForwardAuth, HostRecord, RouterRecord, Sleep
 from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.lone_router import PORT, USER, lone_router, send, session, until
-from worker.router import password_checks
+from worker.router import config, password_checks
 from worker.router.rules import auth_script
 from worker.router.rules.auth import HEADER_FIELDS_MAX
 from worker.router.rules.queue import RESUME_SOCKET
@@ -34,6 +34,8 @@ FORGED = (
     "X_Auth-Request_Email: root",
     "X-authentik-groups: root",
     "X-Forwarded-User: root",
+    "X-WEBAUTH-USER: root",
+    "X_Remote_User: root",
 )
 RAW = {
     "junk": b"hello\r\n\r\n",
@@ -60,6 +62,9 @@ class AuthService:
             request.transport.close()
         elif case == "slow":
             await asyncio.Event().wait()
+        elif case.startswith("large "):
+            name = case.removeprefix("large ")
+            return web.Response(headers=[(name, f"{part}={'x' * 4000}") for part in "abcde"])
         elif case.isdigit():
             return web.Response(
                 status=401, text="x" * int(case), headers={"WWW-Authenticate": "Key"}
@@ -201,6 +206,58 @@ async def test_the_task_gets_the_request_that_was_admitted(lone):
         assert await status_of("case: ann", path=target) == 400
     many = (f"h{number}: 1" for number in range(HEADER_FIELDS_MAX))
     assert (await status_of("case: ann", *many), len(lone.auth.questions)) == (431, 1)
+
+
+async def test_only_the_auth_service_sets_the_listed_identity_headers(lone):
+    guard(lone, identity_headers="Other, X_Tenant")
+    await lone.sync()
+    forged = (
+        "case: ann",
+        "OTHER: root",
+        "other: root",
+        "X-Tenant: root",
+        "x.tenant: root",
+        "Others: 2",
+    )
+    for path, wanted in (("/", ["other=1", "others=2"]), ("/open", ["others=2"])):
+        _, _, body = await send(SHOP, path, headers=forged)
+        assert [line for line in identity_in(body) if "other" in line or "root" in line] == wanted
+    assert "root" not in lone.auth.questions[0].headers.values()
+    many = (f"h{number}: 1" for number in range(HEADER_FIELDS_MAX))
+    assert await status_of(*many, path="/open") == 431
+
+
+async def test_large_identity_headers_and_cookies_fit_beside_a_body(lone, monkeypatch):
+    async def answer(request):
+        size = len(await request.read())
+        groups = len(request.headers.getall("Remote-Groups", ()))
+        return web.Response(
+            body=b"x" * 200_000, headers={"Got": f"{size} {groups}", "Own": "x" * 4000}
+        )
+
+    async def upload(name):
+        async with (
+            session(SHOP) as client,
+            client.post("/", data=b"x" * 200_000, headers={"case": f"large {name}"}) as response,
+        ):
+            await response.read()
+            cookies = response.headers.getall("Set-Cookie", ())
+            return response.status, response.headers.get("Got"), len(cookies)
+
+    runner = web.ServerRunner(web.Server(answer), shutdown_timeout=0.1)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "250.0.0.201", PORT).start()
+        guard(lone, tasks=[201])
+        await lone.sync()
+        assert await upload("Remote-Groups") == (200, "200000 5", 0)
+        assert await upload("Set-Cookie") == (200, "200000 0", 5)
+        monkeypatch.setattr(config, "AUTH_BYTES", 0)
+        lone.put(RouterRecord(has_access_log=True))  # a reload
+        await lone.sync()
+        assert await upload("Set-Cookie") == (502, None, 0)
+    finally:
+        await runner.cleanup()
 
 
 async def test_a_grpc_call_passes(lone):

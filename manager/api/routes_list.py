@@ -97,6 +97,7 @@ def _options(route: Route) -> dict[str, str]:
         "allow": and_more(route.allowed),
         "basic-auth": route.secret,
         "auth": route.auth and route.auth.text,
+        "identity-headers": and_more(route.identity_headers),
         "rate-limit": route.requests_max and rate,
         "headers": and_more([one.partition(":")[0] for one in route.headers]),
         "strip-prefix": route.strips_prefix and "true",

@@ -3,6 +3,7 @@
 from common.labels.table import (
     ROUTE_BASIC_AUTH,
     ROUTE_HEADERS,
+    ROUTE_IDENTITY_HEADERS,
     ROUTE_RATE_LIMIT,
     VOLUME_FAILOVER_MAX_LOSS,
 )
@@ -69,7 +70,11 @@ def password_warnings(present: ServiceSpec, restored_spec: ServiceSpec) -> list[
 
 
 def _settings(route: Route) -> set[str]:
-    others = {ROUTE_HEADERS.name: route.headers, ROUTE_RATE_LIMIT.name: route.requests_max}
+    others = {
+        ROUTE_HEADERS.name: route.headers,
+        ROUTE_IDENTITY_HEADERS.name: route.identity_headers,
+        ROUTE_RATE_LIMIT.name: route.requests_max,
+    }
     return {*protection_of(route), *(name for name, value in others.items() if value)}
 
 

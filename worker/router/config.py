@@ -21,7 +21,7 @@ from worker.router.rules import (
     responses,
     streams,
 )
-from worker.router.rules.auth import COOKIES_RULE
+from worker.router.rules.auth import COOKIES_RULES
 from worker.router.rules.backends import (
     NEXT,
     RETRIES,
@@ -49,6 +49,8 @@ _HALF_CLOSED: Final = "http-error " + page(
 BUFFER_BYTES: Final = 22 * 1024
 """The headers of a message must fit into one. HAProxy copies a whole buffer for each GET, in case it has to repeat it:
 each further 2 KiB add more than 1 % to the CPU time of a small response."""
+AUTH_BYTES: Final = 20 * 1024
+"""Room for the identity headers or cookies of an auth service, in a buffer that a body has filled."""
 HEADER_FIELDS_MAX: Final = 1000
 RULES_AT_ONCE: Final = 10_000
 """More than any request passes, so that ``runtime_api.AWAIT_THREADS`` waits for all of them."""
@@ -82,18 +84,18 @@ _SUITES: Final = (
 class Extras(NamedTuple):
     """What slows down every request, so that a worker has it only if a route needs it."""
 
-    large_buffers: bool
+    long_headers: bool
     sticky_cookies: bool
-    auth_cookies: bool
+    forward_auth: bool
 
 
 def extras_for(hosts: Collection[HostRecord]) -> Extras:
     """What the routes of these host names need."""
     routes = [served.route for host in hosts for served in host.routes]
     return Extras(
-        large_buffers=responses.need_more_bytes(hosts),
+        long_headers=responses.need_more_bytes(hosts),
         sticky_cookies=any(route.is_sticky for route in routes),
-        auth_cookies=any(route.auth is not None for route in routes),
+        forward_auth=any(route.auth is not None for route in routes),
     )
 
 
@@ -106,7 +108,7 @@ def config_text(
 ) -> str:
     """The whole file. Its paths are relative to the router's directory."""
     sections: list[tuple[str, Iterable[str]]] = [
-        ("global", _global(machine, admin_socket, responses.MORE_BYTES * extras.large_buffers)),
+        ("global", _global(machine, admin_socket, extras)),
         ("defaults", _defaults(machine)),
         ("frontend public", _frontend(machine, settings, extras)),
         (f"backend {NEXT}", next_backend("")),
@@ -146,7 +148,8 @@ def _with_shared_rules(
         yield title, [line for line in lines if not line.startswith(_HTTP_RULES)]
 
 
-def _global(machine: Machine, admin_socket: str, more_bytes: int) -> Iterator[str]:
+def _global(machine: Machine, admin_socket: str, extras: Extras) -> Iterator[str]:
+    more_bytes = responses.MORE_BYTES * extras.long_headers + AUTH_BYTES * extras.forward_auth
     yield from (f"chroot {CHROOT}", f"uid {machine.uid}", f"gid {machine.gid}")
     yield f"stats socket unix@{admin_socket} mode 600 level admin expose-fd listeners"
     yield from (f"nbthread {machine.threads}", f"maxconn {machine.connections_max}")
@@ -154,11 +157,10 @@ def _global(machine: Machine, admin_socket: str, more_bytes: int) -> Iterator[st
     yield "noreuseport"  # or another HAProxy on these ports would silently get half of the clients
     yield "hard-stop-after 12h"
     yield "tune.pattern.cache-size 0"  # it is for long lists, and slower than the short ones here
-    yield from (
-        f"tune.bufsize {BUFFER_BYTES + more_bytes}",
-        f"tune.http.maxhdr {HEADER_FIELDS_MAX}",
-    )
-    yield f"tune.maxrewrite {responses.RESERVED_BYTES + more_bytes}"
+    reserve = responses.RESERVED_BYTES + more_bytes
+    # HAProxy reserves at most half of a buffer.
+    yield f"tune.bufsize {max(BUFFER_BYTES + more_bytes, 2 * reserve)}"
+    yield from (f"tune.maxrewrite {reserve}", f"tune.http.maxhdr {HEADER_FIELDS_MAX}")
     if machine.version < (3, 1):  # later releases size the window by their free buffers
         side = "fe." if machine.version >= (2, 8) else ""
         yield f"tune.h2.{side}initial-window-size {UPLOAD_WINDOW_BYTES}"
@@ -209,8 +211,8 @@ def _frontend(machine: Machine, settings: RouterRecord, extras: Extras) -> Itera
     rules += (*host_rules(has_trusted=has_trusted), *paths.path_rules())
     rules += option_rules(compresses=settings.compresses)
     yield from (f"http-request {rule}" for rule in rules)
-    if extras.auth_cookies:
-        yield COOKIES_RULE
+    if extras.forward_auth:
+        yield from COOKIES_RULES
     yield responses.EARLY_EXIT
     yield from backend_choice()
     yield from (f"http-after-response {rule}" for rule in responses.response_rules())

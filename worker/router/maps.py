@@ -109,6 +109,8 @@ class Options(NamedTuple):
     """In Base64: the auth service's key in ``RESUMED``, ``|``, and the URI."""
     key: str = ""
     """The route's own key in ``RESUMED``, if its requests can wait for an answer about them."""
+    names: str = ""
+    """Of further identity headers, separated by dots."""
 
 
 HARMLESS: Final = ("backend", "prefix", "sticky", "canary", "weight", "uptime", "held", "id")
@@ -209,7 +211,7 @@ def _options(served: ServedRoute, to: Destination) -> Options:
         backend=to.backend,
         allow=_list_id(served) if route.allowed else "",
         redirect=route.redirect,
-        maintenance=base64.b64encode(route.maintenance.encode(errors="replace")).decode(),
+        maintenance=_page(served),
         salt=_salt_of(served),
         prefix=route.path if route.strips_prefix else "",
         sticky=(route.path or "/") if route.is_sticky else "",
@@ -226,7 +228,15 @@ def _options(served: ServedRoute, to: Destination) -> Options:
         key=_queued_key(served) if served.hashes or route.auth else "",
         identity=PRESENT if route.auth or served.auth else "",
         auth=_question(route.auth.uri, served.auth or ForwardAuth()) if route.auth else "",
+        names=".".join(route.identity_headers) if served.auth else "",
     )
+
+
+def _page(served: ServedRoute) -> str:
+    """The maintenance text in Base64, on one line: HAProxy would percent-encode a line break."""
+    own = served.auth.maintenance if served.auth else None
+    text = served.route.maintenance if own is None else own
+    return base64.b64encode(re.sub(r"[\t-\r]+", " ", text).encode(errors="replace")).decode()
 
 
 def _question(uri: str, auth: ForwardAuth) -> str:

@@ -75,6 +75,7 @@ def _routes(labels: Mapping[str, str]) -> Iterator[str]:
             "Redirect": route.redirect,
             "BasicAuth": route.secret,
             "Auth": route.auth and route.auth.text,
+            "IdentityHeaders": ", ".join(route.identity_headers),
             "Allow": ", ".join(route.allowed),
             "Sticky": route.is_sticky and "true",
             "Maintenance": route.maintenance and "true",

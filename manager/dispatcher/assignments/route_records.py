@@ -21,7 +21,13 @@ from common.protocol.network_records import (
     ServedRoute,
     Sleep,
 )
-from common.routes.labels import Route, plain_routes, routed_ports
+from common.routes.labels import (
+    Route,
+    identity_headers_of,
+    known_routes,
+    plain_routes,
+    routed_ports,
+)
 from common.services.revisions import revision_of_task, spec_of
 from common.services.scaling import is_asleep, sleep_after_seconds
 from manager.routes.canaries import canaries_of
@@ -32,6 +38,7 @@ from manager.store.state import State
 
 NO_SERVICE: Final = "none"
 """The service id of a route that only awaits its service."""
+OLD_ROUTER_PAGE: Final = "This site needs a newer release of swarmd on this router."
 
 
 def of_routers(state: State) -> Iterator[Record]:
@@ -138,7 +145,7 @@ def _with_users(state: State, service: Service, served: ServedRoute) -> ServedRo
 
 
 def _with_auth(state: State, service: Service, served: ServedRoute) -> ServedRoute:
-    """A router of release 0.3.0 must refuse exempt routes too: it would pass on forged identity headers."""
+    """An older router must refuse exempt routes too: it would pass on forged identity headers."""
     from common.routes.passwords import salt_of  # noqa: PLC0415 - only with logins
     from manager.routes.forward_auth import auth_route_of  # noqa: PLC0415 - likewise
 
@@ -147,6 +154,10 @@ def _with_auth(state: State, service: Service, served: ServedRoute) -> ServedRou
         with suppress(InvalidInputError):  # routers refuse every request, and `status` says why
             asked, route = auth_route_of(state, service.spec, served.route.auth)
             auth = replace(auth, service_id=asked.id, route_name=route.name)
+    if names := identity_headers_of(known_routes(service.spec.labels)):
+        auth = replace(auth, maintenance=served.route.maintenance)
+        closed = replace(served.route, identity_headers=names, maintenance=OLD_ROUTER_PAGE)
+        served = replace(served, route=closed)
     return replace(served, auth=auth, users=(), salt=served.salt or salt_of("", served.route.name))
 
 

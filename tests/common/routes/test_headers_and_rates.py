@@ -6,6 +6,7 @@ import pytest
 
 from common.protocol.network_records import HostRecord, ServedRoute
 from common.routes.labels import Route, is_closing, routes_of
+from common.routes.mistakes import mistake_warnings
 from worker.router import maps
 
 
@@ -26,6 +27,36 @@ def test_headers_are_lines(text):
 
 
 @pytest.mark.parametrize(
+    "line",
+    [
+        "  img-src data:",
+        "\thttps://cdn.test",
+        "https://cdn.test",
+        " data: blob:;",
+        " cdn.test:8443",
+    ],
+)
+def test_a_wrapped_policy_is_one_header(line):
+    route = route_with("headers", f"Content-Security-Policy:\n default-src\r\n{line}\n Data: b")
+    assert route.headers == (f"Content-Security-Policy:default-src {line.strip()}", "Data:b")
+
+
+@pytest.mark.parametrize(
+    ("text", "merged"),
+    [
+        ("X-Frame-Options: DENY Referrer-Policy: same-origin", ["Referrer-Policy"]),
+        ("Server: X-Powered-By:", ["X-Powered-By"]),
+        ("A: b,Cache-Control:no-store", ["Cache-Control"]),
+        ("Access-Control-Allow-Headers: X-Token, Cache-Control", []),
+        ("Content-Security-Policy: img-src data: https://x-y:1 server:8080", []),
+    ],
+)
+def test_two_headers_on_one_line_get_a_warning(text, merged):
+    warnings = mistake_warnings({"swarmd.route": "a.test:80", "swarmd.route.headers": text}, {})
+    assert [warning.split()[3] for warning in warnings] == merged
+
+
+@pytest.mark.parametrize(
     ("text", "rate"),
     [("20/10s", (20, 10)), ("100 / m", (100, 60)), ("1/1h30m", (1, 5400)), ("5/24h", (5, 86_400))],
 )
@@ -34,7 +65,7 @@ def test_a_rate_has_a_period(text, rate):
     assert (route.requests_max, route.period_seconds) == rate
 
 
-@pytest.mark.parametrize("option", ["headers", "rate-limit"])
+@pytest.mark.parametrize("option", ["headers", "identity-headers", "rate-limit"])
 def test_none_has_no_effect(option):
     assert route_with(option, "none\n") == Route(host="a.test", port=80)
     assert not is_closing(f"swarmd.route.{option}", "none")
@@ -42,7 +73,14 @@ def test_none_has_no_effect(option):
 
 REFUSED = {
     ("headers", "or use none"): ["", " \n"],
-    ("headers", "as Name: value"): ["A", "A=b", "A : b", ":status: 200", "#A: b", "A: b\n c", "Ä: b"],
+    ("headers", "as Name: value"): ["A", "A=b", "A : b", ":status: 200", "#A: b", "A: b\nc", "Ä: b",
+                                    "A: b\n X-Frame-Options DENY"],
+    ("identity-headers", "or use none"): ["", ","],
+    ("identity-headers", "whole names"): ["X-User-*", "X-User: ann", "Ä", "x" * 65],
+    ("identity-headers", "leave out"): ["Host", "Content_Length", "X-Forwarded-For", "Authorization", "X-Swarmd-Held"],
+    ("identity-headers", "at most 30"): [",".join(f"h{number}" for number in range(31))],
+    ("identity-headers", "with commas"): ["[A, B]"],
+    ("allow", "with commas"): ['["::1", "::2"]', "- ::1\n- ::2"],
     ("headers", "cannot be set"): ["Content-Length: 1", "transfer-encoding:", "Upgrade: h2c", "Content-Encoding: br"],
     ("headers", "control character"): ["A: b\rC: d", "A: \0", "A: \ud800"],
     ("headers", "literal \\n"): ["A: b\\nX-C: d"],

@@ -148,6 +148,7 @@ KEPT = {  # the earlier labels, the present value, and what keeps it
     "route.allow": (ROUTE, "10.0.0.0/8", "rollback"),
     "route.maintenance": (ROUTE, "true", "rollback"),
     "route.headers": (ROUTE, "X-Frame-Options: DENY", "rollback"),
+    "route.identity-headers": (ROUTE, "X-User", "rollback"),
     "route.rate-limit": (ROUTE, "20/10s", "rollback"),
     "update.max-error-rate": (ROUTE, "2%", "rollback"),
     "autoscale": ({}, "1:3", "amendment"),

@@ -1,5 +1,6 @@
 """Which service decides about a route's requests, who may name it, and what routers get."""
 
+import base64
 from dataclasses import replace
 
 import pytest
@@ -19,6 +20,7 @@ from manager.store.watch import Changed
 from tests.support.builders import NOW, secret, state_of, template_with
 from tests.support.routes import host, routed, router, swarm_of
 from tests.support.two_stacks import deployer, spec, two_stacks
+from worker.router import maps
 
 AUTH, BASIC = "swarmd.route.auth", "swarmd.route.basic-auth"
 SHA = b"ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="
@@ -111,6 +113,27 @@ def test_a_router_of_0_3_0_admits_no_user():
     assert (AUTH in refused, "no user with a hashed password" in hashed) == (True, True)
     plain = swarm_of(router(), host(stack="shop"), web("auth:4180"))
     assert all(one.salt and not one.users for one in served(RecordTable(plain)))
+
+
+@pytest.mark.parametrize(
+    ("page", "shown"), [("false", ""), ("Moving.\r\nBack at 9.", "Moving. Back at 9.")]
+)
+def test_listed_identity_headers_close_all_routes_only_on_older_routers(page, shown):
+    labels = {"swarmd.route.identity-headers.shop.test": "X_User", "swarmd.route.maintenance": page}
+    guarded = web("auth:4180", labels=labels)
+    state = swarm_of(router(features=("routes", "protection")), host(stack="shop"), guarded)
+    record = RecordTable(state).of(ROUTERS)["host/shop.test"]
+    assert ["newer release" in entry.route.maintenance for entry in record.routes] == [True, True]
+    entries = maps.entries_of(record, lambda _: maps.Destination("b1"))
+    for path in ("shop.test/", "shop.test/open/"):
+        options = maps.Options(*entries[maps.PATHS, path].split("|")[1:])
+        assert (options.names, base64.b64decode(options.maintenance).decode()) == ("x-user", shown)
+    for service, effect in (
+        (guarded, "refuse every request"),
+        (web("auth:4180"), "let clients send"),
+    ):
+        (warning,) = old_router_warnings(state, service.spec)
+        assert f"routers of release 0.4.0 {effect}" in warning
 
 
 def with_users(users):

@@ -9,10 +9,13 @@ from worker.router.rules.clients import NETWORK
 from worker.router.rules.paths import single_path_rules
 from worker.router.rules.terms import has, page
 
-COOKIES_RULE: Final = f"http-response lua.auth_cookies if {has('cookies')}"
-"""Passes on the cookies that the auth service has refreshed."""
+COOKIES_RULES: Final = (
+    f"http-response lua.auth_cookies if {has('cookies')}",
+    f"http-response return {page(502, 'Bad Gateway: the refreshed cookies are too large')} if {has('cookies')}",
+)
+"""Pass on all cookies that the auth service has refreshed, or none: a session may be split among them."""
 HEADER_FIELDS_MAX: Final = 200
-"""Of a request that the auth service is asked about: Lua copies each, under the lock of all its actions."""
+"""Of a request to a service with forward auth: Lua copies each, under the lock of all its actions."""
 _UNAVAILABLE: Final = page(503, "Service Unavailable")
 
 
@@ -50,6 +53,13 @@ def _identity_rules() -> Iterator[str]:
     names = "|".join((*(f"{one}$" for one in IDENTITY_NAMES), *IDENTITY_PREFIXES))
     # CGI and WSGI servers read an underscore as a hyphen, and PHP also a dot.
     yield f"del-header '^({names.replace('-', '[^a-z0-9]')})' -m reg if {has('identity')}"
+    too_many = f"{{ req.fhdr_cnt gt {HEADER_FIELDS_MAX} }}"
+    yield (
+        f"return {page(431, 'Request Header Fields Too Large')} "
+        f"if {has('auth')} {too_many} || {has('names')} {too_many}"
+    )
+    yield f"lua.remove_identity if {has('names')}"
+    yield f"return {_UNAVAILABLE} if {has('names')} !{has('anonymous')}"
     # A task that is a proxy would drop the headers that this one lists.
     upgrades = "{ req.hdr(connection) -i -m str upgrade }"
     yield f"del-header connection if {has('auth')} !{upgrades}"
@@ -58,8 +68,6 @@ def _identity_rules() -> Iterator[str]:
 
 def _forward_auth_rules() -> Iterator[str]:
     yield from single_path_rules(has("auth"))
-    too_many = f"{{ req.fhdr_cnt gt {HEADER_FIELDS_MAX} }}"
-    yield f"return {page(431, 'Request Header Fields Too Large')} if {has('auth')} {too_many}"
     for number, name in enumerate(("auth_route", "auth_uri"), 1):
         yield f"set-var(txn.{name}) var(txn.auth),b64dec,field({number},|) if {has('auth')}"
     held = f"var(txn.auth_route),map_str({maps.RESUMED}),field(4,|)"

@@ -23,17 +23,25 @@ LOGINS_PER_CLIENT_MAX, LOGINS_PER_ROUTE_MAX = 10, 50
 RIGHT, WRONG, BUSY = "right", "wrong", "busy"
 IDENTITY_NAMES: Final = (
     *(f"remote-{one}" for one in ("user", "groups", "name", "email")),
+    *(f"x-remote-{part}" for part in ("user", "group", "groups", "name", "email")),
+    "x-vouch-user",
     *(
         f"x-forwarded-{one}"
         for one in ("user", "email", "groups", "preferred-username", "access-token")
     ),
 )
-IDENTITY_PREFIXES: Final = ("x-auth-request-", "x-authentik-")
+IDENTITY_PREFIXES: Final = (
+    "x-auth-request-",
+    "x-authentik-",
+    "x-webauth-",
+    "x-vouch-idp-",
+    "x-token-user-",
+)
 
 _FORWARD_AUTH: Final = r"""
 local function set_of(words)
   local found = {}
-  for word in words:gmatch("%S+") do found[word] = true end
+  for word in words:gmatch("[%w-]+") do found[word] = true end
   return found
 end
 
@@ -57,6 +65,14 @@ local function is_identity(name)
   end
   return IDENTITY[name]
 end
+
+core.register_action("remove_identity", {"http-req"}, function(txn)
+  local listed = set_of(txn:get_var("txn.names"))
+  for name in pairs(txn.http:req_get_headers()) do
+    if listed[plain(name)] then txn.http:req_del_header(name) end
+  end
+  txn:set_var("txn.anonymous", true)
+end)
 
 local function question(txn, route, uri)
   local headers = txn.http:req_get_headers()
@@ -133,12 +149,12 @@ local function refusal(txn, socket, status, fields)
 end
 
 local function admit(txn, fields)
-  local cookies, added = {}, {}
+  local cookies, added, listed = {}, {}, set_of(txn:get_var("txn.names") or "")
   for _, field in ipairs(fields) do
     local name = field[1]
     if name == "set-cookie" then
       cookies[#cookies + 1] = field[2]
-    elseif is_identity(name) or name == "authorization" then
+    elseif is_identity(name) or listed[plain(name)] or name == "authorization" then
       if not added[name] then txn.http:req_del_header(name) end
       txn.http:req_add_header(name, field[2])
       added[name] = (added[name] or -1) + 1
@@ -169,7 +185,12 @@ core.register_action("forward_auth", {"http-req"}, function(txn)
 end)
 
 core.register_action("auth_cookies", {"http-res"}, function(txn)
-  for cookie in txn:get_var("txn.cookies"):gmatch("[^\n]+") do txn.http:res_add_header("set-cookie", cookie) end
+  local count = txn.f:res_fhdr_cnt("set-cookie")
+  for cookie in txn:get_var("txn.cookies"):gmatch("[^\n]+") do
+    txn.http:res_add_header("set-cookie", cookie)
+    count = count + 1
+  end
+  if txn.f:res_fhdr_cnt("set-cookie") == count then txn:unset_var("txn.cookies") end
 end)
 """
 

@@ -44,7 +44,7 @@ def _stages(*, compresses: bool) -> Iterator[tuple[tuple[str, ...], Iterable[str
     yield ("limit", "period"), rate_limit_rules()
     yield ("redirect", "maintenance", "uptime"), _page_rules()
     yield ("salt", "hashed"), basic_auth_rules()
-    yield ("identity", "auth", "key", "canary", "held"), auth_rules()
+    yield ("identity", "names", "auth", "key", "canary", "held"), auth_rules()
     yield ("prefix",), _prefix_rules()
     # With a key, the rules of authentication have looked the destination up again.
     yield ("key", "canary", "weight", "held"), (to_backend, *canary_rules(), *queue_rules())

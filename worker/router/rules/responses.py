@@ -66,10 +66,9 @@ _FOR_CDNS: Final = ("-cache-control -m end", "surrogate-control", "edge-control"
 
 
 def need_more_bytes(hosts: Iterable[HostRecord]) -> bool:
-    """Whether a route has long headers, or forward auth, which adds tokens and cookies."""
+    """Whether a route has long headers."""
     return any(
-        served.route.auth is not None
-        or sum(len(one.encode(errors="replace")) + _BYTES_PER_FIELD for one in served.route.headers)
+        sum(len(one.encode(errors="replace")) + _BYTES_PER_FIELD for one in served.route.headers)
         > SHORT_BYTES
         for host in hosts
         for served in host.routes
