@@ -86,9 +86,8 @@ def _hash_in(password: bytes) -> bytes:
     """The hash without the escapes of compose files, shells, URLs, JSON and HTML; empty if this is a password."""
     if password.startswith(b"{PLAIN}"):
         return b""
-    if re.fullmatch(
-        _HASH, password.partition(b":")[0]
-    ):  # its salt may have any of those characters
+    # The salt of a valid hash may have characters that look like escapes.
+    if re.fullmatch(_HASH, password.partition(b":")[0]):
         return password
     text = password[:_EXAMINED_BYTES_MAX].replace(b"&#36;", b"$").replace(b"&dollar;", b"$")
     text = re.sub(_ESCAPE, lambda found: bytes([int(found[1] or found[2], 16)]), text)
