@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from common.encoding.error_lines import error_of_text
 from common.errors import SystemFailureError
+from common.system.streams import read_up_to
 from worker.containerfs.messages import TreeOrder
 
 STALLED_SECONDS_MAX = 300.0
@@ -93,7 +94,7 @@ class Helper:
 
     async def _fail(self) -> None:
         async with _patience():
-            answer = await self._errors.read(_LINE_BYTES_MAX)
+            answer = await read_up_to(self._errors, _LINE_BYTES_MAX)
         raise error_of_text(answer, "accessing the container's file system")
 
     async def close(self) -> None:

@@ -16,6 +16,7 @@ from common.errors import (
 from common.pki.identity import MANAGER_NAME
 from common.protocol.upgrade import fields_of
 from common.system.clock import Clock
+from common.system.streams import read_up_to
 from common.text.connection_errors import reason_of
 
 ANSWER_BYTES_MAX: Final = 256 * 1024
@@ -81,7 +82,7 @@ async def ask(
                 allow_redirects=False,
             ) as response,
         ):
-            answer = await response.content.read(ANSWER_BYTES_MAX)
+            answer = await read_up_to(response.content, ANSWER_BYTES_MAX + 1)
             status, code = response.status, response.headers.get(CODE_HEADER)
     except TimeoutError:
         raise UnavailableError(f"manager {address} did not respond in time") from None
@@ -91,6 +92,10 @@ async def ask(
         ) from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise UnavailableError(f"manager {address} cannot be reached: {reason_of(error)}") from None
+    if len(answer) > ANSWER_BYTES_MAX:
+        raise UnavailableError(
+            f"the response of manager {address} exceeds {ANSWER_BYTES_MAX} bytes"
+        )
     if status == OK:
         return answer
     fields = fields_of(answer)

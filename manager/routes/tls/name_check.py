@@ -11,6 +11,7 @@ import aiohttp
 from yarl import URL
 
 from common.routes.challenges import CHALLENGE_PATH, CHECK_PREFIX
+from common.system.streams import read_up_to
 from common.version import VERSION
 from manager.routes.acme_steps import Check, Reach
 
@@ -107,8 +108,5 @@ async def _get(session: aiohttp.ClientSession, url: URL, host: str) -> tuple[int
         ssl=False,
         server_hostname=host if url.scheme == "https" else None,
     ) as response:
-        try:
-            body = await response.content.readexactly(BODY_BYTES_MAX)
-        except asyncio.IncompleteReadError as short:
-            body = short.partial
+        body = await read_up_to(response.content, BODY_BYTES_MAX)
         return response.status, response.headers.get("Location", ""), body

@@ -6,6 +6,7 @@ from typing import Final
 
 import aiohttp
 
+from common.system.streams import read_up_to
 from common.text.retry_after import retry_after
 from worker.images.registry.errors import InvalidAnswerError, RegistryUnavailableError
 from worker.images.registry.responses import Refusal, refusal
@@ -44,15 +45,10 @@ async def read_refusal(
 
 
 async def _read(response: aiohttp.ClientResponse, count: int) -> bytes:
-    parts: list[bytes] = []
-    left = count
     try:
         async with asyncio.timeout(ANSWER_SECONDS_MAX):
-            while left > 0 and (part := await response.content.read(min(left, 65536))):
-                parts.append(part)
-                left -= len(part)
+            return await read_up_to(response.content, count)
     except (aiohttp.ClientError, TimeoutError, OSError):
         raise RegistryUnavailableError(
             f"registry {response.url.raw_host} sent an incomplete response"
         ) from None
-    return b"".join(parts)

@@ -15,6 +15,7 @@ from typing import Any, Final, Self
 from common.aio.gather import run_alongside
 from common.encoding.error_lines import error_of, error_of_text
 from common.errors import SystemFailureError, os_errors
+from common.system.streams import read_up_to
 from worker.images.limits import Limits
 
 RESULT_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -133,7 +134,9 @@ class Unpacker:
         while True:
             line = await self._out.readline()
             if not line.endswith(b"\n"):
-                raise error_of_text(await self._errors.read(_ERROR_BYTES_MAX), "unpacking a layer")
+                raise error_of_text(
+                    await read_up_to(self._errors, _ERROR_BYTES_MAX), "unpacking a layer"
+                )
             answer = json.loads(line)
             if "error" in answer:
                 raise error_of(answer)

@@ -10,6 +10,7 @@ from aiohttp.test_utils import TestServer
 
 from cli.swarmd.node.join import RETRY_SECONDS_MAX, ask_any, join_raft
 from cli.swarmd.node.manager_client import (
+    ANSWER_BYTES_MAX,
     ELECTION_SECONDS_MAX,
     LeaderlessError,
     MisdirectedError,
@@ -112,6 +113,30 @@ async def test_a_missing_leader_is_recognized(
             await ask_any(
                 [f"127.0.0.1:{server.port}"], lambda one: ask(one, "/", asking, seconds_max=10)
             )
+    finally:
+        await server.close()
+
+
+async def test_a_response_in_pieces_is_read_whole_up_to_the_limit(tmp_path: Path) -> None:
+    async def handle(request: web.Request) -> web.StreamResponse:
+        response = web.StreamResponse()
+        await response.prepare(request)
+        await response.write(b"a")
+        await asyncio.sleep(0.01)  # lets the client read the first piece
+        await response.write(b"b" * (int(request.match_info["size"]) - 1))
+        return response
+
+    serving, asking = contexts(files_of(tmp_path, identity("m1")))
+    application = web.Application()
+    application.router.add_get("/{size}", handle)
+    server = TestServer(application)
+    await server.start_server(ssl=serving)
+    try:
+        address = f"127.0.0.1:{server.port}"
+        body = await ask(address, f"/{ANSWER_BYTES_MAX}", asking, seconds_max=10)
+        assert len(body) == ANSWER_BYTES_MAX
+        with pytest.raises(UnavailableError, match="exceeds"):
+            await ask(address, f"/{ANSWER_BYTES_MAX + 1}", asking, seconds_max=10)
     finally:
         await server.close()
 
