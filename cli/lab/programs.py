@@ -111,9 +111,16 @@ def compile_swarmd(compiled: Path) -> None:
     tag = sys.implementation.cache_tag
     beside = here.parent / "__pycache__" / f"{here.stem}.{tag}.pyc"
     elsewhere = Path(f"{prefix}{here.with_suffix('')}.{tag}.pyc")
-    if not (elsewhere if prefix else beside).exists():
+    if (elsewhere if prefix else beside).exists():
+        return
+    try:
         subprocess.run(
             [sys.executable, "-P", "-c", "import cli.swarmd.daemon"],
             stdin=subprocess.DEVNULL, capture_output=True, env=settings, check=False,
             timeout=COMMAND_SECONDS_MAX, process_group=0, pass_fds=kept_open,
         )  # fmt: skip
+    except subprocess.TimeoutExpired:
+        raise SystemFailureError(
+            f"compiling swarmd took more than {COMMAND_SECONDS_MAX} seconds",
+            hint="try again when this machine has less load",
+        ) from None
