@@ -31,7 +31,7 @@ def cluster_spec_of(wire: WireNetwork) -> NetworkSpec:
     """Converts the request to the stored spec.
 
     Raises:
-        InvalidInputError: something in it cannot be.
+        InvalidInputError: a field is invalid.
         ForbiddenError: it says itself what is a configuration's to say.
         NotFoundError: a driver that there is not.
         NotImplementedHereError: something of Docker's that we do not have.

@@ -437,7 +437,7 @@ class OwnNetworks(Protocol):
         """Creates a network as in ``POST /networks/create``; returns its id.
 
         Raises:
-            SwarmdError: it cannot be.
+            SwarmdError: the network cannot be created.
         """
         ...
 

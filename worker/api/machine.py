@@ -22,7 +22,7 @@ def node_of(engine: LocalEngine, network: NodeNetworks) -> Node:
     """The current facts about the node."""
 
     def find(reference: str) -> Container:
-        """A container that a request is about. That there is none is no 404: clients take that for the image's."""
+        """A container that a request refers to. A missing one returns 400: clients read 404 as a missing image."""
         try:
             return engine.find(reference)
         except NotFoundError as error:

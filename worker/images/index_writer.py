@@ -93,7 +93,7 @@ class IndexWriter:
         return digest_of(new.manifest) if new.manifest else ""
 
     def _is_local(self, old: StoredImage | None, new: NewImage) -> bool:
-        """An image that a registry has stays one."""
+        """Loading a pulled image again does not mark it as local."""
         if old is None or not any("@" in name for name in self._catalog.lookup.names_of(old.id)):
             return bool(new.is_local)
         return old.is_local and new.is_local is not False

@@ -56,13 +56,13 @@ class Bridge:
 
     @property
     def gateway(self) -> ipaddress.IPv4Interface:
-        """Its own address of IPv4."""
+        """The bridge's IPv4 gateway address."""
         address = next(found.gateway for found in self.subnets if found.network == self.subnet)
         return ipaddress.IPv4Interface((int(address), self.subnet.prefixlen))
 
     @property
     def addresses(self) -> Sequence[netlink.AnyAddress]:
-        """Its own."""
+        """The bridge's gateway addresses."""
         return [
             ipaddress.ip_interface(f"{found.gateway}/{found.prefix_length}")
             for found in self.subnets

@@ -28,7 +28,7 @@ def check_options(options: Mapping[str, str]) -> None:
     """Refuses a name or a setting that no interface can have. Options of other drivers mean nothing here.
 
     Raises:
-        InvalidInputError: it cannot be.
+        InvalidInputError: an option is invalid.
     """
     name = options.get(IFNAME_OPTION, "eth0")
     if not is_interface_name(name) or name == "lo":

@@ -11,7 +11,7 @@ INNER = Attachment(network="a", network_id="i")
 CASES: dict[str, tuple[list[Attachment], dict[str, int], int, str]] = {
     "of several, the first by name": ([WEB, DATA], {}, 4, "data"),
     "or whose priority is highest": ([WEB, DATA], {"w": 1}, 4, "web"),
-    "below nothing that was said": ([WEB, DATA], {"d": -1}, 4, "web"),
+    "a negative priority loses to the default": ([WEB, DATA], {"d": -1}, 4, "web"),
     "only those with a gateway": ([INNER, WEB], {"i": 9}, 4, "web"),
     "IPv6 goes its own way": ([WEB, DATA], {"w": 1}, 6, "data"),
     "there may be none": ([INNER], {}, 4, ""),

@@ -266,7 +266,7 @@ def device_of(given: WireDevice) -> DeviceMapping:
     """A device mapping, with defaults for path in the container and permissions.
 
     Raises:
-        InvalidInputError: it cannot be.
+        InvalidInputError: the path or the permissions are invalid.
     """
     permissions = given.cgroup_permissions or "rwm"
     if not given.path_on_host.startswith("/"):

@@ -55,8 +55,8 @@ def check_resources(wire: WireResources, *, cpus: int, has_realtime: bool = Fals
     ``cpus`` is how many the machine has, ``has_realtime`` whether its kernel limits real-time processes.
 
     Raises:
-        InvalidInputError: it cannot be.
-        NotImplementedHereError: it could, but not here.
+        InvalidInputError: a limit is invalid.
+        NotImplementedHereError: a limit is unsupported.
     """
     for name in _NOT_HERE:
         if getattr(wire, name):
@@ -188,8 +188,8 @@ def update_of(wire: WireUpdate, *, cpus: int) -> ContainerUpdate:
     """Parses an update; 0 and "" keep the present value, as in Docker.
 
     Raises:
-        InvalidInputError: it cannot be.
-        NotImplementedHereError: it could, but not here.
+        InvalidInputError: a limit is invalid.
+        NotImplementedHereError: a limit is unsupported.
     """
     check_resources_of_update(wire, cpus=cpus)
     return ContainerUpdate(
@@ -232,8 +232,8 @@ def check_resources_of_update(wire: WireUpdate, *, cpus: int) -> None:
     """Refuses also what only a new container can be given.
 
     Raises:
-        InvalidInputError: it cannot be.
-        NotImplementedHereError: it could, but not here.
+        InvalidInputError: a limit is invalid.
+        NotImplementedHereError: a limit is unsupported.
     """
     for field in fields(wire):
         value = getattr(wire, field.name)
@@ -244,9 +244,9 @@ def check_resources_of_update(wire: WireUpdate, *, cpus: int) -> None:
                 f"{api_name(field.name)} cannot be changed on an existing container"
             )
     without_memory = wire.memory == 0 and wire.memory_swap > 0
-    check_resources(wire if not without_memory else _as_if_limited(wire), cpus=cpus)
+    check_resources(wire if not without_memory else _without_swap_limit(wire), cpus=cpus)
 
 
-def _as_if_limited(wire: WireUpdate) -> WireUpdate:
-    """Adds the container's memory limit, for an update that changes the swap limit alone."""
+def _without_swap_limit(wire: WireUpdate) -> WireUpdate:
+    """Clears the swap limit, so that an update of only that limit passes validation."""
     return replace(wire, memory_swap=0)

@@ -115,7 +115,7 @@ class Device(Protocol):
         """Creates the device in that namespace (a descriptor), or adopts the present one.
 
         Raises:
-            OSError: it cannot be.
+            OSError: the device cannot be created.
             SystemFailureError: the same, for other reasons.
         """
         ...
