@@ -104,6 +104,15 @@ class Release(Stored):
     """It failed, but its services had converged when the next release started. That makes it good."""
     warnings: tuple[str, ...] = ()
     """Of a rollback: the replica counts that it changes, and the schedules that it leaves suspended.
-    Of a deploy: ``KEPT_SETTINGS``."""
+    Of a deploy: see ``may_have_kept_settings``."""
     protected_routes: tuple[str, ...] = ()
     """``HOST/PATH`` of the protected routes that it will write. Until then, no shorter route serves them."""
+
+    @property
+    def may_have_kept_settings(self) -> bool:
+        """Whether the specs of a deploy may have more settings than its files.
+
+        Any warning marks that, because a leader of release 0.3.0 would drop a new field. A needless mark only makes
+        the next deploy keep a setting.
+        """
+        return bool(self.warnings)

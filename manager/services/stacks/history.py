@@ -21,11 +21,6 @@ from common.services.revisions import (
 from manager.orchestrator.spec_changes import Difference, difference, image_of
 from manager.store.state import State
 
-KEPT_SETTINGS: Final = (
-    "until every manager is upgraded, the swarm may forget which settings are in the files: "
-    "the next deploy may keep one that they drop"
-)
-"""Marks a deploy whose specs have more settings than its files. A leader of release 0.3.0 keeps only this of it."""
 RELEASES_MAX: Final = 10
 """Per stack. The releases that a rollback would return to are kept in addition."""
 SPECS_BYTES_MAX: Final = 1024 * 1024
@@ -133,7 +128,7 @@ def file_settings_of(state: State, service: Service) -> tuple[str, ...]:
             return member.file_settings
         if member is not None and member.spec is not None:
             is_last_deploy = release is history[-1] and not release.is_rollback
-            is_of_files = is_last_deploy and KEPT_SETTINGS not in release.warnings
+            is_of_files = is_last_deploy and not release.may_have_kept_settings
             return tuple(sorted(settings_in(member.spec.labels))) if is_of_files else ()
     return ()
 

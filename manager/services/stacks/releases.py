@@ -14,7 +14,6 @@ from common.routes.labels import protected_names
 from common.services.revisions import current_revision, revision_numbered
 from manager.orchestrator.convergence import Convergence
 from manager.services.stacks.history import (
-    KEPT_SETTINGS,
     History,
     history_of,
     is_good,
@@ -33,6 +32,11 @@ from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import NewId
 from manager.store.state import State
 
+_KEPT_WARNING: Final = (
+    "until every manager is upgraded, the swarm may forget which settings are in the files: "
+    "the next deploy may keep one that they drop"
+)
+"""Only stored while a manager runs 0.3.0. Managers of 0.4.0 compare its text; later ones do not."""
 TEXT_LENGTH_MAX: Final = 500
 """Of a message or a reason."""
 BASELINE: Final = "found running: not deployed by swarmctl stack deploy"
@@ -286,7 +290,7 @@ def recorded(state: State, release_id: str, changes: Sequence[Change], now: floa
         else:
             members[name] = member_of(service, current_revision(service), now)
             if _has_kept_unrecorded(state, service):
-                release = replace(release, warnings=(KEPT_SETTINGS,))
+                release = replace(release, warnings=(_KEPT_WARNING,))
     return [
         *filter(None, (_effect(state, change) for change in changes)),
         Update(object=replace(release, members=tuple(members.values()))),

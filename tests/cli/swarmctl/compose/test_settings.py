@@ -212,7 +212,8 @@ async def test_a_leader_of_release_0_3_0_does_not_turn_kept_settings_into_those_
         assert shop.settings == OFFICE | FAILOVER
         for release in history.history_of(shop.state, "shop"):
             members = tuple(replace(one, file_settings=None) for one in release.members)
-            await shop.store(replace(release, members=members))
+            reworded = tuple(text.upper() for text in release.warnings)
+            await shop.store(replace(release, members=members, warnings=reworded))
         await shop.store(replace(shop.service, file_settings=None))
 
 
