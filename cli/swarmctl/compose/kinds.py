@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,6 +31,8 @@ _LIKE_OWN_EXTENSION: Final = re.compile(
     r"x-(?:[swarmd]{5,7}|(?:swarmd[-_.])?(?:protect|ship[-_]?files))", re.IGNORECASE
 )
 """Other extensions belong to other tools, and are not checked."""
+_NEAR_MISS: Final = 0.8
+"""The similarity from which a word is a misspelt setting. "protection" has it; "route" and "profiles" do not."""
 
 
 @dataclass(slots=True)
@@ -250,13 +253,19 @@ class Object(Kind):
                 if not at.way:
                     found[key] = Kind().read(item, spot)
             elif kind is None:
-                spot.fault("unknown key", nearest(key, self._fields))
+                found |= self._unknown(key, item, spot)
             elif item is not None or kind.takes_null:
                 found[key] = kind.read(item, spot)
         for key in self._required:
             if key not in found:
                 at.fault(f"{key} is missing")
         return found
+
+    def _unknown(self, key: str, value: Value, at: Spot) -> dict[str, Json]:
+        """What is kept of a key that is no field."""
+        del value
+        at.fault("unknown key", nearest(key, self._fields))
+        return {}
 
     @override
     def merge(self, old: Json, new: Json) -> Json:
@@ -270,6 +279,50 @@ class Object(Kind):
             kind = self._fields.get(key, Kind())
             merged[key] = kind.merge(old[key], value) if key in old else value
         return merged
+
+
+class OwnExtension(Object):
+    """``x-swarmd``. Like any extension it may hold a YAML anchor, so only near misses of its keys are refused."""
+
+    def __init__(self, fields: Mapping[str, Kind], *, nested: Sequence[str]) -> None:
+        super().__init__(fields)
+        self._words = [*fields, *nested]
+
+    @override
+    def read(self, value: Value, at: Spot) -> Json:
+        if isinstance(value, Table):
+            return super().read(value, at)
+        items = value if isinstance(value, Items) else [value]
+        words = (word for item in items for word in (item if isinstance(item, Table) else [item]))
+        if any(isinstance(word, str) and self._is_near_miss(word) for word in words):
+            at.fault("must be a mapping")
+        return Kind().read(value, at)
+
+    @override
+    def _unknown(self, key: str, value: Value, at: Spot) -> dict[str, Json]:
+        if self._is_near_miss(key):
+            return super()._unknown(key, value, at)
+        if isinstance(value, Scalar) and "." not in key:  # neither a label nor a block to reuse
+            at.warn("is not a setting", f"{OWN_EXTENSION} has {' and '.join(self._fields)}")
+        return {key: Kind().read(value, at)}
+
+    @override
+    def merge(self, old: Json, new: Json) -> Json:
+        # A list in a later file must not end the settings of an earlier one.
+        return (
+            old if isinstance(old, dict) and not isinstance(new, dict) else super().merge(old, new)
+        )
+
+    def _is_near_miss(self, text: str) -> bool:
+        word = re.split("[:=]", text[:SHORT_FORM_CHARACTERS_MAX])[0].lower().removeprefix("swarmd.")
+        return bool(get_close_matches(word, self._words, cutoff=_NEAR_MISS)) and word != "project"
+
+
+def own_settings(document: Mapping[str, Json]) -> dict[str, Json]:
+    """The settings in the ``x-swarmd`` of a file, without what it holds for anchors."""
+    found = document.get(OWN_EXTENSION)
+    items = found.items() if isinstance(found, dict) else ()
+    return {key: value for key, value in items if key in ("protect", "ship-files")}
 
 
 def _is_like_generate(key: str, way: Way) -> bool:

@@ -18,7 +18,7 @@ from cli.swarmctl.compose.faults import (
     nearest,
     within_budget,
 )
-from cli.swarmctl.compose.kinds import OWN_EXTENSION, Json, Kind, Reading, Spot
+from cli.swarmctl.compose.kinds import OWN_EXTENSION, Json, Kind, Reading, Spot, own_settings
 from cli.swarmctl.compose.project import Project, normalize, project_name
 from cli.swarmctl.compose.schema import PROJECT, SERVICE
 from cli.swarmctl.compose.variables import fill_in
@@ -60,7 +60,7 @@ def load(request: Request) -> Project:
     loading = _Loading(request)
     variables = _variables(request, directory, loading.diagnostics.budget)
     data = loading.files([Path(file) for file in request.files], directory, variables)
-    loading.warn_of_ignored_settings(data.get(OWN_EXTENSION, {}))
+    loading.warn_of_ignored_settings(own_settings(data))
     name = request.name or project_name(
         variables.get("COMPOSE_PROJECT_NAME", "") or data.get("name", "") or directory.name
     )
@@ -208,7 +208,7 @@ class _Loading:
 
     def _ignore_settings(self, found: Mapping[str, Any]) -> None:
         """Records ``x-swarmd`` of the included or extended document that was read last."""
-        for key, value in found.get(OWN_EXTENSION, {}).items():
+        for key, value in own_settings(found).items():
             self._ignored_settings.append((self.places[OWN_EXTENSION, key], key, value))
 
     def warn_of_ignored_settings(self, applied: Mapping[str, Json]) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from cli.swarmctl.client import Client
 from cli.swarmctl.compose.faults import Fault
-from cli.swarmctl.compose.kinds import OWN_EXTENSION
+from cli.swarmctl.compose.kinds import OWN_EXTENSION, own_settings
 from cli.swarmctl.compose.plan import Action, Difference, Step
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.screen import Screen
@@ -17,7 +17,7 @@ from cli.swarmctl.protection import OFF, OLDER_MANAGER, Json, plan_lines, reques
 
 def wanted_loss(extensions: Mapping[str, Any]) -> str | None:
     """The ``max_loss`` of ``request_protection``; None if the files do not say."""
-    wanted = extensions.get(OWN_EXTENSION, {}).get("protect")
+    wanted = own_settings(extensions).get("protect")
     if isinstance(wanted, dict):
         return str(wanted.get("max-loss", ""))
     return None if wanted is None else ("" if wanted else OFF)

@@ -20,6 +20,7 @@ from cli.swarmctl.compose.kinds import (
     MapOf,
     Number,
     Object,
+    OwnExtension,
     Pairs,
     ServiceLabels,
     Spot,
@@ -612,7 +613,9 @@ PROJECT = Object(
         "secrets": MapOf(SECRET, names=NAME),
         "configs": MapOf(CONFIG, names=NAME),
         "models": MapOf(ANYTHING, names=NAME),
-        OWN_EXTENSION: Object({"protect": Protect(), "ship-files": Switch()}),
+        OWN_EXTENSION: OwnExtension(
+            {"protect": Protect(), "ship-files": Switch()}, nested=["max-loss"]
+        ),
     }
 )
 """A whole file."""

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from cli.swarmctl.compose.document import Way
 from cli.swarmctl.compose.faults import Diagnostics, Fault, key_text
-from cli.swarmctl.compose.kinds import OWN_EXTENSION
+from cli.swarmctl.compose.kinds import OWN_EXTENSION, own_settings
 from cli.swarmctl.compose.mounts import SHIPPED, local_binds, with_inherited_volumes
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.errors import failure
@@ -45,7 +45,7 @@ _NAME_END: Final = re.compile(r"[._][0-9a-f]{12}(?:-\d+)?$")
 
 def setting_of(project: Project) -> bool | None:
     """The value of the key; None if the files lack it."""
-    value: bool | None = project.extensions.get(OWN_EXTENSION, {}).get(KEY)
+    value: bool | None = own_settings(project.extensions).get(KEY)
     return value
 
 

@@ -24,6 +24,7 @@ REPLACE = {"swarmd.disconnect.replace": "true"}
     ("texts", "loss"),
     [
         (["{}"], None),
+        (["{protect: true, labels: {a: b}}", "[a=b]"], ""),
         (["{protect: true}"], ""),
         (['{protect: "Yes"}'], ""),
         (["{protect: false}"], "off"),
@@ -48,11 +49,38 @@ def test_the_forms_of_the_key(folder, texts, loss):
         ("{protect: 5m}", "must be true or false"),
         ("{protect: }", "is empty"),
         ("protect", "must be a mapping"),
+        ("[protect=true]", "must be a mapping"),
+        ("[{ship-files: true}]", "must be a mapping"),
+        ("{Protection: true}", "did you mean protect?"),
+        ("{swarmd.protect: true}", "did you mean protect?"),
+        ("{ship_files: true}", "did you mean ship-files?"),
     ],
 )
 def test_a_misspelling_is_refused(folder, text, message):
     [fault] = folder.faults(f"{SERVICE}x-swarmd: {text}")
     assert message in fault
+
+
+@pytest.mark.parametrize(
+    ("anchor", "use"),
+    [
+        ("{swarmd.update.deadline: 2m}", "deploy: {labels: *shared}"),
+        ("[swarmd.update.deadline=2m]", "deploy: {labels: *shared}"),
+        ("2m", "deploy: {labels: {swarmd.update.deadline: *shared}}"),
+        ("{ports: [], profiles: [], deploy: {labels: [swarmd.update.deadline=2m]}}", "<<: *shared"),
+    ],
+)
+def test_the_key_may_hold_an_anchor(folder, anchor, use):
+    project = folder.load(f"x-swarmd: &shared {anchor}\nservices: {{web: {{image: a, {use}}}}}")
+    assert project.services["web"]["deploy"]["labels"] == {"swarmd.update.deadline": "2m"}
+    assert (wanted_loss(project.extensions), project.warnings) == (None, ())
+    assert "x-swarmd" in project_text(project)
+
+
+@pytest.mark.parametrize("key", ["failover", "project"])
+def test_another_word_with_a_value_gets_a_warning(folder, key):
+    [warning] = folder.load(f"{SERVICE}x-swarmd: {{{key}: true}}").warnings
+    assert "is not a setting (x-swarmd has protect and ship-files)" in str(warning)
 
 
 @pytest.mark.parametrize("key", ["x-swarm", "x-Swarmd", "x-protect", "    x-swarmd"])
