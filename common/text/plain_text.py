@@ -23,3 +23,10 @@ def plain(text: str) -> str:
 def one_line(text: str) -> str:
     """The same on one line: tabs and ends of lines become blanks."""
     return text if text.isprintable() else plain(re.sub(_BREAKS, " ", text))
+
+
+def escaped(text: str) -> str:
+    """The text on one line, with backslash escapes for control characters: a file's name must stay recognizable."""
+    if text.isprintable():
+        return text
+    return re.sub(f"{_CONTROLS}|{_BREAKS}", lambda found: ascii(found[0])[1:-1], text)

@@ -19,6 +19,7 @@ from cli.swarmctl.compose.project import Project, full_name, mode_of
 from cli.swarmctl.compose.shipping import KEY_HINT, binds_of, is_shippable, shown_path
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.formatting import seconds_of
+from common.text.plain_text import escaped
 from common.text.wording import and_more
 
 FILES_CHECKED_MAX: Final = 2000
@@ -30,7 +31,7 @@ def on_another_machine(project: Project) -> str:
     paths = sorted(project.local_paths)
     message = "swarmd runs on another machine, so these paths must exist on every node: "
     has_hint = any(is_shippable(project, path) for path in paths)
-    return message + ", ".join(paths) + f" ({KEY_HINT})" * has_hint
+    return message + escaped(", ".join(paths)) + f" ({KEY_HINT})" * has_hint
 
 
 def unprotected_data(project: Project) -> Iterator[Fault]:
@@ -79,7 +80,10 @@ def grant_advice(project: Project, command: str) -> list[str]:
     if " --allow" in remaining:
         lines += ["To add the missing grants, an administrator can run:", f"  {remaining.strip()}"]
     if fixes:
-        lines += ["swarmd runs on another machine, so a grant does not fix these binds:", *fixes]
+        lines += [
+            "swarmd runs on another machine, so a grant does not fix these binds:",
+            *map(escaped, fixes),
+        ]
     return lines
 
 

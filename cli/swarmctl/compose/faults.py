@@ -11,6 +11,7 @@ from typing_extensions import override
 
 from cli.swarmctl.compose.budget import Budget, BudgetError
 from common.errors import InvalidInputError
+from common.text.plain_text import escaped
 
 FAULTS_SHOWN_MAX: Final = 50
 """Of one stack; a file that is no compose file at all has one in every line."""
@@ -51,7 +52,7 @@ class Fault:
     @override
     def __str__(self) -> str:
         words = ": ".join(filter(None, (str(self.place), self.key, self.message)))
-        return f"{words} ({self.hint})" if self.hint else words
+        return escaped(f"{words} ({self.hint})" if self.hint else words)
 
 
 def _shortened(text: str) -> str:

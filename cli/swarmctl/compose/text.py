@@ -10,6 +10,7 @@ from cli.swarmctl.compose.plan import Action, Difference, Plan, Step
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.shipping import with_relative_sources
 from common.services.generated_secrets import SPEC_FIELD
+from common.text.plain_text import escaped
 from common.text.wording import and_more
 
 VALUE_CHARACTERS_MAX: Final = 120
@@ -82,7 +83,7 @@ def _step_lines(step: Step) -> Iterator[str]:
         suffix = ": resume its paused or failed update"
     if step.noun == "stack" and any(one.new is None for one in step.differences):
         suffix = ": end its automatic failover, and delete the standbys that no label asks for"
-    yield f"{_SIGNS[step.action]} {step.noun} {step.name}{suffix}"
+    yield escaped(f"{_SIGNS[step.action]} {step.noun} {step.name}{suffix}")
     yield from difference_lines(step.differences)
 
 
@@ -90,11 +91,12 @@ def difference_lines(differences: Iterable[Difference]) -> Iterator[str]:
     """A line for each field that changes."""
     for one in differences:
         if one.old is None:
-            yield f"    {one.field}: + {_value(one.new)}"
+            change = f"+ {_value(one.new)}"
         elif one.new is None:
-            yield f"    {one.field}: - {_value(one.old)}"
+            change = f"- {_value(one.old)}"
         else:
-            yield f"    {one.field}: {_value(one.old)} -> {_value(one.new)}"
+            change = f"{_value(one.old)} -> {_value(one.new)}"
+        yield escaped(f"    {one.field}: {change}")
 
 
 def _value(value: Any) -> str:  # noqa: ANN401 - JSON

@@ -181,11 +181,11 @@ async def test_the_life_of_shipped_files(shop, folder, monkeypatch):  # noqa: F8
     first = container().configs
     assert await shop.plan(volumes=BINDS) == ("No changes.", "")
 
-    write(folder.path, {"conf/a.conf": "b", "conf/new": ""})
+    write(folder.path, {"conf/a.conf": "b", "conf/new\n\x1b[2Kü": ""})
     text, _ = await shop.plan(volumes=BINDS)
     assert [line.strip() for line in text.splitlines() if "Files[" in line] == [
         "Files[./conf/a.conf]: ca978112ca1b (1B) -> 3e23e8160039 (1B)",
-        "Files[./conf/new]: + e3b0c44298fc (0B)",
+        r"Files[./conf/new\n\x1b[2Kü]: + e3b0c44298fc (0B)",
     ]
     await shop.deploy(volumes=BINDS)
     await shop.roll_back()
@@ -236,3 +236,9 @@ def test_a_bound_file_that_is_newer_than_a_task_is_named(folder):
     ]
     assert "service update --force shop_web`; to send" in warnings(before)[0].hint
     assert warnings(before + 7200) == warnings(before, image="replaced") == []
+
+
+@pytest.mark.parametrize("escape", [r"\n", r"\r", r"\x1b", r"\x85", r"\u2028", r"\u202e"])
+def test_a_message_about_the_files_escapes_control_characters(folder, escape):
+    [fault] = folder.faults(f'{SERVICE}"a{escape}b": 1')
+    assert f"a{escape}b: unknown key" in fault
