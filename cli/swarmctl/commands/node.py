@@ -161,6 +161,7 @@ def confirm_empty_starts(name: str, key: str, done: str) -> None:
         f"To keep it, first run `swarmctl node recover {name}`, or drain the node while it is up.",
         err=True,
     )
+    echo("To skip this question in a script, add </dev/null to the command.", err=True)
     ask(f"Node {name} was not {done}.", err=True)
 
 
@@ -212,13 +213,13 @@ def rm(nodes: tuple[str, ...], *, force: bool) -> None:
     """Remove one or more nodes from the swarm.
 
     If a lost node had volumes, run "node recover NODE" first. Otherwise its services start with empty volumes, unless
-    those have had a standby. On a terminal, the command names these services and asks for confirmation.
+    those have had a standby. The command names these services. On a terminal it asks first, except with --force.
     """
 
     def remove(name: str) -> None:
-        if _is_interactive():
+        if not force and _is_interactive():
             node = current_client().get(f"/nodes/{name}")
-            if force or node["Status"]["State"] != "ready":  # or else it is refused
+            if node["Status"]["State"] != "ready":  # or else it is refused
                 confirm_empty_starts(name, node["ID"], "removed")
         show_warnings(
             current_client().delete(f"/nodes/{name}", **({"force": "1"} if force else {}))

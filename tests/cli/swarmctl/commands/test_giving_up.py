@@ -10,7 +10,6 @@ PREDICTION = "GET /swarmd/nodes/n2/empty-starts"
 DRAIN = "GET /swarmd/operations/drain/n2"
 COMMANDS = {
     "node rm w2": "DELETE /nodes/w2",
-    "node rm -f w2": "DELETE /nodes/w2",
     "node drain w2": "POST /nodes/n2/update",
     "node update --availability drain w2": "POST /nodes/n2/update",
 }
@@ -43,6 +42,11 @@ def test_only_a_terminal_asks_before_services_start_empty(run, type_in, command,
     code, _, err = run(*command.split())
     assert (code, "carried out" in err) == ((1, False) if typed == "\n" else (0, True))
     assert ("  - db, dump (volume data)\n" in err) == bool(typed)
+
+
+def test_force_only_warns_on_a_terminal_too(run, type_in):
+    type_in("")
+    assert run("node", "rm", "--force", "w2") == (0, "w2\n", "WARNING: carried out\n")
 
 
 @pytest.mark.parametrize("answer", [{"Volumes": []}, NO_ENDPOINT])
