@@ -3,11 +3,13 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import Enum, auto
+from itertools import islice
 
 from common.errors import InvalidInputError
 from common.labels.validation import settings_in
 from common.model.service import Global, PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, SavedSettings
+from common.services.jobs import stack_of
 from common.services.revisions import current_revision
 from common.text.wording import and_more
 from manager.api.route_checks import label_warnings, route_warnings
@@ -18,10 +20,10 @@ from manager.orchestrator.label_settings import Merged, change_warnings, merged,
 from manager.orchestrator.spec_changes import image_of
 from manager.orchestrator.tasks import satisfies_placement
 from manager.services.setting_warnings import ineffective_warnings
-from manager.services.stacks.history import file_settings_of
+from manager.services.stacks.history import file_settings_of, pending_release_id
 from manager.services.stacks.removals import records_of
 from manager.store.state import State
-from manager.volumes.warnings import service_warnings
+from manager.volumes.warnings import WARNINGS_MAX, service_warnings
 
 
 class Source(Enum):
@@ -112,8 +114,10 @@ def file_settings_in(spec: ServiceSpec) -> tuple[str, ...]:
 
 def written_warnings(state: State, service: Service) -> list[str]:
     """What the user should know about a service that was just created or updated."""
+    from manager.orchestrator.sleeping_dependencies import sleep_warnings  # noqa: PLC0415 - not in an idle daemon
     from manager.routes.old_routers import old_router_warnings  # noqa: PLC0415 - not in an idle daemon
 
+    is_deploying = bool(pending_release_id(state, stack_of(service), {}))
     return [
         *_without_nodes(state, service),
         *service_warnings(state, service),
@@ -121,6 +125,7 @@ def written_warnings(state: State, service: Service) -> list[str]:
         *old_router_warnings(state, service.spec),
         *label_warnings(service.spec),
         *ineffective_warnings(state.cluster(), service.spec),
+        *islice(sleep_warnings(state, service, is_deploying=is_deploying), WARNINGS_MAX),
     ]
 
 

@@ -7,12 +7,12 @@ awake already.
 
 from collections.abc import Callable, Iterable, Iterator
 
-from common.labels.table import DEPENDS_ON
+from common.labels.table import DEPENDS_ON, SLEEP_AFTER
 from common.model.service import Service
 from common.model.task import TaskState
 from common.services.depends_on import known_dependencies
 from common.services.jobs import pending_run, stack_of
-from common.services.scaling import is_asleep, wants_no_tasks
+from common.services.scaling import is_asleep, sleep_after_seconds, wants_no_tasks
 from manager.autoscaling.sleep import woken_at
 from manager.orchestrator.slots import ended_by_itself
 from manager.store.state import State
@@ -45,6 +45,26 @@ def needed_services(
         return (other for other in others if _may_wake(one, other))
 
     return list(_reachable(service, dependencies))
+
+
+def sleep_warnings(state: State, service: Service, *, is_deploying: bool) -> Iterator[str]:
+    """For a service that was just written: it keeps another awake for good, or is itself kept awake.
+
+    A deploy writes the dependents later, and may change them, so it leaves the warning to their writes.
+    """
+    checks_dependents = sleep_after_seconds(service.spec) and not is_deploying
+    # By name, since a plan has the new spec of a dependent only there.
+    names = sorted(other.spec.name for other in state.services_depending_on(service.spec.name))
+    dependents = map(state.service_named, names) if checks_dependents else ()
+    for dependent in filter(None, (service, *dependents)):
+        if dependent.job_status or sleep_after_seconds(dependent.spec) or wants_no_tasks(dependent):
+            continue
+        for needed in needed_services(state, dependent):
+            if sleep_after_seconds(needed.spec) and service.id in (dependent.id, needed.id):
+                yield (
+                    f"service {needed.spec.name} never sleeps, because {dependent.spec.name} depends on it "
+                    f"and always runs: remove that dependency, or the label {SLEEP_AFTER.name}"
+                )
 
 
 def newly_needed(state: State, old: Service | None, new: Service) -> list[str]:
