@@ -105,6 +105,8 @@ class ProtectedPath:
     path: str
     digests: tuple[str, ...] = ()
     """One for each option that has protected it; empty: they are not known."""
+    expires: bool = False
+    """It had only a maintenance page, and a request outside of releases has removed its route. Needs ``guards``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

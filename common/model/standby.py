@@ -153,6 +153,8 @@ class Standby(Stored):
     """Changes only while the source is down or has lost the volumes. Needs ``protection``."""
     joining: tuple[StandbyVolume, ...] = ()
     """New volumes of its group. Syncs copy them too, and the first that succeeds adds them. Needs ``protection``."""
+    is_deleted_by_user: bool = False
+    """A user has asked for the ``deleting``, so it needs no newer data. Needs ``guards``."""
 
     @property
     def is_deleting(self) -> bool:

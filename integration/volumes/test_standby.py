@@ -32,6 +32,20 @@ SERVE = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; s
 COUNT = f"""busybox head -c {TABLE_BYTES} /dev/urandom >/first/count
 while :; do n=$((n + 1)); echo $n 1<>/first/count; echo $n 1<>/second/count; done"""
 """The first file is large, so that the count goes on while it is read."""
+TRIAL = """
+services:
+  db:
+    image: hello:1
+    command: sh -c 'echo row >/data/customer; exec sleep 9999'
+    healthcheck: {disable: true}
+    stop_signal: KILL
+    volumes: ["data:/data"]
+    deploy:
+      placement: {constraints: [node.role==worker]}
+      update_config: {monitor: 100ms}
+      labels: {swarmd.volume.standby: 10s}
+volumes: {data: {}}
+"""
 
 
 @pytest.fixture(scope="module")
@@ -289,6 +303,27 @@ def two_busy_volumes_are_from_the_same_instant(cluster):
     assert first - second in (0, 1)
 
 
+def compose_down_with_volumes_leaves_no_copy(cluster, directory):
+    def copies():
+        roots = (cluster[node].data_root / "volumes" for node in ("w1", "w2"))
+        return sum("customer" in files for root in roots for _, _, files in os.walk(root))
+
+    def is_synced():
+        found = cluster["m1"].engine.get("/swarmd/volumes", name="trial_data").get("Standbys", ())
+        return any(standby["DataAt"] for standby in found) and copies() > 1
+
+    file = directory / "compose.yaml"
+    file.write_text(TRIAL)
+    cluster["m1"].ctl("stack", "deploy", "-c", str(file), "trial")
+    wait_for("the standby", is_synced, seconds=SYNC_SECONDS_MAX)
+
+    done = cluster["m1"].ctl("compose", "-f", str(file), "-p", "trial", "down", "--volumes")
+
+    assert "WARNING" not in done.stderr
+    assert re.search(r"standby delete +trial_data", cluster["m1"].ctl("audit").stdout)
+    wait_for("all copies to go", lambda: not copies())
+
+
 def swarm_leave_keeps_the_standby_as_a_volume(cluster):
     wait_for_sync(cluster, "w1", since=0)
     cluster.kill("m1")
@@ -300,7 +335,7 @@ def swarm_leave_keeps_the_standby_as_a_volume(cluster):
     assert table(cluster, "w1", name) == table(cluster, "w2")
 
 
-def test_a_standby_from_its_creation_to_the_end_of_the_swarm(cluster):
+def test_a_standby_from_its_creation_to_the_end_of_the_swarm(cluster, tmp_path):
     the_manuals_command_creates_a_standby_without_a_restart(cluster)
     the_image_and_the_standby_survive_a_prune_on_the_target(cluster)
     a_command_for_volumes_says_that_the_node_has_only_a_standby(cluster, "export")
@@ -319,4 +354,5 @@ def test_a_standby_from_its_creation_to_the_end_of_the_swarm(cluster):
     turning_it_off_deletes_the_standby(cluster)
     the_manuals_failover_restarts_the_task_and_a_lower_limit_is_refused(cluster)
     two_busy_volumes_are_from_the_same_instant(cluster)
+    compose_down_with_volumes_leaves_no_copy(cluster, tmp_path)
     swarm_leave_keeps_the_standby_as_a_volume(cluster)

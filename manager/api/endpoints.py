@@ -253,6 +253,7 @@ def endpoint_table(
         Endpoint("GET /swarmd/volumes", volumes.list, ANY_ROLE, quiet("volume list"), CURRENT),
         Endpoint("POST /swarmd/volumes/{name}/move", volumes.move, DEPLOY, change("volume move"), CURRENT),
         Endpoint("POST /swarmd/volumes/{name}/use", volumes.use, DEPLOY, change("volume use"), CURRENT),
+        Endpoint("POST /swarmd/standbys/delete", volumes.delete_standbys, DEPLOY, change("standby delete"), CURRENT),
         Endpoint("GET /swarmd/volumes/{name}/histories", histories.list, VIEW, quiet("volume history"), CURRENT),
         Endpoint("POST /swarmd/volumes/{name}/forget", histories.forget, ADMIN_ONLY, change("volume forget"), CURRENT),
         Endpoint("GET /swarmd/nodes/{id}/empty-starts", nodes.empty_starts, ADMIN_ONLY, quiet("node inspect"), CURRENT),

@@ -71,7 +71,7 @@ def label_warnings(spec: ServiceSpec) -> list[str]:
 
 
 def opened_paths(
-    state: State, before: Service, after: Service | None, *, is_named: bool
+    state: State, before: Service, after: Service | None, release_id: str, *, is_named: bool
 ) -> list[Change]:
     """What a client's update or removal of a service does to the protected paths that it loses.
 
@@ -79,10 +79,11 @@ def opened_paths(
     """
     if not plain_routes(before.spec.labels):
         return []
-    from manager.routes.closed_paths import removed_by_request  # noqa: PLC0415 - only with routes
+    from manager.routes import closed_paths  # noqa: PLC0415 - only with routes
 
-    is_plain = is_named or not stack_of(before.spec)
-    return removed_by_request(unfiltered(state), before, after) if is_plain else []
+    if is_named or not stack_of(before.spec):
+        return closed_paths.removed_by_request(unfiltered(state), before, after)
+    return [] if release_id else closed_paths.ended_maintenance(unfiltered(state), before, after)
 
 
 def closed_path_warnings(state: State, before: Service) -> list[str]:

@@ -297,7 +297,10 @@ class Services:
             writes = recorded(state, release_id, changes, now) if release_id else changes
             if has_spec:
                 is_named = flag(request, "removesRoutes")
-                writes = [*writes, *opened_paths(state, service, after, is_named=is_named)]
+                writes = [
+                    *writes,
+                    *opened_paths(state, service, after, release_id, is_named=is_named),
+                ]
             return [*writes, *lost_routes(state, service, after)]
 
         await update_in_sequence(store, decide)
@@ -318,7 +321,7 @@ class Services:
             writes = releases.recorded(state, release_id, [delete], now) if release_id else [delete]
             return [
                 *writes,
-                *opened_paths(state, service, None, is_named=False),
+                *opened_paths(state, service, None, release_id, is_named=False),
                 *removals.stored(state, service.spec.labels.get(STACK_LABEL, ""), records),
             ]
 
@@ -330,7 +333,8 @@ class Services:
         # `stack rm` removes the releases first, and the other routes next.
         if not release_id and history_of(store.state, service.spec.labels.get(STACK_LABEL, "")):
             warnings += closed_path_warnings(store.state, service)
-        return removal_response(store.state, service, warnings)
+        removes_volumes = flag(request, "removesVolumes")
+        return removal_response(store.state, service, warnings, removes_volumes=removes_volumes)
 
 
 def _source_of(request: web.Request) -> Source:

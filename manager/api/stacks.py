@@ -133,7 +133,7 @@ class Stacks:
         if not state_of(self._node, request).protected_stacks.of(name):
             return web.Response(status=204)
         warning = (
-            f"stack {name} stays protected: its volumes keep their standbys, and its next deploy is covered; "
+            f"stack {name} stays protected: volumes that remain keep their standbys, and its next deploy is covered; "
             f"`swarmctl stack protect --off {name}` ends that"
         )
         return json_response({"Warnings": [warning]})

@@ -20,10 +20,12 @@ from common.model.standby import Standby
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from common.specs.raw import body_object
 from common.system.clock import Clock
+from common.text.wording import and_more
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.version_check import update_in_sequence
 from manager.data.moves import requests, transitions
+from manager.security.audit.trail import trail_of
 from manager.store.changes import Change, Delete
 from manager.store.filtered import unfiltered
 from manager.store.state import State
@@ -56,6 +58,14 @@ class _Request:
     node: str = ""
     source: str = called("From", default="")
     empty: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _StandbyDeletion:
+    """The volumes of a node whose standbys are to be deleted."""
+
+    node: str = ""
+    volumes: tuple[str, ...] = ()
 
 
 class Volumes:
@@ -133,6 +143,32 @@ class Volumes:
         await update_in_sequence(store, decide)
         return json_response({"Warnings": warnings})
 
+    async def delete_standbys(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/standbys/delete``."""
+        from manager.data.standbys import idle  # noqa: PLC0415 - rarely needed
+
+        store = ClientStore(self._node, request)
+        body = parse(_StandbyDeletion, body_object(await read_json(request)), "the request")
+        if not (body.node and body.volumes):
+            raise InvalidInputError("Node and Volumes are required")
+        if (trail := trail_of(request)) is not None:
+            trail.set_object(and_more(body.volumes))
+        state = store.state
+        standbys: Sequence[Standby] = ()
+
+        def decide() -> Sequence[Change]:
+            nonlocal standbys
+            node_id = state.find_node(body.node).id
+            copies = filter(None, (state.volumes.copy(name, node_id) for name in {*body.volumes}))
+            changes, standbys = idle.delete(unfiltered(state), copies)
+            return changes
+
+        await update_in_sequence(store, decide)
+        shown = [
+            _render_standby(state, standby, name) for standby in standbys for name in standby.names
+        ]
+        return json_response({"Standbys": shown})
+
     async def inspect_move(self, request: web.Request) -> web.Response:
         """``GET /swarmd/volume-moves/{id}``."""
         state = state_of(self._node, request)
@@ -192,7 +228,9 @@ async def end_standby(store: ClientStore, name: str, node: str) -> web.Response 
     return None if ended is None else json_response({"Warnings": ended[1]})
 
 
-def removal_response(state: State, service: Service, warnings: Sequence[str]) -> web.Response:
+def removal_response(
+    state: State, service: Service, warnings: Sequence[str], *, removes_volumes: bool = False
+) -> web.Response:
     """Docker's empty response to the removal of a service, unless there are warnings or standbys of its volumes."""
     name = service.spec.name
     body: dict[str, object] = {}
@@ -200,7 +238,8 @@ def removal_response(state: State, service: Service, warnings: Sequence[str]) ->
         from manager.data.standbys import idle  # noqa: PLC0415 - only with standbys
         from manager.status.progress.last_syncs import removed_writers  # noqa: PLC0415 - likewise
 
-        warnings = [*warnings, *idle.removal_warnings(state, name)]
+        if not removes_volumes:
+            warnings = [*warnings, *idle.removal_warnings(state, name)]
         if any(removed_writers(state, name.__eq__)):
             body["SwarmdRemoval"] = name
     if warnings:

@@ -120,7 +120,7 @@ def conflict_of(
 
 def decide(state: State, name: str, now: float) -> Decision:
     """Stores the owner of a host name and its protected paths, or that it has no owner."""
-    from manager.routes import handovers, wildcards  # noqa: PLC0415 - only with routes
+    from manager.routes import closed_paths, handovers, wildcards  # noqa: PLC0415 - only with routes
 
     host = state.route_hosts.get(name)
     owner = owner_of(host, wildcards.eligible(state, name))
@@ -131,18 +131,20 @@ def decide(state: State, name: str, now: float) -> Decision:
         if owner is None or not is_enabled(state.cluster(), feature):
             return Decision()
         return Decision(changes=(Create(object=_owned(state, RouteHost(id=name), owner)),))
+    current, expires_at = closed_paths.without_expired(state, host, now)
     if owner is not None:
-        claimed = _owned(state, host, owner)
-        return Decision(changes=() if claimed == host else (Update(object=claimed),))
+        claimed = _owned(state, current, owner)
+        changes = () if claimed == host else (Update(object=claimed),)
+        return Decision(changes=changes, look_again_at=expires_at)
     if handovers.is_kept(state, host):
         return Decision(look_again_at=now + KEPT_SECONDS)
-    released, until = _released(state, host, now)
+    released, until = _released(state, current, now)
     if len(state.route_hosts) > HOSTS_MAX:
         until = now
     if until <= now:
         return Decision(changes=(Delete(table="route_host", id=name, basis=host.version),))
     changes = () if released == host else (Update(object=released),)
-    return Decision(changes=changes, look_again_at=until)
+    return Decision(changes=changes, look_again_at=min(until, expires_at or until))
 
 
 def _owned(state: State, host: RouteHost, owner: str) -> RouteHost:

@@ -4,8 +4,9 @@ A deploy, a rollback or the removal of a stack is many writes, and may stop afte
 remembers its protected paths. One without a route is *closed*, and answers with 503, until
 
 - a route takes it,
-- a request plainly removes it (``removed_by_request``), or
-- a deploy of its stack succeeds without it.
+- a request plainly removes it (``removed_by_request``),
+- a deploy of its stack succeeds without it, or
+- its stack has been quiet for a while, if it had only a maintenance page (``ended_maintenance``).
 
 Below a wildcard, that includes the path "": ``wildcards.py`` closes a name that has protected paths and no route.
 """
@@ -15,7 +16,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from common.features import PROTECTION, is_enabled
+from common.features import GUARDS, PROTECTION, is_enabled
+from common.labels.table import ROUTE_MAINTENANCE
 from common.model.routes import ProtectedPath, RouteHost
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
@@ -28,6 +30,8 @@ PATHS_MAX: Final = 1000
 """Per host name. A path that is remembered never makes room for another."""
 UNROUTED_SECONDS: Final = 60.0
 """How long a host name without routes remembers its paths, if its stack has no releases."""
+QUIET_SECONDS: Final = 30.0
+"""How long after the last write to a stack a deploy by Docker's clients counts as complete."""
 PAGE: Final = "503 Service Unavailable"
 _DIGEST_CHARACTERS: Final = 16
 
@@ -41,6 +45,7 @@ class ClosedPath(NamedTuple):
     path: str
     service: Service
     parent: Route
+    expires: bool = False
 
     @property
     def name(self) -> str:
@@ -56,6 +61,11 @@ class ClosedPath(NamedTuple):
     def reason(self) -> str:
         """Why it is closed, and how to open it."""
         name = self.service.spec.name
+        if self.expires:
+            return (
+                f"{self.name} has lost its route during maintenance, and answers with 503 until its stack has "
+                f"not changed for {QUIET_SECONDS:.0f} seconds; then service {name} serves it"
+            )
         return (
             f"{self.name} answers with 503, because it is protected and has no route; to let service {name} "
             f"serve it, run `swarmctl service update --route-add {self.name}:{self.parent.port} {name}`"
@@ -68,7 +78,7 @@ def closed_paths(state: State, host: RouteHost, served: Served) -> Iterator[Clos
     for one in remembered(state, host, served).protected_paths:
         parent = None if one.path in served else serving(routes, host.id, one.path)
         if parent is not None and not (one.digests and {*one.digests} <= {*_digests(parent)}):
-            yield ClosedPath(one.path, *served[parent.path])
+            yield ClosedPath(one.path, *served[parent.path], one.expires)
 
 
 def remembered(state: State, host: RouteHost, served: Served) -> RouteHost:
@@ -86,12 +96,17 @@ def remembered(state: State, host: RouteHost, served: Served) -> RouteHost:
             paths[path] = digests
         else:
             paths.pop(path, None)
+    expiring = {known.path for known in host.protected_paths if known.expires} - served.keys()
     for path in _expected(state, host, served, latest):
         paths.setdefault(path, ())
+        expiring.discard(path)
     if not (paths and is_enabled(state.cluster(), PROTECTION)):
         return forgotten(host)
     kept = sorted(list(paths.items())[:PATHS_MAX])
-    found = tuple(ProtectedPath(path=path, digests=digests) for path, digests in kept)
+    found = tuple(
+        ProtectedPath(path=path, digests=digests, expires=path in expiring)
+        for path, digests in kept
+    )
     return replace(host, protected_paths=found, release_id=release_id)
 
 
@@ -129,6 +144,43 @@ def removed_by_request(state: State, before: Service, after: Service | None) -> 
             if any(paths) or kept != host.protected_paths or _is_below_wildcard(state, name):
                 changes.append(Update(object=replace(host, protected_paths=kept)))
     return changes
+
+
+def ended_maintenance(state: State, before: Service, after: Service | None) -> list[Change]:
+    """Lets the paths expire that a request takes from a stack's service, if they had only a maintenance page.
+
+    Docker's clients do not say when a deploy is complete. A guess is acceptable, since maintenance guards no secret.
+    """
+    if not is_enabled(state.cluster(), GUARDS):
+        return []
+    staying = {route.name for route in plain_routes(after.spec.labels)} if after else set()
+    ended: dict[str, set[ProtectedPath]] = {}
+    for route in known_routes(before.spec.labels):
+        if route.name not in staying and protection_of(route).keys() == {ROUTE_MAINTENANCE.name}:
+            # With the digests, it does not match a path that another route has protected in another way.
+            ended.setdefault(route.host, set()).add(
+                ProtectedPath(path=route.path, digests=_digests(route))
+            )
+    changes: list[Change] = []
+    for name, paths in ended.items():
+        host = state.route_hosts.get(name)
+        if host is not None and host.stack == before.spec.labels.get(STACK_LABEL, ""):
+            marked = (
+                replace(path, expires=True) if path in paths else path
+                for path in host.protected_paths
+            )
+            changes.append(Update(object=replace(host, protected_paths=tuple(marked))))
+    return changes
+
+
+def without_expired(state: State, host: RouteHost, now: float) -> tuple[RouteHost, float | None]:
+    """The host without the paths that have expired, and when the others do, if any."""
+    lasting = tuple(path for path in host.protected_paths if not path.expires)
+    if lasting == host.protected_paths:
+        return host, None
+    services = state.services_labelled(f"{STACK_LABEL}={host.stack}")
+    until = max([host.updated_at, *(service.sent_at for service in services)]) + QUIET_SECONDS
+    return (host, until) if now < until else (replace(host, protected_paths=lasting), None)
 
 
 def latest_release(state: State, stack_name: str) -> Release | None:

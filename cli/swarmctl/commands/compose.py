@@ -150,7 +150,7 @@ def down(*, volumes: bool) -> None:
     """Stop and remove services, networks, secrets and configs."""
     client, project = current_client(), _project()
     task_nodes = nodes_of_stack(client, project.name) if volumes else set()
-    if not remove_stack(client, project.name, Screen(), waits=True):
+    if not remove_stack(client, project.name, Screen(), waits=True, removes_volumes=volumes):
         echo(f"Nothing found in project: {project.name}", err=True)
     if volumes:
         names = [one["name"] for one in project.volumes.values() if not one.get("external")]

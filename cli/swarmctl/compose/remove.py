@@ -28,7 +28,9 @@ _NOUNS: Final = ("service", "secret", "config", "network")
 _NO_NODE: Final = "node.id==stopped"
 
 
-def remove_stack(client: Client, name: str, screen: Screen, *, waits: bool) -> bool:
+def remove_stack(
+    client: Client, name: str, screen: Screen, *, waits: bool, removes_volumes: bool = False
+) -> bool:
     """Removes a stack, except its volumes and generated secrets; False: there was nothing.
 
     Args:
@@ -36,11 +38,12 @@ def remove_stack(client: Client, name: str, screen: Screen, *, waits: bool) -> b
         name: The stack's.
         screen: Where it tells what it does.
         waits: Whether to return when the containers are gone.
+        removes_volumes: Whether the caller removes the volumes next, so that no standby will stay.
 
     Raises:
         FailureError: something could not be removed, or containers are still there after a long time.
     """
-    return remove_stacks(client, [name], screen, waits=waits)
+    return remove_stacks(client, [name], screen, waits=waits, removes_volumes=removes_volumes)
 
 
 def remove_stacks(
@@ -50,6 +53,7 @@ def remove_stacks(
     *,
     waits: bool,
     reports_empty: bool = False,
+    removes_volumes: bool = False,
 ) -> bool:
     """As ``remove_stack``, but waits only after the services of all stacks are removed.
 
@@ -68,7 +72,8 @@ def remove_stacks(
             continue
         networks[name] = found.pop("network")
         for noun, items in found.items():
-            failed += _remove_all(client, noun, items, screen)
+            query = {"removesVolumes": "1"} if removes_volumes and noun == "service" else {}
+            failed += _remove_all(client, noun, items, screen, **query)
     for name, items in networks.items():
         try:
             if waits:
@@ -91,13 +96,15 @@ def note_kept_secrets(client: Client, name: str) -> None:
         )
 
 
-def _remove_all(client: Client, noun: str, items: Sequence[Json], screen: Screen) -> list[str]:
+def _remove_all(
+    client: Client, noun: str, items: Sequence[Json], screen: Screen, **query: str
+) -> list[str]:
     """Returns the errors."""
     failed = []
     for item in items:
         screen.say(f"Removing {noun} {_name(item)}")
         try:
-            show_warnings(client.delete(f"/{noun}s/{item.get('ID') or item['Id']}"))
+            show_warnings(client.delete(f"/{noun}s/{item.get('ID') or item['Id']}", **query))
         except ApiError as error:
             failed.append(f"failed to remove {noun} {_name(item)}: {error}")
     return failed

@@ -1,18 +1,19 @@
 """Finds and removes the volumes of a stack on the nodes of the swarm."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Final
 
 from cli.swarmctl.all_nodes import at_once
-from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_endpoint
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.follow import POLL_SECONDS
 from cli.swarmctl.output.display import echo
-from cli.swarmctl.volume_copies import volume_copies
+from cli.swarmctl.volume_copies import volume_copies, volume_records
 from common.model.volume import SET_ASIDE_LABEL
 from common.system.stopwatch import Stopwatch
 from common.text.wording import abridged
@@ -61,11 +62,11 @@ def nodes_of_stack(client: Client, stack: str) -> set[str]:
 def remove_volumes(
     client: Client,
     stack: str,
-    names: Iterable[str],
+    names: Collection[str],
     task_nodes: Collection[str],
     stopwatch: Stopwatch | None = None,
 ) -> None:
-    """Removes the volumes with the stack's label from all nodes, including stale copies.
+    """Removes the volumes with the stack's label from all nodes, including stale copies and standbys.
 
     Args:
         client: Of a manager.
@@ -79,6 +80,7 @@ def remove_volumes(
     """
     watch = stopwatch or Stopwatch()
     end = watch.read() + IN_USE_SECONDS_MAX
+    remove_from = partial(_remove_from, client, watch, end)
     recorded: dict[str, list[str]] = {}
     for name in names:
         for copy in _recorded_copies(client, name):
@@ -88,14 +90,11 @@ def remove_volumes(
     candidates = dict.fromkeys((*_nodes_to_query(nodes, own_id), *recorded, *sorted(task_nodes)))
     queried = [node_id for node_id in candidates if node_id in node_names]
     answers = at_once(lambda node_id: _volumes_on(client, node_id, in_stack(stack)), queried)
-    failures = []
+    failures: list[str] = []
     for node_id, answer in zip(queried, answers, strict=True):
         place = "" if node_id == own_id else f" on node {node_names[node_id]}"
         if isinstance(answer, list):
-            for name in answer:
-                echo(f"Removing volume {name}{place}")
-                if error := _remove(client.on_node(node_id), name, watch, end):
-                    failures.append(f"failed to remove volume {name}{place}: {error}")
+            failures += remove_from(node_id, answer, place)
         elif node_id in recorded:
             failures += [
                 f"failed to remove volume {one}{place}: {answer}" for one in recorded[node_id]
@@ -104,8 +103,47 @@ def remove_volumes(
             failures.append(f"failed to list volumes: {answer}")
         else:
             echo(f"WARNING: volumes may remain{place}: {answer}", err=True)
+    _warn_of_kept_standbys(client, names)
     if failures:
         raise failure("\n".join(failures))
+
+
+def _remove_from(
+    client: Client, watch: Stopwatch, end: float, node_id: str, names: Sequence[str], place: str
+) -> Iterator[str]:
+    """Removes volumes of one node; yields the errors."""
+    if names and (error := _delete_standbys(client, node_id, names)):
+        yield f"failed to remove the volumes{place} and their standbys: {error}"
+        return  # without the volumes, a second run could not delete their standbys
+    for name in names:
+        echo(f"Removing volume {name}{place}")
+        if error := _remove(client.on_node(node_id), name, watch, end):
+            yield f"failed to remove volume {name}{place}: {error}"
+
+
+def _delete_standbys(client: Client, node_id: str, names: Sequence[str]) -> ApiError | None:
+    """Comes before the removal of the volumes, which the managers would otherwise take for an accident."""
+    try:
+        found = client.post("/swarmd/standbys/delete", {"Node": node_id, "Volumes": names})
+    except ApiError as error:
+        return None if is_unknown_endpoint(error) else error
+    for standby in found["Standbys"]:
+        what = f"the standby of volume {standby['Name']} on node {standby['Node']}"
+        if standby["NodeState"] == "ready":
+            echo(f"Removing {what}", err=True)
+        else:
+            echo(f"WARNING: {what} is removed when that node is up again", err=True)
+    return None
+
+
+def _warn_of_kept_standbys(client: Client, names: Iterable[str]) -> None:
+    for name in names:
+        for standby in volume_records(client, name=name).get("Standbys", ()):
+            echo(
+                f"WARNING: node {standby['Node']} keeps its standby of volume {name}, possibly as volume "
+                f"{name}-standby-DATE-TIME; `swarmctl volume ls --all-nodes` lists it",
+                err=True,
+            )
 
 
 def _remove(client: Client, name: str, watch: Stopwatch, end: float) -> ApiError | None:

@@ -33,10 +33,12 @@ def retire(state: State, standby: Standby) -> Change:
     return detach(standby) if judge(state, standby).must_keep else start_deletion(standby)
 
 
-def start_deletion(standby: Standby) -> Change:
+def start_deletion(standby: Standby, *, is_deleted_by_user: bool = False) -> Change:
     """Takes it out of service. Its node gets the order to delete the data only while ``judge`` permits that."""
-    order = replace(standby, deleting=standby.volumes, volumes=(), source_id="")
-    return Update(object=replace(order, sync_id="", activation=None))
+    order = replace(standby, deleting=standby.volumes or standby.deleting, volumes=(), source_id="")
+    return Update(
+        object=replace(order, sync_id="", activation=None, is_deleted_by_user=is_deleted_by_user)
+    )
 
 
 def await_deletion(state: State, standby: Standby) -> Decision:
@@ -45,7 +47,11 @@ def await_deletion(state: State, standby: Standby) -> Decision:
     if (
         target is None
         or standby.target.ended_id == standby.id
-        or (target.status.state is NodeState.READY and judge(state, standby).must_keep)
+        or (
+            target.status.state is NodeState.READY
+            and not standby.is_deleted_by_user
+            and judge(state, standby).must_keep
+        )
     ):
         return Decision(changes=(detach(standby),))
     return Decision()

@@ -1,22 +1,34 @@
-"""Idle standbys: those of volumes that no service uses. ``volume rm`` on the standby's node ends one."""
+"""Idle standbys: those of volumes that no service uses.
+
+``volume rm`` on the standby's node ends one, and ``compose down --volumes`` deletes it.
+"""
 
 import shlex
+from collections.abc import Iterable
 from dataclasses import replace
 
 from common.errors import ConflictError
+from common.features import GUARDS, is_enabled
 from common.labels.table import VOLUME_STANDBY
 from common.model.node import Node, node_name
 from common.model.standby import Standby
 from common.model.volume import StaleReason, VolumeCopy
 from common.text.wording import and_more, kept_standby, named
+from manager.data.recovery.retirement import start_deletion
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.volumes.claims import is_missing, is_node_lost, name_of_node
-from manager.volumes.histories import history_of
+from manager.volumes.histories import history_id, history_of
 from manager.volumes.inventory import HistoryData
 from manager.volumes.problems import services_of
 from manager.volumes.set_aside import original_name
-from manager.volumes.standbys import REMOVED_SECONDS, idle_copies, source_copies, standbys_of
+from manager.volumes.standbys import (
+    REMOVED_SECONDS,
+    idle_copies,
+    is_used_by_recovery,
+    source_copies,
+    standbys_of,
+)
 
 
 def end(state: State, name: str, node: Node) -> tuple[list[Change], list[str]] | None:
@@ -48,6 +60,38 @@ def end(state: State, name: str, node: Node) -> tuple[list[Change], list[str]] |
         warnings.append(f"the standby on {host} stays while it may be the last copy")
     ended = (replace(copy, standby_seconds=0.0) for copy in own if copy.standby_seconds)
     return [Update(object=copy) for copy in ended], warnings
+
+
+def delete(state: State, copies: Iterable[VolumeCopy]) -> tuple[list[Change], list[Standby]]:
+    """Deletes the standbys of copies that a user is about to remove; returns the changes and those standbys.
+
+    No read check follows, so the request must name the current copy of every volume in a standby. That leaves alone
+    the standby of a volume that was lost or removed before, which may be the last copy.
+    """
+    if not is_enabled(state.cluster(), GUARDS):
+        return [], []
+    unused = {(copy.name, history_id(copy)): copy for copy in copies if _is_unused(state, copy)}
+    sources: dict[str, VolumeCopy] = {}
+    standbys = []
+    for standby in state.standbys.values():
+        # One that is in deletion already would be set aside once its newer data is gone.
+        volumes = (*standby.volumes, *standby.joining, *standby.deleting)
+        keys = [(volume.name, volume.history.id) for volume in volumes]
+        if all(key in unused for key in keys) and not is_used_by_recovery(state, standby):
+            sources |= {unused[key].id: unused[key] for key in keys}
+            standbys.append(standby)
+    # These writes also make the store refuse the entry if a service has claimed a copy meanwhile.
+    ended = (Update(object=replace(copy, standby_seconds=0.0)) for copy in sources.values())
+    return [
+        *ended,
+        *(start_deletion(standby, is_deleted_by_user=True) for standby in standbys),
+    ], standbys
+
+
+def _is_unused(state: State, copy: VolumeCopy) -> bool:
+    """Whether it is the current copy, is available, and has neither a service nor a move."""
+    is_available = not (copy.stale or is_missing(copy) or is_node_lost(state, copy.node_id))
+    return is_available and not (copy.move_id or _services(state, copy))
 
 
 def _services(state: State, copy: VolumeCopy) -> list[str]:

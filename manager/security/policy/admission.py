@@ -14,6 +14,7 @@ from common.model.routes import RouteHost
 from common.model.secret import Secret
 from common.model.service import Outcome, PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Release, Stack
+from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeGuard, VolumeMove
 from common.privileges import Privilege
@@ -62,7 +63,11 @@ def admit(state: State, caller: Caller, changes: Sequence[Change]) -> Admitted:
     images: list[ImageClaim] = []
     for change in changes:
         is_of_route = bool(admitted) and _opens_own_paths(ownership, change)
-        if is_of_route or clones.admits(ownership, change, changes):
+        if (
+            is_of_route
+            or _deletes_own_standby(change, admitted)
+            or clones.admits(ownership, change, changes)
+        ):
             admitted.append(change)
             continue
         old, new = _effect(ownership, change)
@@ -79,15 +84,25 @@ def admit(state: State, caller: Caller, changes: Sequence[Change]) -> Admitted:
 
 
 def _opens_own_paths(ownership: Ownership, change: Change) -> bool:
-    """Whether it only forgets protected paths of the caller's stack, as the removal of a route does."""
+    """Whether it only forgets or expires protected paths of the caller's stack, as the removal of a route does."""
     if not (isinstance(change, Update) and isinstance(new := change.object, RouteHost)):
         return False
     old = ownership.state.route_hosts.get(new.id)
     if old is None or old.stack not in ownership.stacks:
         return False
-    kept = tuple(one for one in old.protected_paths if one in new.protected_paths)
+    known = {(path.path, path.digests) for path in old.protected_paths}
+    kept = tuple(path for path in new.protected_paths if (path.path, path.digests) in known)
     # An outdated change is refused by the store, and then decided again.
     return 0 < new.version < old.version or new == replace(old, protected_paths=kept)
+
+
+def _deletes_own_standby(change: Change, admitted: Sequence[Change]) -> bool:
+    """Whether it deletes a standby, after the caller was allowed to write a copy of each of its volumes."""
+    if not (isinstance(change, Update) and isinstance(standby := change.object, Standby)):
+        return False
+    written = (earlier.object for earlier in admitted if isinstance(earlier, Update))
+    names = {copy.name for copy in written if isinstance(copy, VolumeCopy)}
+    return standby.is_deleted_by_user and all(volume.name in names for volume in standby.deleting)
 
 
 def _effect(

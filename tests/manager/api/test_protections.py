@@ -24,6 +24,16 @@ async def test_a_credential_protects_and_sees_only_its_own_stack():
         assert (await swarm.call("POST", SHOP))[0] == 403
 
 
+async def test_deploy_can_end_an_administrators_protection_of_its_stack_but_view_cannot():
+    async with two_stacks() as swarm:
+        await swarm.root.add(new_node("w1"), new_node("w2"))
+        await swarm.as_root(f"{SHOP}?deploy=1", {})
+        for caller, expected in ((VIEWER, (403, 1)), (deployer(), (200, 0))):
+            swarm.caller = caller
+            status, _ = await swarm.call("POST", f"{SHOP}?max-loss=off")
+            assert (status, len(await swarm.root.get("/swarmd/protections"))) == expected
+
+
 async def test_a_later_mount_does_not_extend_its_protection_to_another_stack():
     async with two_stacks() as swarm:
         await swarm.root.add(new_node("w1"), new_node("w2"))

@@ -171,6 +171,60 @@ async def test_only_a_plain_removal_opens_the_path(case):
         assert await site.answers() == {expected}
 
 
+MAINTENANCE = {f"swarmd.route.maintenance.{NAME}/a": "true"}
+
+
+@pytest.mark.parametrize(
+    ("path", "in_release", "expected"), [("/a", False, 200), ("/a!", False, 503), ("/a", True, 503)]
+)
+@pytest.mark.parametrize("is_pruned", [False, True])
+async def test_dockers_deploy_opens_a_path_that_had_only_maintenance(
+    path, in_release, expected, is_pruned
+):
+    def body(name, routes):
+        template = {"ContainerSpec": {"Image": "shop-app:1"}}
+        return {"Name": name, "TaskTemplate": template, "Labels": {STACK_LABEL: "shop"} | routes}
+
+    async with two_stacks() as stacks:
+        stacks.caller, site = deployer(f"--allow-host {NAME}"), Site(stacks.root, "shop")
+        await stacks.create(body("shop_site", labels("")))
+        await stacks.create(body("shop_admin", labels(path) | MAINTENANCE))
+        await site.settle()
+        headers = {"X-Swarmd-Release": stacks.ids["shop_release"]} if in_release else {}
+        if is_pruned:
+            status, _ = await stacks.call("DELETE", "/services/shop_admin", headers=headers)
+        else:
+            status, _ = await stacks.update(body("shop_admin", {}), headers=headers)
+        assert (status, await site.answers()) == (200, {503})
+        assert answer(settled(site.state, NOW + 30), "/a") == expected
+
+
+def after_maintenance(features=SUPPORTED):
+    admin = routed("admin", "", "shop", labels=labels("/a") | MAINTENANCE)
+    state = settled(swarm_of(member("web", ""), admin))
+    applied(state, [Update(object=replace(state.cluster(), features=features))], NOW)
+    applied(state, closed_paths.ended_maintenance(state, admin, None), NOW)
+    return removed(state, "admin")
+
+
+def test_maintenance_lasts_while_the_deploy_writes_services():
+    state = after_maintenance()
+    applied(state, [Update(object=replace(state.services["web"], sent_at=NOW + 20))], NOW + 20)
+    assert decide(state, NAME, NOW + 30).look_again_at == NOW + 50
+    assert [answer(settled(state, NOW + seconds), "/a") for seconds in (49, 50)] == [503, 200]
+
+
+def test_a_path_that_was_protected_again_does_not_expire():
+    hosts = after_maintenance().route_hosts.values()
+    state = settled(swarm_of(*hosts, member("web", ""), member("admin", "/a!")))
+    assert answer(settled(removed(state, "admin"), NOW + 99), "/a") == 503
+
+
+def test_no_path_expires_until_all_managers_are_upgraded():
+    state = after_maintenance(tuple({*SUPPORTED} - {"guards"}))
+    assert answer(settled(state, NOW + 99), "/a") == 503
+
+
 async def test_a_closed_path_is_explained_and_the_advice_opens_it():
     advice = "run `swarmctl service update --route-add shop.test/a:80 shop_web`"
     async with api_swarm() as swarm:

@@ -18,7 +18,7 @@ from cli.swarmctl.compose.stack import stack_of
 from cli.swarmctl.errors import FailureError
 from common.features import VOLUMES
 from tests.cli.swarmctl.compose.test_deploy import LongTime
-from tests.support.statuses import status
+from tests.support.statuses import NO_ENDPOINT, status
 from tests.support.unix_api import Answer
 
 KEEP = "swarmd.volume.keep-anonymous"
@@ -48,6 +48,7 @@ def client(api):
     api.answer("GET /info", {"Swarm": {"NodeID": "m1", "Cluster": {}}})
     api.answer("GET /nodes", [node("m1")])
     api.answer("GET /volumes", listed())
+    api.answer("POST /swarmd/standbys/delete", NO_ENDPOINT)
     api.answer("POST /networks/create", {})
     api.answer("POST /services/create", {})
     api.answer("GET /swarmd/operations/stack-removal/shop", status("succeeded"))
@@ -191,6 +192,29 @@ def test_volumes_are_removed_from_each_node_once_they_are_not_in_use(api, client
     api.answer("DELETE /volumes/shop_data", Answer(status=409, body={"message": "in use"}), {})
     volumes.remove_volumes(client, "shop", ["shop_data"], (), LongTime())
     assert [one.headers["X-Swarmd-Node"] for one in requests(api, "DELETE")] == ["m1", "m1", "w1"]
+
+
+def test_a_volume_stays_until_its_standbys_can_be_deleted(api, client, capsys):
+    standby = {"Name": "data", "Node": "w1", "NodeState": "down"}
+    api.answer("GET /volumes", listed("data"))
+    api.answer("DELETE /volumes/data", {})
+    api.answer(
+        "POST /swarmd/standbys/delete",
+        Answer(status=500, body={"message": "failed"}),
+        {"Standbys": [standby]},
+    )
+    with pytest.raises(FailureError, match="and their standbys: failed"):
+        volumes.remove_volumes(client, "shop", ["data"], ())
+    assert requests(api, "DELETE") == []
+    volumes.remove_volumes(client, "shop", ["data"], ())
+    assert len(requests(api, "DELETE")) == 1
+    assert "on node w1 is removed when that node is up again" in capsys.readouterr().err
+
+
+def test_a_standby_that_stays_is_named(api, client, capsys):
+    api.answer("GET /swarmd/volumes", {"Volumes": [], "Standbys": [{"Node": "w1"}]})
+    volumes.remove_volumes(client, "shop", ["data"], ())
+    assert "WARNING: node w1 keeps its standby of volume data" in capsys.readouterr().err
 
 
 def test_data_that_was_set_aside_is_not_removed_with_its_stack(api, client):
