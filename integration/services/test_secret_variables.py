@@ -112,6 +112,17 @@ def test_from_the_compose_file_to_every_process(host: Host, tmp_path_factory) ->
     host.start()
     wait_for("the value after a reboot", lambda: f"PASSWORD={SECOND}" in variables(host))
 
+    failing = 'echo "bad $PASSWORD" >&2; exit 1'
+    host.ctl("service", "update", "-d", "--backup-dump", failing, "shop_web")
+    assert "status 1: bad <secret>" in host.ctl("backup", "now", check=False).stderr
+    host.ctl("secret", "create", "db", "-", text=FIRST)
+    host.ctl(
+        "service", "create", "-d", "--name", "job", "--secret", "db", "-e", PLACEHOLDER,
+        "--mode", "replicated-job", "--restart-condition", "none", "hello:1", "sh", "-c", failing,
+    )  # fmt: skip
+    wait_for("a masked error", lambda: "(1): bad <secret>" in str(host.tasks("job")))
+    assert MARK not in host.ctl("status", check=False).stdout
+
 
 @pytest.mark.skipif(not shutil.which("crun"), reason="needs crun")
 def test_an_oci_runtime_stores_no_value_on_a_disk(host: Host) -> None:

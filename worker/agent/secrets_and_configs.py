@@ -57,7 +57,7 @@ class SecretsAndConfigs:
         return self.is_complete or spec is None or not list(self._missing(spec))
 
     def files_of(self, spec: ContainerSpec, facts: Facts) -> tuple[ContainerFile, ...]:
-        """The files of a container.
+        """The files of a container: its secrets, then its configs.
 
         Raises:
             InvalidInputError: something that it names does not exist, or cannot become a file.
@@ -88,6 +88,13 @@ class SecretsAndConfigs:
         from common.services.secret_variables import expand_variables  # noqa: PLC0415
 
         return expand_variables(spec, facts, self.secrets)
+
+    def secrets_of(self, spec: ContainerSpec, facts: Facts) -> tuple[bytes, ...] | None:
+        """The secrets as the container reads them; None if they are not here, or if it cannot start with them."""
+        try:
+            return tuple(file.data for file in self.files_of(spec, facts)[: len(spec.secrets)])
+        except InvalidInputError:
+            return None
 
     def _sources(self, spec: ContainerSpec) -> Iterator[_Source]:
         for secret in spec.secrets:

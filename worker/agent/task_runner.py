@@ -134,6 +134,8 @@ class TaskRunner:
         self._writers: set[str] = set()
         """Containers of the slot's other tasks that have files of its volumes open for writing."""
         self._last_lines: tuple[OutputLine, ...] | None = None
+        self._secrets: tuple[bytes, ...] | None = None
+        """To mask its last lines; None while they are unknown, as after a restart without a manager."""
         self._pinned = ""
         """The image with the digest that the leader has named, if the task came without one."""
         self._progress = ""
@@ -241,6 +243,7 @@ class TaskRunner:
             self._woken.clear()
             if self._container_id or is_final(self.status):
                 self.has_container_or_end.set()
+            self._keep_secrets()
             await self._find_writers()
             closed_port = await self._find_closed_port()
             self._find_conflict()
@@ -255,6 +258,17 @@ class TaskRunner:
                     return
                 case Pull() | Create() | Start() | Stop() | Remove() | ReadLastLines() as step:
                     await self._attempt(step)
+
+    def _keep_secrets(self) -> None:
+        """Until the task has ended: managers withdraw them as soon as it is to stop."""
+        task, spec = self.task, self._spec
+        if is_final(self.status) or task is None or spec is None:
+            self._secrets = None
+        elif not spec.secrets:
+            self._secrets = ()
+        elif self._secrets is None:
+            facts = facts_of(task, self._deps.node_id, self._deps.describe())
+            self._secrets = self._deps.secrets_and_configs().secrets_of(spec, facts)
 
     def _view(self, closed_port: int) -> TaskView:
         given = tuple(
@@ -421,8 +435,10 @@ class TaskRunner:
                 await self._drain(lease.grace_seconds(self.task, grace_seconds))
                 left = lease.grace_seconds(self.task, grace_seconds)
                 await containers.stop(container_id, grace_seconds=left)
-            case ReadLastLines(container_id=container_id):
-                self._last_lines = await last_lines(containers, container_id)
+            case ReadLastLines(container_id=container_id) if self._secrets is not None:
+                self._last_lines = await last_lines(containers, container_id, self._secrets)
+            case ReadLastLines():  # output that cannot be masked stays in the log
+                self._last_lines = ()
             case Remove(container_id=container_id):
                 await self._keep_log()
                 await containers.remove(container_id)

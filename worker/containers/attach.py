@@ -103,9 +103,11 @@ class Attacher:
         table = await read_process_table(await self.processes(live), arguments)
         if not live.container.config.spec.secrets:
             return table
-        from worker.containers.secret_masking import masked  # noqa: PLC0415
+        from worker.containers.secret_masking import read_mask  # noqa: PLC0415
 
-        return replace(table, processes=await masked(live.container, table.processes))
+        mask = await read_mask(live.container)
+        rows = ([*map(mask.apply_to_text, row)] for row in table.processes)
+        return replace(table, processes=await asyncio.to_thread(lambda: [*rows]))
 
     async def usage(self, live: LiveContainer) -> Usage:
         """The container's resource usage."""

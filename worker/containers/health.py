@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
 
 from common.errors import SwarmdError, SystemFailureError
 from common.model.container_spec import HealthConfig
@@ -17,6 +18,9 @@ from worker.containers.interfaces import Runtime
 from worker.containers.record import Container, Health, HealthStatus, Probe
 from worker.kernel.namespaces import in_network_namespace
 from worker.runtime.bundle import ExecResult
+
+if TYPE_CHECKING:
+    from worker.containers.secret_masking import SecretMask
 
 PROBES_KEPT = 5
 OUTPUT_BYTES_MAX = 4096
@@ -183,6 +187,7 @@ class HealthMonitor:
         self._config, self._probe_backends, self._clock = config, means, clock
         self._current, self._report = current, report
         self._probe_seconds = 0.0
+        self._mask: SecretMask | None = None
 
     async def run(self, *, is_resumed: bool = False) -> None:
         """Probes until it is cancelled.
@@ -245,6 +250,10 @@ class HealthMonitor:
         return None if probe.exit_code else probe
 
     async def _probe(self) -> Probe:
+        if self._mask is None and self._current().config.spec.secrets:
+            from worker.containers.secret_masking import read_mask  # noqa: PLC0415
+
+            self._mask = await read_mask(self._current())
         started_at = self._clock.now()
         timeout = self._config.timeout_seconds + self._probe_backends.lag.allowance_seconds
         try:
@@ -253,19 +262,15 @@ class HealthMonitor:
         except SwarmdError as error:  # no such program, or the container is just ending
             code, output = PROBE_FAILED, str(error).encode()
         self._probe_seconds = self._clock.now() - started_at
-        probe = probe_of(
+        if self._mask and output:
+            output = await asyncio.to_thread(self._mask.apply, output, end=OUTPUT_BYTES_MAX)
+        return probe_of(
             started_at=started_at,
             ended_at=self._clock.now(),
             code=code,
             output=output,
             timeout=timeout,
         )
-        if not (probe.output and self._current().config.spec.secrets):
-            return probe
-        from worker.containers.secret_masking import masked  # noqa: PLC0415
-
-        [[text]] = await masked(self._current(), [[probe.output]])
-        return replace(probe, output=text)
 
     async def _run(self, timeout_seconds: float) -> ExecResult:
         if self._config.test[0] in KINDS:
@@ -277,7 +282,7 @@ class HealthMonitor:
             container.id,
             argv_of(self._config, json.loads(shell) if shell else ()),
             timeout_seconds=timeout_seconds,
-            output_max_bytes=OUTPUT_BYTES_MAX,
+            output_max_bytes=OUTPUT_BYTES_MAX + (self._mask.margin_bytes if self._mask else 0),
             hosts=self._probe_backends.hosts(container),
         )
 
@@ -367,7 +372,7 @@ def result_of(answer: bytes) -> ExecResult:
     words = status.split(b" ", 2)
     is_http = len(words) > 1 and words[0].startswith(b"HTTP/1.") and words[1].isdigit()
     if not is_http:
-        return ExecResult(code=_FAILED, output=b"no answer of HTTP: " + status[:OUTPUT_BYTES_MAX])
+        return ExecResult(code=_FAILED, output=b"no answer of HTTP: " + status)
     code = 0 if int(words[1]) in HEALTHY_CODES else _FAILED
     output = status + (b"\n" + body if body else b"")
-    return ExecResult(code=code, output=output[:OUTPUT_BYTES_MAX])
+    return ExecResult(code=code, output=output)

@@ -159,6 +159,12 @@ class Lifecycle:
                 starting, image, sandbox, files, env=env, secret_env=secret_env
             )
         except SwarmdError as error:
+            if secrets := files[: len(container.config.spec.secrets)]:
+                from worker.containers.secret_masking import SecretMask  # noqa: PLC0415
+
+                # It quotes the output of hooks and OCI runtimes, which get the environment.
+                mask = SecretMask(file.data for file in secrets)
+                error.message = mask.apply_to_text(error.message)
             await self._start_failed(live, starting, error)
             raise
         except Exception as error:

@@ -1,12 +1,14 @@
 """Where a dump command runs, and for how long; integration/backups/test_consistency.py runs real ones."""
 
 import asyncio
+import os
 from types import SimpleNamespace
 
 import pytest
 
 from common.errors import ConflictError, SystemFailureError
 from common.model.backup import PartDump
+from common.model.container_spec import ContainerSpec, FileTarget, SecretReference
 from worker.agent.backups import dump
 from worker.containers.record import ContainerState
 
@@ -16,13 +18,14 @@ class Node:
 
     def __init__(self) -> None:
         self.execs, self.entered, self.is_closed = self, [], False
+        self.secrets = ()
 
     def all(self):
         return [self.get("old"), self.get("new")]
 
     def get(self, key):
-        config = SimpleNamespace(task_id=key, name=key)
-        return SimpleNamespace(id=key, config=config, state=ContainerState.RUNNING)
+        config = SimpleNamespace(task_id=key, name=key, spec=ContainerSpec(secrets=self.secrets))
+        return SimpleNamespace(id=key, pid=os.getpid(), config=config, state=ContainerState.RUNNING)
 
     def create(self, container_id, _config):
         self.entered.append(container_id)
@@ -63,3 +66,24 @@ async def test_a_dump_never_runs_in_another_task_with_the_volume():
     with pytest.raises(ConflictError, match="its task with data has ended"):
         await run(node, "gone")
     assert node.entered == []
+
+
+async def test_the_error_has_no_part_of_a_secret_even_if_the_container_exits(tmp_path):
+    node, file, rest = Node(), tmp_path / "db", "." * (dump.ERROR_BYTES_MAX - 5)
+    file.write_text("a-long-password-1")
+    node.secrets = (
+        SecretReference(secret_id="s", secret_name="db", file=FileTarget(name=str(file))),
+    )
+    pieces = iter([(2, b"db://a-long-pa"), (2, f"ssword-1{rest}".encode()), None])
+
+    async def read():
+        return next(pieces)
+
+    async def wait(_exec_id):
+        file.unlink()
+        return SimpleNamespace(exit_code=1)
+
+    node.read, node.wait = read, wait
+    with pytest.raises(SystemFailureError) as raised:
+        await run(node, "new")
+    assert str(raised.value) == f"the dump command in new exited with status 1: <secret>{rest}"

@@ -15,9 +15,10 @@ class Logs:
 
     def __init__(self, lines: Iterable[bytes] = (), error: Exception | None = None) -> None:
         self._lines, self._error = lines, error
+        self.tail = LOG_LINES_MAX
 
     async def logs(self, container_id: str, query: LogQuery) -> AsyncIterator[LogRecord]:
-        assert (container_id, query) == ("c1", LogQuery(tail=LOG_LINES_MAX))
+        assert (container_id, query) == ("c1", LogQuery(tail=self.tail))
         if self._error is not None:
             raise self._error
         for data in self._lines:
@@ -42,3 +43,10 @@ async def test_last_line(lines: list[bytes], expected: str) -> None:
 @pytest.mark.parametrize("error", [NotImplementedHereError("no"), OSError("disk")])
 async def test_a_log_that_cannot_be_read(error: Exception) -> None:
     assert await last_lines(Logs(error=error), "c1") == ()
+
+
+async def test_a_secret_is_masked_across_records() -> None:
+    logs = Logs([b"x" * 16_000 + b"a-long-", b"password-1 is wrong\n"])
+    logs.tail += 1
+    lines = await last_lines(logs, "c1", [b"a-long-password-1"])
+    assert lines[-1].text == "<secret> is wrong"

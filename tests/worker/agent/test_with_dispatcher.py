@@ -605,6 +605,25 @@ async def test_without_a_manager_a_new_agent_waits_for_the_secret(tmp_path: Path
             assert world.containers.files["c-t1"][0].data == KEY.spec.data
 
 
+@pytest.mark.parametrize(("has_manager", "cause"), [(True, ": bad <secret>"), (False, "")])
+async def test_no_error_has_a_secret_after_a_restart(tmp_path: Path, has_manager, cause) -> None:
+    world, value = World(tmp_path), b"a-long-password-1"
+    async with world.running():
+        await world.store.propose([Create(object=replace(KEY, spec=replace(KEY.spec, data=value)))])
+        async with world.agent():
+            await use_key(world, "t1")
+        world.reachable = has_manager
+        world.containers.lines["c-t1"] = [LogRecord(stream="stderr", at_ns=1, data=b"bad " + value)]
+        async with world.agent(), asyncio.timeout(30):
+            await world.clock.advance(10)
+            world.containers.exit("t1", 1)
+            await settle()
+            world.reachable = True
+            while not (error := world.store.state.tasks["t1"].status.err):
+                await world.clock.advance(1)
+    assert error == f"task: non-zero exit (1){cause}"
+
+
 async def test_a_secret_that_is_gone_fails_the_task_by_name(tmp_path: Path) -> None:
     world = World(tmp_path)
     async with world.running(), world.agent():

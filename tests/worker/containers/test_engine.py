@@ -421,3 +421,14 @@ async def test_who_follows_a_log_sees_one_run_and_its_end_at_once(
     with file.open("a") as opened:
         opened.write(say("second", machine.clock.now() + 1))
     assert [record async for record in following] == []
+
+
+async def test_the_error_of_a_start_has_no_secret(machine: Machine, engine: LocalEngine) -> None:
+    async def refuse(*_: object, **__: object) -> None:
+        raise InvalidInputError("hook failed: KEY=a-long-password-1")
+
+    machine.runtime.start = refuse
+    container = await engine.create(config(secrets=(SecretReference(secret_name="key"),)))
+    with pytest.raises(InvalidInputError, match=r"KEY=<secret>$"):
+        await engine.start(container.id, (replace(KEY, data=b"a-long-password-1"),))
+    assert engine.find(container.id).error == "hook failed: KEY=<secret>"

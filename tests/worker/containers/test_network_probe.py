@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.services.health_probes import ProbeTarget
-from worker.containers.health import OUTPUT_BYTES_MAX, request_of, result_of
+from worker.containers.health import OUTPUT_BYTES_MAX, probe_of, request_of, result_of
 from worker.runtime.bundle import ExecResult
 
 RESULTS = {
@@ -42,7 +42,8 @@ def test_any_answer_has_a_result_of_bounded_size(answer: bytes) -> None:
     result = result_of(answer)
 
     assert result.code in (0, 1)
-    assert len(result.output) <= OUTPUT_BYTES_MAX + len("no answer of HTTP: ")
+    probe = probe_of(started_at=0, ended_at=1, code=result.code, output=result.output, timeout=5)
+    assert len(probe.output) <= OUTPUT_BYTES_MAX
 
 
 def test_a_request() -> None:

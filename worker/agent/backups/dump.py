@@ -13,6 +13,7 @@ from worker.containers.engine import LocalEngine
 from worker.containers.execs import ExecConfig
 from worker.containers.health import SHELL
 from worker.containers.record import Container, ContainerState
+from worker.containers.secret_masking import read_mask
 from worker.runtime.bundle import FurtherProcess
 
 SILENCE_SECONDS_MAX: Final = 1800
@@ -26,6 +27,7 @@ _STDOUT: Final = 1
 async def dump_output(dump: PartDump, engine: LocalEngine) -> AsyncGenerator[bytes, None]:
     """Yields the command's standard output, and raises an error unless it succeeds. Closing it kills the command."""
     container, execs = _container(dump, engine), engine.execs
+    mask = await read_mask(container)
     process = FurtherProcess(argv=(*SHELL, dump.command))
     config = ExecConfig(process=process, attach_stdout=True, attach_stderr=True)
     exec_id = execs.create(container.id, config).id
@@ -47,7 +49,7 @@ async def dump_output(dump: PartDump, engine: LocalEngine) -> AsyncGenerator[byt
                 has_output = True
                 yield piece[1]
             else:
-                errors = (errors + piece[1])[-ERROR_BYTES_MAX:]
+                errors = (errors + piece[1])[-ERROR_BYTES_MAX - mask.margin_bytes :]
     except TimeoutError:
         problem = f"was silent for {SILENCE_SECONDS_MAX} s"
     finally:
@@ -58,6 +60,7 @@ async def dump_output(dump: PartDump, engine: LocalEngine) -> AsyncGenerator[byt
                 os.kill(pid, signal.SIGKILL)
     if code != 0 or not has_output:
         problem = problem or (f"exited with status {code}" if code else "printed nothing")
+        errors = mask.apply(errors, -ERROR_BYTES_MAX)
         words = "".join(c if c.isprintable() else " " for c in errors.decode(errors="replace"))
         detail = f": {' '.join(words.split())}" if words.strip() else ""
         raise SystemFailureError(f"the dump command in {container.config.name} {problem}{detail}")
