@@ -108,13 +108,20 @@ class Clone(Stored):
     """The clone that keeps the name until the new data is ready to be installed."""
     replaced_ids: tuple[str, ...] = ()
     """Earlier clones of its name, whose volumes it has taken over."""
+    name_lost_at: Timestamp = 0.0
+    """When a snapshot rollback returned its name to an older stack. It needs the feature ``guards``."""
 
     @property
     def has_lost_name(self) -> bool:
-        """Whether a snapshot rollback has returned its name to an older stack. ``replaces_id`` is then its own id."""
-        return self.replaces_id == self.id
+        """Format 13 has no ``name_lost_at``, and stores a clone that replaces itself."""
+        return bool(self.name_lost_at) or self.replaces_id == self.id
+
+    @property
+    def owns_name(self) -> bool:
+        """Whether the stack of its name is its own, and not its predecessor's or an older one."""
+        return not (self.replaces_id or self.has_lost_name)
 
     @property
     def stack_names(self) -> tuple[str, ...]:
         """The name that it occupies, if any."""
-        return () if self.phase is ClonePhase.REMOVED or self.replaces_id else (self.name,)
+        return (self.name,) if self.owns_name and self.phase is not ClonePhase.REMOVED else ()

@@ -35,7 +35,7 @@ def reported_owner(state: State, copy: VolumeCopy, facts: VolumeFacts) -> str:
             for one in state.volumes.named(facts.name)
         )
         is_own = facts.clone_id in ids or is_moved or _is_created_by(clone, copy, facts)
-        if facts.clone_id == clone.id or (is_own and not clone.replaces_id):
+        if facts.clone_id == clone.id or (is_own and clone.owns_name):
             return clone.id
     return ""
 

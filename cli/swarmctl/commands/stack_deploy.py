@@ -232,13 +232,15 @@ def rm(stacks: tuple[str, ...], *, detach: bool) -> None:
     names = [name for name, one in clones.items() if not (one and one["Rehearsal"])]
     remove_stacks(client, names, screen, waits=not detach, reports_empty=True)
     for name in names:
-        note_kept_secrets(client, name)
+        if not clones[name]:
+            note_kept_secrets(client, name)
     for state in filter(None, clones.values()):
         from cli.swarmctl.compose import clone  # noqa: PLC0415 - rarely needed
 
         if state["Rehearsal"]:
             clone.remove_rehearsal(client, state, screen, waits=not detach)
         elif text := clone.kept_volumes_text(client, state):
+            note_kept_secrets(client, state["Name"])  # without volumes, the managers delete them
             echo(text, err=True)
 
 

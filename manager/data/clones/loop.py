@@ -3,8 +3,11 @@
 from collections.abc import Iterable
 
 from common.model.clone import Clone, ClonePhase
+from common.model.config import Config
+from common.model.network import Network
 from common.model.node import Node
 from common.model.restore import Restore, VolumeRestore
+from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import STACK_LABEL, Release
 from common.model.task import Task
@@ -20,7 +23,19 @@ class CloneLoop:
     """Its key is the id of a clone."""
 
     name = "clones"
-    kinds = (Clone, Node, Release, Restore, Service, Task, VolumeCopy, VolumeRestore)
+    kinds = (
+        Clone,
+        Config,
+        Network,
+        Node,
+        Release,
+        Restore,
+        Secret,
+        Service,
+        Task,
+        VolumeCopy,
+        VolumeRestore,
+    )
     settle_seconds = 0.0
 
     def __init__(self) -> None:

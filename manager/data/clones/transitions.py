@@ -323,7 +323,10 @@ def _migrations(state: State, rehearsal: Rehearsal) -> Iterator[Migration]:
 
 
 def _end_if_empty(state: State, clone: Clone, now: float) -> Decision:
-    """Without services and data it is no clone any more. Its other objects are for ``stack rm`` to remove."""
+    """The record confines the stack, so it outlasts all that was copied: a new service could read any of it.
+
+    Users remove everything but the generated secrets, which go last.
+    """
     services = _services(state, clone)
     if services and clone.phase is ClonePhase.FAILED:
         # They are its predecessor's, which the data may not fit.
@@ -335,9 +338,13 @@ def _end_if_empty(state: State, clone: Clone, now: float) -> Decision:
         or pending_release(state, clone.name)
     ):
         return Decision()
-    generated = filter(objects.is_generated, objects.objects_of_stack(state, clone.name))
-    if unused := [one for one in generated if not objects.is_in_use(state, one)]:
-        return Decision(changes=objects.deletions(unused), look_again_at=now)
+    left = objects.objects_of_stack(state, clone.name)
+    if not all(map(objects.is_generated, left)):
+        return Decision()
+    if left:
+        unused = [secret for secret in left if not objects.is_in_use(state, secret)]
+        again = now if unused else now + RECHECK_SECONDS
+        return Decision(changes=objects.deletions(unused), look_again_at=again)
     last = replace(clone, phase=ClonePhase.REMOVED)
     return _written(last, *releases.removed(state, clone.name))
 

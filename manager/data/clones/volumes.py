@@ -236,9 +236,7 @@ def kept_text(state: State, clone: Clone) -> str:
 
 def _copies(state: State, clone: Clone) -> list[VolumeCopy]:
     """A clone that has not taken the place of its predecessor has only those that it has installed."""
-    return [
-        one for one in copies_of(state, clone) if one.clone_id == clone.id or not clone.replaces_id
-    ]
+    return [one for one in copies_of(state, clone) if one.clone_id == clone.id or clone.owns_name]
 
 
 def _unreported(state: State, clone: Clone) -> Iterator[VolumeRestore]:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from common.features import is_enabled
+from common.features import GUARDS, is_enabled
 from common.model.backup import Backup, BackupPhase
 from common.model.clone import Clone, ClonePhase
 from common.model.restore import Restore
@@ -59,7 +59,7 @@ def rolled_back_objects(
         if kind.in_rollback is InRollback.KEEP and is_known:
             kept[kind.table] = [*present.table(kind.model).values()]
     if saved.clones or present.clones:
-        kept["clone"] = [without_rehearsal(one, now) for one in _clones(saved, present)]
+        kept["clone"] = [without_rehearsal(one, now) for one in _clones(saved, present, now)]
     if (repository := _repository(present)) and repository == _repository(saved):
         kept |= backups
     objects["secret"] = [*saved.secrets.values(), *_generated_since(saved, present)]
@@ -68,7 +68,7 @@ def rolled_back_objects(
     }
 
 
-def _clones(saved: State, present: State) -> Iterable[Clone]:
+def _clones(saved: State, present: State, now: float) -> Iterable[Clone]:
     """A record never applies to a stack that is older than it. A clone that returns brings its own along."""
     tables = (saved.services, saved.networks, saved.secrets, saved.configs)
     stacks = {one.spec.labels.get(STACK_LABEL) for table in tables for one in table.values()}
@@ -80,10 +80,7 @@ def _clones(saved: State, present: State) -> Iterable[Clone]:
         if is_same or clone.name not in stacks or clone.phase is ClonePhase.REMOVED:
             continue
         if clone.rehearsal or clone.phase in (ClonePhase.COPYING, ClonePhase.REMOVING):
-            # Without the name, its removal deletes only its volumes.
-            found[clone.id] = replace(
-                clone, phase=ClonePhase.REMOVING, replaces_id=clone.id, capture=None
-            )
+            found[clone.id] = _without_name(saved, clone, now)
         else:
             del found[clone.id]
     held = {name for one in found.values() for name in one.stack_names}
@@ -91,6 +88,14 @@ def _clones(saved: State, present: State) -> Iterable[Clone]:
         if clone.stack_names and clone.name not in held:
             found[clone.id] = _with_volumes_of(clone, present.clone_named(clone.name))
     return found.values()
+
+
+def _without_name(saved: State, clone: Clone, now: float) -> Clone:
+    """Its removal then deletes only its volumes."""
+    clone = replace(clone, phase=ClonePhase.REMOVING, capture=None)
+    if is_enabled(saved.cluster(), GUARDS):
+        return replace(clone, name_lost_at=now, replaces_id="")
+    return replace(clone, replaces_id=clone.id)  # as managers of 0.4.0 read it
 
 
 def _with_volumes_of(clone: Clone, later: Clone | None) -> Clone:

@@ -292,7 +292,7 @@ async def test_a_replace_that_fails_to_install_stays_confined_and_can_be_repeate
     )
 
 
-async def test_a_clone_lasts_while_it_has_volumes_also_without_its_source(shop):
+async def test_a_clone_lasts_while_anything_copied_is_left_also_without_its_source(shop):
     await cloned(shop)
     for stack in ("shop", "staging"):
         await shop.call("DELETE", f"/swarmd/stacks/{stack}")
@@ -303,7 +303,17 @@ async def test_a_clone_lasts_while_it_has_volumes_also_without_its_source(shop):
     for node_id in shop.state.nodes:
         shop.world.disks.remove(node_id, "staging_data")
     await shop.wait(200)
-    assert (dict(shop.state.clones), shop.parts("staging")) == ({}, {"default", "conf"})
+    assert shop.parts("staging") == {"default", "conf", "password"}
+    for path in ("/networks/staging_default", "/configs/staging_conf"):
+        escape = service("staging", "escape", "a:1")
+        escape["TaskTemplate"].pop("Networks")
+        with pytest.raises(RefusedError, match="joins the network bridge"):
+            await shop.call("POST", "/services/create", escape)
+        await shop.call("DELETE", path)
+        await shop.wait(1)
+    assert (shop.state.clone_named("staging"), shop.parts("staging")) == (None, set())
+    await shop.wait(200)
+    assert not shop.state.clones
 
 
 async def test_a_rollback_of_a_clone_finds_no_release_of_an_earlier_stack_of_its_name(shop):
