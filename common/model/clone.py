@@ -110,6 +110,13 @@ class Clone(Stored):
     """Earlier clones of its name, whose volumes it has taken over."""
     name_lost_at: Timestamp = 0.0
     """When a snapshot rollback returned its name to an older stack. It needs the feature ``guards``."""
+    first_id: str = ""
+    """Of the first of the clones that have replaced each other under its name. It needs the feature ``guards``."""
+
+    @property
+    def log_owner(self) -> str:
+        """The id to which the logs of its tasks belong. A ``--replace`` keeps it."""
+        return self.first_id or self.id
 
     @property
     def has_lost_name(self) -> bool:

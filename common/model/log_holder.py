@@ -39,7 +39,7 @@ class LogHolder(Stored):
 
 
 def log_key(service_name: str, labels: Mapping[str, str]) -> str:
-    """Whose logs these are. A service that is created again continues them, but only in the same stack."""
+    """Where to look for a service's logs. Names are reused, so a reader also checks the owner of each log."""
     return f"{labels.get(STACK_LABEL, '')}/{service_name}"
 
 

@@ -279,6 +279,8 @@ class Task(Stored):
     """None unless its service has been protected. Written by the orchestrator."""
     clone_mode: CloneMode | None = field(default=None, metadata=NOT_IN_JSON)
     """Set if its stack is a clone: it yields to all other tasks. Written by the store with NEW -> PENDING."""
+    log_owner: str = field(default="", metadata=NOT_IN_JSON)
+    """``Clone.log_owner``. Written with ``clone_mode``, once the feature ``guards`` is enabled."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

@@ -113,6 +113,10 @@ class RemovedTask:
     """As users see it; None for a global service."""
     node_id: str = ""
     """Set by the leader."""
+    service_id: str = ""
+    """Empty if the node or the leader runs 0.4.0."""
+    log_owner: str | None = None
+    """As ``Task.log_owner``; None if it is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -271,7 +275,7 @@ class RemovedTasks:
     """Selects retained logs of removed tasks."""
 
     key: str
-    """``log_key`` of their service."""
+    """``log_key`` of their service; "" searches all services for ``task_id``, which may then be a prefix."""
     node_ids: tuple[str, ...] = ()
     """The nodes that may send such logs."""
     tasks_max: int = 1

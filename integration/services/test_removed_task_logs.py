@@ -26,7 +26,14 @@ def test_logs_outlive_their_tasks_and_their_service(shared_host: Host) -> None:
     wait_for(
         "its log", lambda: "SwarmdTaskLogs" in swarm.engine.get("/system/df", type="container")
     )
+    task_id = first.removeprefix("kept.1.")[:12]
+    wait_for(
+        "the task's log",
+        lambda: swarm.ctl("service", "logs", task_id, check=False).stdout.endswith("| first\n"),
+    )
     second = create("second")
+    service_id = swarm.engine.get("/services/kept")["ID"]
+    assert swarm.ctl("service", "logs", "--since", "1h", service_id).stdout == second
     swarm.engine.post("/containers/prune")
     assert swarm.ctl("service", "logs", "kept").stdout == second
     assert swarm.ctl("service", "logs", "--since", "1h", "kept").stdout == first + second

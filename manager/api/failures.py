@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from common.access.permissions import caller_of
 from common.engine_api.http import flag
 from common.errors import NotFoundError
 from common.model.container_spec import ContainerSpec
@@ -59,7 +60,9 @@ def find_task(request: web.Request, state: State, removed: RemovedTaskCache) -> 
             for history in (state.failure_histories.values() if wants_history(request) else ())
             for failure in history.failures
             if failure.task_id.startswith(reference)
-        ] or removed.find(state, reference, by_prefix=wants_history(request))
+        ] or removed.find(
+            state, reference, by_prefix=wants_history(request), is_admin=caller_of(request).is_admin
+        )
         if len(found) != 1:
             raise
         return found[0]

@@ -1,6 +1,7 @@
 """``GET /services/{id}/logs`` and ``GET /tasks/{id}/logs``: merges the logs of tasks on all nodes."""
 
 import asyncio
+import re
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -8,8 +9,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
 
+from common.access.permissions import caller_of
 from common.aio.isolated_task import run_isolated
-from common.engine_api.http import integer
+from common.engine_api.http import flag, integer
 from common.engine_api.logs import LogOptions, LogResponse, log_options
 from common.engine_api.streaming import while_connected
 from common.errors import NoLeaderError, NotFoundError, NotLeaderError, SwarmdError
@@ -21,13 +23,13 @@ from common.model.service import Run, Service
 from common.model.task import Task, TaskSpec, TaskState, slot_name
 from common.model.task_errors import CONTAINER_REMOVED
 from common.protocol.messages import LogLine, RemovedTasks
-from common.services.jobs import is_of_run
+from common.services.jobs import is_of_run, stack_of
 from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.failures import deleted_tasks, failure_of, find_task, wants_history
 from manager.api.interfaces import LogSelection, RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of
-from manager.api.removed_tasks import RemovedTaskCache
+from manager.api.removed_tasks import RemovedTaskCache, service_or_stub
 from manager.api.render.redaction import hides_values
 from manager.cluster.node_ca.removed_nodes import removed_name
 from manager.dispatcher.logbroker.broker import INCOMPLETE, is_warning
@@ -50,6 +52,7 @@ if TYPE_CHECKING:
 _NOT_UPGRADED: Final = "the logs of removed tasks cannot be read until all managers are upgraded"
 _SINCE_THE_EPOCH_NS: Final = NANOSECONDS
 """Only a read with a start time includes removed tasks, and 0 means none."""
+_TASK_ID: Final = r"[0-9a-z]{12,25}"
 
 
 class Logs:
@@ -61,9 +64,14 @@ class Logs:
     async def of_service(self, request: web.Request) -> web.StreamResponse:
         """``GET /services/{id}/logs``: all tasks; with ``follow`` also future ones."""
         options, manager = log_options(request), _with_leader(self._node)
-        service = state_of(self._node, request).find_service(request.match_info["id"])
+        reference = request.match_info["id"]
+        service = state_of(self._node, request).find_service(reference)
         run = _run_of(request, service, manager.store.state, options)
-        wanted = _Wanted(service_id=service.id, run=run)
+        # swarmctl and the dashboard, which send `history`, have always replaced a name by its id.
+        is_by_name = wants_history(request) or not service.id.startswith(reference)
+        is_by_name |= reference == service.spec.name
+        is_exact = flag(request, "exact") or not is_by_name
+        wanted = _Wanted(service_id=service.id, run=run, is_exact=is_exact)
         output = await self._begin(request, options, manager, service.spec.task_template)
         return await self._answer(request, manager, output, wanted)
 
@@ -77,14 +85,28 @@ class Logs:
             output = await self._begin(request, options, manager, service.spec.task_template)
             wanted = _Wanted(service_id=service.id, slot=reference)
             return await self._answer(request, manager, output, wanted)
-        task = find_task(request, state, self._removed)
+        task = await self._find_task(request, manager, state)
         if task.id not in state.tasks and not options.since_ns:
             options = replace(options, since_ns=_SINCE_THE_EPOCH_NS)
         output = await self._begin(request, options, manager, task.spec)
         is_slot = task in state.tasks_of_slot(reference)
         whose = {"slot": reference} if is_slot else {"task_id": task.id, "node_id": task.node_id}
-        wanted = _Wanted(service_id=task.service_id, run=None, **whose)
+        wanted = _Wanted(service_id=task.service_id, run=None, is_exact=False, **whose)
         return await self._answer(request, manager, output, wanted)
+
+    async def _find_task(self, request: web.Request, manager: RunningManager, state: State) -> Task:
+        """Only an administrator may read a task whose service is unknown."""
+        try:
+            return find_task(request, state, self._removed)
+        except NotFoundError:
+            reference = request.match_info["id"]
+            may_search = caller_of(request).is_admin and wants_history(request)
+            if may_search and re.fullmatch(_TASK_ID, reference):
+                from manager.api.log_history import search_task  # noqa: PLC0415 - rarely needed
+
+                if task := await search_task(manager, reference, self._clock.now()):
+                    return task
+            raise
 
     async def _begin(
         self, request: web.Request, options: LogOptions, manager: RunningManager, spec: TaskSpec
@@ -101,12 +123,13 @@ class Logs:
             state, options = manager.store.state, output.options
             gone = wanted.gone(state, with_history=wants_history(request))
             follower = _Follower(manager, wanted, output, self._clock) if options.follow else None
-            service = state.services.get(wanted.service_id)
+            is_admin = caller_of(request).is_admin
+            is_readable = wanted.service_id in state.services or (is_admin and wanted.task_id)
             wants_removed = bool(options.since_ns and options.tail)
             keeps_removed = is_enabled(state.cluster(), PROTECTION)
             try:
-                if wants_removed and service and keeps_removed:
-                    history, gaps = self._history(manager, output, wanted, service)
+                if wants_removed and is_readable and keeps_removed:
+                    history, gaps = self._history(manager, output, wanted, is_admin=is_admin)
                     accept = follower.after_history() if follower else lambda _: True
                     await history.copy(wanted.tasks(state), gone, gaps, accept)
                     if follower is None:
@@ -132,20 +155,23 @@ class Logs:
         return await output.end()
 
     def _history(
-        self, manager: RunningManager, output: "_Output", wanted: "_Wanted", service: Service
+        self, manager: RunningManager, output: "_Output", wanted: "_Wanted", *, is_admin: bool
     ) -> "tuple[History, Sequence[Gap]]":
         """The reader of present and removed tasks, and what it cannot read."""
-        from manager.api.log_history import History  # noqa: PLC0415 - only with `since`
+        from manager.api.log_history import History, Scope  # noqa: PLC0415 - only with `since`
 
         state, options, now = manager.store.state, output.options, self._clock.now()
+        service = service_or_stub(state, wanted.service_id)
         removed, since = wanted.removed(state, service), options.since_ns / NANOSECONDS
+        clone = state.clone_named(stack_of(service))
+        scope = Scope(service=service, clone=clone, is_exact=wanted.is_exact, is_admin=is_admin)
         if wanted.task_id in state.tasks:
             holders = Holders(node_ids=(), gaps=())
         else:
             holders = holders_of(state, removed.key, since, now, wanted.node_id)
         removed = replace(removed, node_ids=holders.node_ids, tasks_max=holders.tasks_max)
         selection = replace(_selection(options), follow=False, removed=removed)
-        history = History(manager, service, selection, output=output, now=now)
+        history = History(manager, scope, selection, output=output, now=now)
         return history, holders.gaps
 
 
@@ -310,12 +336,16 @@ class _Wanted:
     node_id: str = ""
     """Of that task."""
     run: Run | None = None
+    is_exact: bool = False
+    """Without earlier services of the same name."""
 
     def removed(self, state: State, service: Service) -> RemovedTasks:
         """The same among the removed tasks."""
         of_slot = state.tasks_of_slot(self.slot)
         return RemovedTasks(
-            key=log_key(service.spec.name, service.spec.labels),
+            key=log_key(service.spec.name, service.spec.labels)
+            if service.id in state.services
+            else "",
             slot=slot_name(of_slot[0]) if of_slot else self.slot.partition(".")[2],
             task_id=self.task_id,
             run=self.run.number if self.run else None,

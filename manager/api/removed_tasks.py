@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from common.model.container_spec import ContainerSpec
 from common.model.log_holder import slot_of
-from common.model.service import Service
+from common.model.service import Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus
 from common.protocol.messages import RemovedTask
 from common.system.clock import Clock
@@ -22,7 +22,7 @@ SECONDS_MAX: Final = 3600.0
 
 
 class RemovedTaskCache:
-    """A least recently used cache. A task is found only by callers that see its service."""
+    """A least recently used cache. A task is found only by callers that see its service, and by administrators."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -37,7 +37,9 @@ class RemovedTaskCache:
         while len(tasks) > TASKS_MAX or next(iter(tasks.values()))[0] <= now:
             tasks.popitem(last=False)
 
-    def find(self, state: "State", reference: str, *, by_prefix: bool) -> list[Task]:
+    def find(
+        self, state: "State", reference: str, *, by_prefix: bool, is_admin: bool
+    ) -> list[Task]:
         """The tasks with this id."""
         now = self._clock.monotonic()
         ids = (
@@ -45,10 +47,17 @@ class RemovedTaskCache:
         )
         found = ((task_id, *self._tasks[task_id]) for task_id in ids if task_id in self._tasks)
         return [
-            as_task(state.services[service_id], task_id, removed)
+            as_task(service_or_stub(state, service_id), task_id, removed)
             for task_id, expires_at, service_id, removed in found
-            if expires_at > now and service_id in state.services
+            if expires_at > now and (is_admin or service_id in state.services)
         ]
+
+
+def service_or_stub(state: "State", service_id: str) -> Service:
+    """A removed service is named by its id."""
+    return state.services.get(service_id) or Service(
+        id=service_id, spec=ServiceSpec(name=service_id)
+    )
 
 
 def as_task(service: Service, task_id: str, removed: RemovedTask) -> Task:

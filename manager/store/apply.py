@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError, StaleVersionError
-from common.features import PROTECTION, RECOVERY, is_enabled
+from common.features import GUARDS, PROTECTION, RECOVERY, is_enabled
 from common.model.backup import CONFIG_ID, BackupConfig
+from common.model.clone import Clone
 from common.model.config import Config
 from common.model.copy import changed
 from common.model.failure import Failure, FailureHistory, trimmed
@@ -166,13 +167,10 @@ class _Draft:
                 found[service_id] = written
         return list(found.values())
 
-    def clone_mode(self, task: Task) -> CloneMode | None:
+    def clone_of(self, task: Task) -> Clone | None:
         """Every task is allocated before it is placed, whatever has created it. Its clone is older than its service."""
         service = self.services.get(task.service_id) if self.state.clones else None
-        clone = None if service is None else self.state.clone_named(stack_of(service))
-        if clone is None:
-            return None
-        return CloneMode.OUTBOUND if clone.allows_outbound else CloneMode.ISOLATED
+        return None if service is None else self.state.clone_named(stack_of(service))
 
     def status(self, state: TaskState, message: str) -> TaskStatus:
         """A status set by managers, shared by all tasks of this entry that get it."""
@@ -428,8 +426,19 @@ def _allocate(draft: _Draft, change: AllocateTask) -> None:
         if draft.get(Network, attachment.network_id) is None:
             raise StaleVersionError(f"network {attachment.network_id} is gone")
     status = draft.status(TaskState.PENDING, PENDING_MESSAGE)
-    mode = draft.clone_mode(old)
-    _write(draft, old, ports=change.ports, networks=change.networks, status=status, clone_mode=mode)
+    mode, owner = None, ""
+    if clone := draft.clone_of(old):
+        mode = CloneMode.OUTBOUND if clone.allows_outbound else CloneMode.ISOLATED
+        owner = clone.log_owner if is_enabled(draft.state.cluster(), GUARDS) else ""
+    _write(
+        draft,
+        old,
+        ports=change.ports,
+        networks=change.networks,
+        status=status,
+        clone_mode=mode,
+        log_owner=owner,
+    )
 
 
 def _assign(draft: _Draft, change: AssignTask) -> None:

@@ -45,7 +45,9 @@ class LogHistory:
             kept = archive()
             waiting = deque(await self._find(kept, node_id) if kept else ())
             for one in waiting:
-                removed = RemovedTask(slot=one.slot)
+                removed = RemovedTask(
+                    slot=one.slot, service_id=one.service_id, log_owner=one.log_owner
+                )
                 await put(
                     LogLine(task_id=one.task_id, stream="", at=0.0, data=b"", removed=removed)
                 )

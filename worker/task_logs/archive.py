@@ -58,6 +58,7 @@ class LogArchive:
             removed_at=self._clock.now(),
             driver=log.driver,
             attributes=log.attributes,
+            log_owner=None if task.clone_mode and not task.log_owner else task.log_owner,
         )
         try:
             async with self._changing:
@@ -152,6 +153,8 @@ class LogArchive:
 
 
 def _is_wanted(record: TaskRecord, wanted: RemovedTasks) -> bool:
+    if not wanted.key:
+        return bool(wanted.task_id) and record.task_id.startswith(wanted.task_id)
     slot = record.node_id if record.slot is None else str(record.slot)
     is_of_run = wanted.run is None or (
         (record.service_id, record.run) == (wanted.service_id, wanted.run)

@@ -38,6 +38,8 @@ class TaskRecord:
     removed_at: float
     driver: str
     attributes: Mapping[str, str] = field(default_factory=dict)
+    log_owner: str | None = None
+    """As ``Task.log_owner``; None if it is unknown, as in the records of 0.4.0."""
 
 
 class LogFiles:

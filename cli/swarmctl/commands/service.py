@@ -146,6 +146,8 @@ def logs(name: str, **given: Any) -> None:  # noqa: ANN401 - the options above
         {key: given[key] for key in ("tail", "since", "until", "follow", "timestamps")}
         | {"details": not is_plain}
     ) | {"history": "1"}
+    if given["since"] and found["ID"].startswith(name) and name != found["Spec"].get("Name"):
+        asked["exact"] = "1"
     if given["run"] is not None:
         asked["run"] = _run_number(given["run"], name, found)
     replicas = found["Spec"].get("Mode", {}).get("Replicated", {}).get("Replicas", 1)
@@ -188,9 +190,23 @@ def _log_source(name: str, *, with_removed: bool) -> tuple[str, dict[str, Any]]:
             raise failure(
                 f"service {service} is sleeping and has no tasks; {how}. {sleeping.EARLIER_LOGS}"
             )
-    may_be_task = re.fullmatch(r"[0-9a-z]{12}|[0-9a-z]{25}", name) or slot.isdecimal()
+    is_id = re.fullmatch(r"[0-9a-z]{12}|[0-9a-z]{25}", name)
+    if is_id and _has_retained_log(name):
+        return "tasks", {"ID": name, "Spec": {}}
+    may_be_task = is_id or slot.isdecimal()
     hint = ". `swarmctl service logs --since 168h SERVICE` includes removed tasks"
     raise failure(f"no such task or service: {name}{hint if may_be_task else ''}")
+
+
+def _has_retained_log(task_id: str) -> bool:
+    """Only a request for its log makes the manager search the nodes for a task that it has forgotten."""
+    try:
+        list(current_client().stream(f"/tasks/{task_id}/logs", stdout="1", tail="0", history="1"))
+    except ApiError as error:
+        if error.status != _NOT_FOUND:
+            raise
+        return False
+    return True
 
 
 @command(argument("services", "SERVICE..."), INSPECT_FORMAT, PRETTY)

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.features import GUARDS, is_enabled
 from common.model.clone import Clone, ClonePhase
 from common.model.service import Outcome, Service
 from common.model.stack import Member, Release, check_stack_name
@@ -172,6 +173,8 @@ def _named(state: State, draft: Clone, replaces: bool) -> Clone:  # noqa: FBT001
         )
     if transitions.pending_release(state, name) not in (None, state.releases.get(old.release_id)):
         _check_no_release(state, name)
+    if is_enabled(state.cluster(), GUARDS):
+        draft = replace(draft, first_id=old.log_owner)
     return replace(draft, replaces_id=old.id, replaced_ids=_ids_of_volumes(state, old))
 
 

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import Final
 
-from common.features import PROTECTION, supports
-from common.model.log_holder import RESOLUTION_SECONDS, RETENTION_SECONDS, Removal
+from common.features import GUARDS, PROTECTION, supports
+from common.model.log_holder import RESOLUTION_SECONDS, RETENTION_SECONDS, LogHolder, Removal
 from common.model.node import Node, NodeState, node_name
 from manager.store.state import State
 
@@ -39,12 +39,15 @@ class Holders:
 
 
 def holders_of(state: State, key: str, since: float, now: float, node_id: str = "") -> Holders:
-    """The nodes from which a task was removed since then, latest first; ``node_id`` is the only one of interest."""
+    """The nodes from which a task was removed since then, latest first; ``node_id`` is the only one of interest.
+
+    Without a ``key``, a task of any service counts.
+    """
     earliest = max(since, now - RETENTION_SECONDS) - MARGIN_SECONDS
     found = [
         (state.nodes[holder.id], removal)
         for holder in state.log_holders.values()
-        if (removal := holder.removals.get(key)) is not None
+        if (removal := holder.removals.get(key) if key else _latest(holder)) is not None
         and removal.at >= earliest
         and holder.id in state.nodes
         and node_id in ("", holder.id)
@@ -53,9 +56,9 @@ def holders_of(state: State, key: str, since: float, now: float, node_id: str = 
     gaps = [
         Gap(node_id=node.id, removal=removal, reason=reason)
         for node, removal in found
-        if (reason := _why_unreadable(node))
+        if (reason := _why_unreadable(node, key))
     ]
-    usable = [(node, removal) for node, removal in found if not _why_unreadable(node)]
+    usable = [(node, removal) for node, removal in found if not _why_unreadable(node, key)]
     if left_out := usable[NODES_MAX:]:
         reason = (
             f"the logs of removed tasks were read from {NODES_MAX} of {len(usable)} nodes, "
@@ -65,10 +68,16 @@ def holders_of(state: State, key: str, since: float, now: float, node_id: str = 
     return Holders(node_ids=tuple(node.id for node, _ in usable[:NODES_MAX]), gaps=tuple(gaps))
 
 
-def _why_unreadable(node: Node) -> str:
+def _latest(holder: LogHolder) -> Removal | None:
+    return max(holder.removals.values(), key=lambda removal: removal.at, default=None)
+
+
+def _why_unreadable(node: Node, key: str) -> str:
     name = node_name(node)
     if not supports(node, PROTECTION):
         return f"node {name} runs an earlier release, which keeps no logs of removed tasks"
+    if not (key or supports(node, GUARDS)):
+        return f"node {name} runs an earlier release, which finds no logs of removed services"
     if node.status.state is not NodeState.READY:
         return f"node {name} is not available, and may have logs of removed tasks"
     return ""

@@ -12,7 +12,7 @@ from typing import Final
 
 from common.aio.doorbell import Doorbell
 from common.errors import NotLeaderError, SwarmdError
-from common.protocol.messages import LOG_BATCH_BYTES_MAX, LogLine, RemovedTask, RemovedTasks
+from common.protocol.messages import LOG_BATCH_BYTES_MAX, LogLine, RemovedTasks
 from common.system.clock import Clock
 from manager.store.state import State
 
@@ -25,6 +25,7 @@ BYTES_PER_SECOND_MIN: Final = 16 * 1024
 _LINE_BYTES: Final = 64
 _SLOT_MAX: Final = 2**32
 _TASK_ID: Final = re.compile(r"[0-9a-z]{1,25}")
+_OWNER_ID: Final = re.compile(r"[0-9A-Za-z]{0,64}")
 
 Batch = tuple[LogLine, ...]
 
@@ -102,10 +103,11 @@ class Merge:
         if line.removed is None:
             is_valid = task_id in source.task_ids and line.stream in ("stdout", "stderr")
             return line if is_valid else None
-        slot = line.removed.slot
+        slot, owners = line.removed.slot, (line.removed.service_id, line.removed.log_owner or "")
         if (
             source.announcements_left <= 0
             or not (_TASK_ID.fullmatch(task_id) and 0 <= (slot or 0) < _SLOT_MAX)
+            or not all(map(_OWNER_ID.fullmatch, owners))
             or task_id in self._state.tasks
             or (task_id in self._taken and task_id not in source.task_ids)
         ):
@@ -113,7 +115,7 @@ class Merge:
         source.announcements_left -= 1
         source.task_ids.add(task_id)
         self._taken.add(task_id)
-        removed = RemovedTask(slot=slot, node_id=source.node_id)
+        removed = replace(line.removed, node_id=source.node_id)
         return replace(line, stream="", at=0.0, at_ns=0, data=b"", attributes={}, removed=removed)
 
     async def _merge(self, put: Callable[[Batch], Awaitable[None]]) -> None:

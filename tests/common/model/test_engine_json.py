@@ -128,6 +128,7 @@ def without_kept_back(value: Any) -> Any:
                 stopping_writers=(),
                 lease=None,
                 clone_mode=None,
+                log_owner="",
             )
         case Service():
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)

@@ -1,6 +1,7 @@
 """``…/logs?since=`` with removed tasks: the store's record of them, the leader's merge, and the API."""
 
 import asyncio
+import math
 import random
 from dataclasses import replace
 
@@ -8,6 +9,7 @@ import pytest
 
 from cli.swarmctl.output.log_stream import frames, split_details
 from common.features import PROTECTION, ROUTES, SUPPORTED
+from common.model.clone import Clone
 from common.model.container_spec import ContainerSpec, Driver
 from common.model.failure import Failure, FailureHistory
 from common.model.log_holder import RETENTION_SECONDS, SERVICES_MAX, Removal, with_removal
@@ -17,6 +19,7 @@ from common.model.task import OutputLine, TaskOutput, TaskSpec, TaskState
 from common.protocol.messages import LogLine, RemovedTask, RemovedTasks
 from manager.api import services
 from manager.api.interfaces import LogSelection
+from manager.api.log_history import Scope
 from manager.api.removed_tasks import SECONDS_MAX
 from manager.dispatcher.logbroker import holders
 from manager.dispatcher.logbroker.broker import INCOMPLETE, LogBroker
@@ -45,8 +48,8 @@ def line(task_id, second):
     return LogLine(task_id=task_id, stream="stdout", at=NOW + second, data=data)
 
 
-def announce(task_id, slot=2):
-    removed = RemovedTask(slot=slot, node_id="forged")
+def announce(task_id, slot=2, **owner):
+    removed = RemovedTask(slot=slot, node_id="forged", **owner)
     return LogLine(task_id=task_id, stream="", at=0.0, data=b"", removed=removed)
 
 
@@ -190,7 +193,13 @@ async def test_a_hostile_node_speaks_only_for_its_own_tasks(swarm, nodes, monkey
     monkeypatch.setattr(holders, "TASKS_MAX", 2)
     await swarm.add(task("p", "n1"), task("q", "n3"))
     await nodes.remove(task("a", "n2"))
-    claims = [announce("p"), announce("../x"), announce("y", -1), *map(announce, "abc")]
+    claims = [
+        announce("p"),
+        announce("../x"),
+        announce("y", -1),
+        announce("z", service_id="a\nb"),
+        *map(announce, "abc"),
+    ]
     forged = [line(task_id, 1) for task_id in ("p", "../x", "y", "a", "b", "c", "z")]
     nodes.lines = {
         "n2": [*claims, *forged, replace(line("a", 2), stream="other")],
@@ -251,3 +260,58 @@ async def test_the_record_of_a_node_is_bounded_and_goes_with_it(swarm, nodes):
     assert [*swarm.store.state.log_holders] == ["n1"]
     await swarm.store.propose([Delete(table="node", id="n1")])
     assert not swarm.store.state.log_holders
+
+
+CLONE = Clone(id="c2", first_id="c1", name="staging", source="shop", created_at=10.0)
+SCOPES = {
+    "its own task from before the upgrade": ({"clone": CLONE}, WEB.id, None, 0),
+    "an earlier service of the stack": ({}, "old", "", 0),
+    "an earlier service, by id": ({"is_exact": True}, "old", "", math.inf),
+    "by id from a node with 0.4.0": ({"is_exact": True}, "", None, 20),
+    "a clone that had the stack's name": ({}, "old", "c1", math.inf),
+    "a stack that had the clone's name": ({"clone": CLONE}, "old", "", math.inf),
+    "another clone of its name": ({"clone": CLONE}, "old", "c0", math.inf),
+    "the clone that it replaced": ({"clone": CLONE}, "old", "c1", 0),
+    "a log of 0.4.0": ({}, "old", None, 0),
+    "a log of 0.4.0 in a clone": ({"clone": CLONE}, "old", None, 10),
+    "the same for an administrator": ({"clone": CLONE, "is_admin": True}, "old", None, 0),
+}
+
+
+@pytest.mark.parametrize(("asked", "service_id", "owner", "since"), SCOPES.values(), ids=SCOPES)
+def test_logs_belong_to_their_owner(asked, service_id, owner, since):
+    by_name = Scope(
+        service=replace(WEB, created_at=20.0), clone=None, is_exact=False, is_admin=False
+    )
+    assert (
+        replace(by_name, **asked).since(RemovedTask(service_id=service_id, log_owner=owner))
+        == since
+    )
+
+
+async def test_a_request_by_id_gets_only_that_service(swarm, nodes):
+    await nodes.remove(task("a", "n1"))
+    owners = {"a": ("old", ""), "b": (WEB.id, ""), "c": ("cloned", "c1")}
+    announced = [announce(key, service_id=ids[0], log_owner=ids[1]) for key, ids in owners.items()]
+    nodes.lines = {"n1": [*announced, line("a", 1), line("b", 2), line("c", 3)]}
+    for path in (f"{WEB.id}/logs?", "www/logs?", f"{WEB.id}/logs?history=1&exact=1&"):
+        assert await nodes.read(f"/services/{path}{ALL}") == ["b2@n1"]
+    for path in ("web/logs?", f"{WEB.id}/logs?history=1&"):  # the second is swarmctl's for a name
+        assert await nodes.read(f"/services/{path}{ALL}") == ["a1@n1", "b2@n1"]
+    assert (await swarm.call("GET", "/tasks/c"))[0] == 404
+
+
+async def test_only_an_administrator_reads_the_task_of_a_removed_service(monkeypatch):
+    monkeypatch.setattr(services, "ALLOCATION_WAIT_SECONDS", 0.0)
+    async with two_stacks() as swarm:
+        nodes, key = Nodes(swarm.root), "a" * 25
+        await nodes.enable()
+        await swarm.root.add(node("n1"))
+        await nodes.remove(task(key, "n1"))
+        nodes.lines = {"n1": [announce(key, service_id=WEB.id, log_owner="c1"), line(key, 1)]}
+        path = f"/tasks/{key[:12]}/logs?stdout=1&details=1&history=1"
+        for _ in ("searched", "cached"):
+            assert (await swarm.call("GET", path))[0] == 404
+            assert await nodes.read(path) == [f"{key}1@n1"]
+        assert (await swarm.root.get(f"/tasks/{key}"))["ServiceID"] == WEB.id
+        assert (await swarm.root.call("GET", path.replace("aaa", "bbb")))[0] == 404

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from common.model.log_holder import RETENTION_SECONDS
-from common.model.task import Task
+from common.model.task import CloneMode, Task
 from common.protocol.messages import LogLine, LogRequest, RemovedTasks
 from tests.support.fake_clock import FakeClock
 from worker.agent.log_history import LogHistory
@@ -127,3 +127,14 @@ async def test_nothing_is_left_or_loaded_after_seven_days(disk):
     assert await disk.archive.usage() == []
     running.cancel()
     assert TaskLogs(disk.kept, lambda _: LogOptions(path=""), disk.clock).archive is None
+
+
+async def test_a_log_keeps_its_owner_and_is_found_without_its_service(disk):
+    await disk.remove("a1", [1])
+    await disk.remove("b1", [2], clone_mode=CloneMode.ISOLATED, log_owner="clone")
+    await disk.remove("c1", [3], clone_mode=CloneMode.ISOLATED)
+    disk.restart()
+    records = await disk.archive.find(WEB, "n1", 0)
+    assert [record.log_owner for record in records] == ["", "clone", None]
+    assert await disk.read(replace(WEB, key="", task_id="b")) == ["+b1", "b12"]
+    assert await disk.read(replace(WEB, key="")) == []

@@ -303,7 +303,7 @@ async def test_a_clone_lasts_while_anything_copied_is_left_also_without_its_sour
     for node_id in shop.state.nodes:
         shop.world.disks.remove(node_id, "staging_data")
     await shop.wait(200)
-    assert shop.parts("staging") == {"default", "conf", "password"}
+    assert not shop.state.volumes.named("staging_data")
     for path in ("/networks/staging_default", "/configs/staging_conf"):
         escape = service("staging", "escape", "a:1")
         escape["TaskTemplate"].pop("Networks")
@@ -311,9 +311,9 @@ async def test_a_clone_lasts_while_anything_copied_is_left_also_without_its_sour
             await shop.call("POST", "/services/create", escape)
         await shop.call("DELETE", path)
         await shop.wait(1)
-    assert (shop.state.clone_named("staging"), shop.parts("staging")) == (None, set())
+    assert shop.state.clone_named("staging") is None
     await shop.wait(200)
-    assert not shop.state.clones
+    assert (dict(shop.state.clones), shop.parts("staging")) == ({}, set())
 
 
 async def test_a_rollback_of_a_clone_finds_no_release_of_an_earlier_stack_of_its_name(shop):
@@ -543,3 +543,13 @@ async def _step_of_client(shop, clone, image):
             and not record.rehearsal.release_id
         ):
             await shop.deploy(R, migrate(R, image), web(R, "v2"))
+
+
+async def test_the_logs_of_a_clone_keep_their_owner_when_it_is_replaced(shop):
+    first = await cloned(shop)
+    await cloned(shop, Replace=True)
+    assert shop.state.clone_named("staging").id != first["ID"]
+    owners = {
+        (task.service_labels[STACK_LABEL], task.log_owner) for task in shop.state.tasks.values()
+    }
+    assert owners == {("shop", ""), ("staging", first["ID"])}
