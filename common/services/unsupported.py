@@ -8,6 +8,7 @@ from common.labels.table import Target
 from common.labels.validation import misplaced_labels
 from common.model.container_spec import LOG_DRIVERS, VOLUME_DRIVERS, ContainerSpec, MountType
 from common.model.task import TaskSpec
+from common.text.warning_lists import first_warnings
 
 WARNINGS_MAX: Final = 8
 _QUOTED_MAX: Final = 100
@@ -15,13 +16,13 @@ _QUOTED_MAX: Final = 100
 
 def unsupported_warnings(spec: TaskSpec) -> list[str]:
     """A warning for each setting that no node supports and each misplaced label, with what to use instead."""
-    found = list(dict.fromkeys(_unsupported_fields(spec)))[:WARNINGS_MAX]
+    found = list(dict.fromkeys(_unsupported_fields(spec)))
     misplaced = dict.fromkeys(islice(_misplaced_labels(spec), WARNINGS_MAX))
     rejected = [
         f"no node can run a task with {setting} {value[:_QUOTED_MAX]!r}: {advice}"
         for setting, value, advice in found
     ]
-    return [*rejected, *misplaced]
+    return [*first_warnings(rejected, WARNINGS_MAX), *misplaced]
 
 
 def _misplaced_labels(spec: TaskSpec) -> Iterator[str]:

@@ -31,6 +31,7 @@ from common.services.service_volumes import (
     volumes_on_node,
 )
 from common.services.volume_labels import leaves_volumes
+from common.text.wording import and_more
 from manager.store.state import State
 
 DOWN, DRAINED = "down", "drained"
@@ -102,6 +103,21 @@ def pinned_volumes(service: Service, task: Task) -> list[NamedVolume]:
     if not follows_volumes(service):
         return []
     return [volume for volume in volumes_of_task(task) if volume.is_pinned][:CLAIMS_PER_TASK_MAX]
+
+
+def why_over_limit(service: Service) -> str:
+    """Names the volumes that ``pinned_volumes`` leaves out; "" if there are none."""
+    container = service.spec.task_template.container_spec
+    if not (container and len(container.mounts) > CLAIMS_PER_TASK_MAX and follows_volumes(service)):
+        return ""
+    names = [volume.name for volume in volumes_of_service(service, 1) if volume.is_pinned]
+    if len(names) <= CLAIMS_PER_TASK_MAX:
+        return ""
+    return (
+        f"service {service.spec.name} has {len(names)} volumes, but a task follows at most {CLAIMS_PER_TASK_MAX}, "
+        f"so it cannot move, and a standby, failover or recovery leaves out {and_more(names[CLAIMS_PER_TASK_MAX:])}: "
+        "mount subpaths of fewer volumes"
+    )
 
 
 def pinned_volume(service: Service, slot: int, name: str) -> NamedVolume | None:

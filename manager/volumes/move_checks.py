@@ -16,6 +16,7 @@ from manager.volumes.claims import (
     is_missing,
     pinned_volumes,
     tasks_mounting,
+    why_over_limit,
 )
 from manager.volumes.deletion import Replacement, judge
 from manager.volumes.groups import VolumeGroup
@@ -34,6 +35,8 @@ def why_cannot_leave(state: State, group: VolumeGroup) -> str:
         return f"node {node_name(node)} runs a release that cannot move volumes: upgrade it"
     if len(group.copies) > CLAIMS_PER_TASK_MAX:
         return f"more than {CLAIMS_PER_TASK_MAX} volumes would have to move together"
+    if why := next(filter(None, map(why_over_limit, group.services)), ""):
+        return why
     for copy in group.copies:
         if is_missing(copy) or has_options(copy):
             return f"the content of volume {copy.name} is not on node {node_name(node)}"

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from common.routes.hosts import is_route_host, is_wildcard, wildcard_of
+from common.text.wording import and_more
 from worker.router.config import CERTIFICATE_LIST
 from worker.router.runtime_api import RefusedError, RuntimeApi
 
@@ -45,7 +46,11 @@ def _excluded(pems: Mapping[str, bytes], host: str, names: Iterable[str]) -> tup
         return ()
     below = (one for one in names if wildcard_of(one) == host)
     own = (one for one in below if pems.get(one, pems[host]) != pems[host])
-    return tuple(sorted(one for one in own if not _is_ecdsa(pems[one]))[:EXCLUDED_MAX])
+    found = sorted(name for name in own if not _is_ecdsa(pems[name]))
+    if left_out := found[EXCLUDED_MAX:]:
+        text = "only %d names below %s can have their own RSA certificate: use ECDSA for %s"
+        _log.warning(text, EXCLUDED_MAX, host, and_more(left_out))
+    return tuple(found[:EXCLUDED_MAX])
 
 
 def _is_ecdsa(pem: bytes) -> bool:

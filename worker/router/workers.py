@@ -163,6 +163,7 @@ class Workers:
         self._watch(worker)
         self.code = Code.of(worker.pid, program)
         for old in self._living()[: -REPLACED_MAX - 1]:
+            _log.warning("closing connections that have outlasted %d reloads", REPLACED_MAX)
             self._signal(old, signal.SIGTERM)
         try:
             await leave_service(f"router-{worker.pid}", worker.pid)

@@ -5,8 +5,9 @@ from typing import Final, NamedTuple
 from cli.swarmctl.compose.plan import Action, Plan
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.stack import Json
+from cli.swarmctl.output.display import echo
 from common.network.host_ports import known_ports_at
-from common.routes.labels import plain_routes, protected_names
+from common.routes.labels import PROTECTED_NAMES_MAX, plain_routes, protected_names
 
 _FINISHED: Final = ("completed", "rollback_completed")
 
@@ -58,9 +59,16 @@ def previous_route_owners(plan: Plan) -> dict[str, list[str]]:
 
 def protected_routes(project: Project) -> tuple[str, ...]:
     """The paths that no shorter route may serve, in whichever order the services are submitted."""
-    return protected_names(
+    names = protected_names(
         one.get("deploy", {}).get("labels", {}) for one in project.services.values()
     )
+    if len(names) == PROTECTED_NAMES_MAX:
+        echo(
+            f"WARNING: a deploy announces at most {PROTECTED_NAMES_MAX} protected paths: a shorter route may serve "
+            f"those after {names[-1]} until their service is submitted",
+            err=True,
+        )
+    return names
 
 
 def _routes(spec: Json) -> set[str]:

@@ -17,6 +17,7 @@ from common.services.constraints import attribute
 from common.services.jobs import is_suspended, schedules_nothing
 from common.services.unsupported import unsupported_warnings
 from common.specs.raw import member
+from common.text.warning_lists import first_warnings
 
 WARNINGS_MAX: Final = 16
 _QUOTED_MAX: Final = 100
@@ -60,8 +61,9 @@ def of_secret_or_config(spec: SecretSpec | ConfigSpec) -> list[str]:
 
 
 def _worded(found: list[_IgnoredField]) -> list[str]:
-    unique = list(dict.fromkeys(found))[:WARNINGS_MAX]
-    return [f"{field[:_QUOTED_MAX]} has no effect: {reason}" for field, reason in unique]
+    unique = dict.fromkeys(found)
+    texts = [f"{field[:_QUOTED_MAX]} has no effect: {reason}" for field, reason in unique]
+    return first_warnings(texts, WARNINGS_MAX)
 
 
 def _of_template(template: TaskSpec) -> Iterator[_IgnoredField]:

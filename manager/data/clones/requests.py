@@ -13,6 +13,7 @@ from common.services.clones import Naming
 from common.services.jobs import stack_of
 from common.services.revisions import current_revision
 from common.specs.annotations import NAME_MAX_CHARACTERS
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.data.clones import objects, transitions, volumes
 from manager.services.stacks.history import history_of, services_of
@@ -68,6 +69,7 @@ def started(
         _check_limits(state, clone)
     capture, warnings = objects.captured(state, clone, members, new_id)
     data = volumes.start(state, clone, backup, now, new_id)
+    warnings = (*data.warnings, *_age_warnings(state, clone, data.data_at), *warnings)
     history = history_of(state, clone.source)
     clone = replace(
         clone,
@@ -78,9 +80,7 @@ def started(
         data_at=data.data_at,
         copied_from=data.copied_from,
         backup_id=backup.backup.id if backup else "",
-        warnings=(*data.warnings, *_age_warnings(state, clone, data.data_at), *warnings)[
-            :WARNINGS_MAX
-        ],
+        warnings=tuple(first_warnings(warnings, WARNINGS_MAX)),
     )
     # No index keeps names unique, so the cluster's version orders concurrent requests.
     order = [Update(object=one) for one in state.clusters.values()]

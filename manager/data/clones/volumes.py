@@ -29,7 +29,6 @@ from manager.volumes.claims import (
 from manager.volumes.cloned import copies_of, discarded, why_kept
 from manager.volumes.deletion import judge
 from manager.volumes.locks import refuse_during_recovery
-from manager.volumes.warnings import WARNINGS_MAX
 
 __all__ = [
     "FromBackup",
@@ -90,7 +89,7 @@ def start(
     if max(len(planned), len(copies_of(state, clone))) > requests.VOLUMES_MAX:
         raise ConflictError(f"a clone can have at most {requests.VOLUMES_MAX} copies of volumes")
     if not planned:
-        return Started(warnings=warnings[:WARNINGS_MAX])
+        return Started(warnings=warnings)
     if sum(one.is_active for one in clone_restores(state)) >= ACTIVE_MAX:
         raise ConflictError(f"{ACTIVE_MAX} clones are being copied", hint="wait for one to end")
     restore = Restore(
@@ -104,7 +103,7 @@ def start(
     return Started(
         restore_id=restore.id,
         changes=[Create(object=restore), *(Create(object=row) for row in rows)],
-        warnings=warnings[:WARNINGS_MAX],
+        warnings=warnings,
         data_at=min(one.source.data_at for one in planned),
         copied_from=_copied_from(one.source for one in planned),
     )

@@ -72,9 +72,12 @@ def _about_named_volumes(state: State, old: Node, new: Node, now: float) -> list
     if not is_evacuated(new) or is_evacuated(old):
         return []
     spread = (group for group in groups_on(state, new.id) if can_use_other_copies(group))
-    return [
+    found = [
         f"volume {and_more(group.names)} stays on {node_name(new)}: "
         f"{and_more([one.spec.name for one in group.services])} will use the copies of other nodes"
         for group in islice(spread, WARNINGS_MAX)
         if plan(state, group, MoveCause.DRAIN, now).leaves_data
     ]
+    if unchecked := [name for group in spread for name in group.names]:
+        found.append(f"volume {and_more(unchecked)} may stay on {node_name(new)} too")
+    return found

@@ -11,6 +11,7 @@ from common.errors import ConflictError, InvalidInputError
 from common.model.standby import Standby
 from common.model.volume import StaleReason, VolumeCopy
 from common.text.spans import exact_span
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more, named
 from manager.data.recovery.giving_up import backup_marks, check_not_awaited
 from manager.data.recovery.plan import find_lost_node
@@ -138,7 +139,7 @@ def plan(state: State, node_id: str) -> Plan:
         node_name=next((host_of(state, one) for one in on_node), name_of_node(state, node_id)),
         copies=tuple(one for _, one in sorted(copies.items())),
         histories=tuple(histories),
-        warnings=tuple(dict.fromkeys(warnings))[:WARNINGS_MAX],
+        warnings=tuple(first_warnings([*dict.fromkeys(warnings)], WARNINGS_MAX)),
     )
 
 

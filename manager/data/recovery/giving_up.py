@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import islice
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.volume import StaleReason, VolumeCopy
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.data.recovery.retirement import detach
 from manager.store.changes import Change, Delete, Update
@@ -60,7 +60,7 @@ def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list
     if data.last_backup is not None:
         warnings.append(f"its last backup, {data.last_backup.backup.id[:12]}, can now expire")
     changes += backup_marks(data)
-    return changes, [*warnings, *islice(_still_kept(state, name, data), WARNINGS_MAX)]
+    return changes, [*warnings, *first_warnings([*_still_kept(state, name, data)], WARNINGS_MAX)]
 
 
 def backup_marks(data: HistoryData) -> list[Change]:

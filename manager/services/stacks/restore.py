@@ -12,6 +12,7 @@ from common.routes.labels import plain_routes
 from common.services.revisions import current_revision, is_paused, revision_numbered, spec_of
 from common.services.scaling import autoscale_of, shown_spec
 from common.services.written_data import may_share, written_data
+from common.text.warning_lists import first_warnings
 from manager.orchestrator import runs, transitions
 from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.schedules import suspension_warnings
@@ -49,8 +50,7 @@ def warnings_of(state: State, target: Release | None) -> tuple[str, ...]:
     if target is None:
         return ()
     found = [text for one in target.members for text in _warnings(state, target, one)]
-    more = len(found) - WARNINGS_MAX
-    return (*found[:WARNINGS_MAX], *([f"and {more} more such warnings"] if more > 0 else ()))
+    return tuple(first_warnings(found, WARNINGS_MAX))
 
 
 def with_present_settings(state: State, target: Release) -> Release:

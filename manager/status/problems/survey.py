@@ -13,6 +13,7 @@ from manager.routes.routers import routing_of
 from manager.status.problems.access import api_port_problems, credential_problems
 from manager.status.problems.addresses import AddressCheck
 from manager.status.problems.damage import damage_problems
+from manager.status.problems.limits import service_limit_problems, swarm_limit_notes
 from manager.status.problems.nodes import (
     Managers,
     newest_version,
@@ -232,7 +233,7 @@ class Survey:
     def _check_service(self, service: Service) -> Iterator[None]:
         check = ServiceCheck(service, self._state, self._now)
         yield from check.steps()
-        problems = [*check.problems()]
+        problems = [*check.problems(), *service_limit_problems(service)]
         self._add(problems)
         is_explained = any(one.severity is Severity.CRITICAL for one in problems)
         if (failure := self._state.route_failures.get(service.id)) and not is_explained:
@@ -252,6 +253,7 @@ class Survey:
         yield
         if services is None:
             self._add(last_copy_problems(self._state, self._now))
+            self._add(swarm_limit_notes(self._state))
 
     def _add(self, problems: Iterable[Problem]) -> None:
         if unfiltered(self._state).clones:

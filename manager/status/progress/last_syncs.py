@@ -10,6 +10,7 @@ from common.model.task import may_run
 from common.operation import OperationState, Status
 from common.services.disconnect import stop_grace_seconds
 from common.text.spans import exact_span
+from common.text.warning_lists import first_warnings
 from manager.store.decision import soonest
 from manager.store.filtered import unfiltered
 from manager.store.state import State
@@ -101,7 +102,9 @@ def after_last_syncs(
             warnings[name] = f"the standby of service {name} lacks its last writes: {why}. {effect}"
         else:
             deadlines[name] = deadline
-    status = status._replace(warnings=(*status.warnings, *[*warnings.values()][:EXPLAINED_MAX]))
+    status = status._replace(
+        warnings=(*status.warnings, *first_warnings([*warnings.values()], EXPLAINED_MAX))
+    )
     if not deadlines:
         return status
     waits = (f"the last sync of service {name} to its standby" for name in sorted(deadlines))

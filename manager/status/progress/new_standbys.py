@@ -7,6 +7,7 @@ from common.model.node import Node
 from common.model.standby import Standby
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from common.operation import OperationState, Status
+from common.text.warning_lists import first_warnings
 from common.text.wording import named
 from manager.data.standbys import targets
 from manager.store.state import State
@@ -39,7 +40,7 @@ def after_new_standbys(
         else:
             why = why or "the first copy is not complete; `swarmctl status` shows when it is"
             warnings.append(f"no active node has a complete standby of {names}: {why}")
-    status = status._replace(warnings=(*status.warnings, *warnings[:EXPLAINED_MAX]))
+    status = status._replace(warnings=(*status.warnings, *first_warnings(warnings, EXPLAINED_MAX)))
     if not waits:
         return status
     return status._replace(

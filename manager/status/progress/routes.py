@@ -7,6 +7,7 @@ from common.model.node import node_name
 from common.model.routes import RouteHost, Source
 from common.model.service import Service
 from common.routes.labels import plain_routes
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.routes.certificates import NEEDS_PROVIDER, lacks_provider, ordering_host
 from manager.routes.claims import served_routes, stack_of
@@ -59,7 +60,7 @@ def judge_routes(
     warnings += (f"routes on node {name}: {text}" for name, text in sorted(faults.items()))
     warnings += filter(None, (_local_warning(state, host) for host in stored))
     version = max(one.version for one in (*services, *stored))
-    return RouteReadiness(warnings=tuple(warnings[:WARNINGS_MAX]), version=version)
+    return RouteReadiness(warnings=tuple(first_warnings(warnings, WARNINGS_MAX)), version=version)
 
 
 def _local_warning(state: State, host: RouteHost) -> str:

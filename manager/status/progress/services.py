@@ -27,6 +27,7 @@ from manager.status.progress.kind import Query
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.watch import Changed
+from manager.volumes.claims import why_over_limit
 from manager.volumes.warnings import data_warnings
 
 SLOTS_MAX: Final = 20
@@ -108,6 +109,8 @@ def _why_replaced(service: Service, number: int) -> str:
 def volume_warnings(state: State, service: Service) -> list[str]:
     """For the end of a deploy, when the service's image and node are known."""
     found = data_warnings(state, service)
+    if why := why_over_limit(service):
+        found.append(why)
     if interval_of(service):
         from manager.data.standbys import warnings  # noqa: PLC0415 - only with standbys
 

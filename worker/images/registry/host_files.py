@@ -1,10 +1,11 @@
 """Reads a registry's directory in ``registry-config-path``: dockerd's certificates, containerd's ``hosts.toml``."""
 
+import logging
 import re
 import ssl
 import threading
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from common.cache import BoundedCache, ExpiringCache
 from common.errors import InvalidInputError
@@ -20,8 +21,11 @@ REGISTRIES_MAX: Final = 256
 FILE_BYTES_MAX: Final = 1024 * 1024
 FILES_MAX: Final = 100
 """Certificates of one registry."""
+MIRRORS_MAX: Final = 32
 _DEFAULT: Final = "_default"
 _DIRECTORY: Final = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9._:\[\]-]*")
+_Item = TypeVar("_Item")
+_log = logging.getLogger(__name__)
 
 
 class HostFiles:
@@ -40,8 +44,11 @@ class HostFiles:
             InvalidInputError: a file cannot be used.
         """
         with self._lock:
-            known = self._hosts.get(registry)
-            return known or self._hosts.put(registry, self._read(registry), READ_AGAIN_SECONDS)
+            if known := self._hosts.get(registry):
+                return known
+            *mirrors, own = self._read(registry)
+            hosts = (*_first(mirrors, MIRRORS_MAX, f"mirrors of {registry}"), own)
+            return self._hosts.put(registry, hosts, READ_AGAIN_SECONDS)
 
     def _read(self, registry: str) -> tuple[Host, ...]:
         directory = self._directory(registry)
@@ -106,10 +113,20 @@ def _text(path: Path) -> str:
     return data.decode()
 
 
+def _first(items: list[_Item], limit: int, what: str) -> tuple[_Item, ...]:
+    if len(items) > limit:
+        _log.warning("using only the first %d of %d %s", limit, len(items), what)
+    return tuple(items[:limit])
+
+
+def _files(directory: Path, pattern: str) -> tuple[Path, ...]:
+    return _first(sorted(directory.glob(pattern)), FILES_MAX, f"files {directory / pattern}")
+
+
 def _certificates(directory: Path) -> Tls:
     """As dockerd has them: ``*.crt`` are authorities; each ``*.cert`` is shown, with the ``*.key`` of its name."""
     pairs = []
-    for certificate in sorted(directory.glob("*.cert"))[:FILES_MAX]:
+    for certificate in _files(directory, "*.cert"):
         key = certificate.with_suffix(".key")
         if not key.exists():
             raise InvalidInputError(
@@ -117,6 +134,4 @@ def _certificates(directory: Path) -> Tls:
                 hint="CA certificates must use the extension .crt",
             )
         pairs.append((certificate, key))
-    return Tls(
-        authorities=tuple(sorted(directory.glob("*.crt"))[:FILES_MAX]), certificates=tuple(pairs)
-    )
+    return Tls(authorities=_files(directory, "*.crt"), certificates=tuple(pairs))

@@ -12,8 +12,6 @@ from common.errors import InvalidInputError
 from common.images.reference import DEFAULT_DOMAIN
 
 HUB: Final = URL("https://registry-1.docker.io/v2")
-HOSTS_MAX: Final = 32
-"""Mirrors of one registry."""
 HOSTS_FILE: Final = "hosts.toml"
 
 PULL: Final = "pull"
@@ -84,7 +82,7 @@ def hosts_of(
             )
             for mirror in mirrors
         )
-    return (*listed[:HOSTS_MAX], own)
+    return (*listed, own)
 
 
 def _read(

@@ -6,7 +6,8 @@ Those files come with an image and may hold anything: lines that make no sense a
 from worker.shim.errors import INVALID, Refusal
 
 ID_MAX = 2**31 - 1
-GROUPS_MAX = 1024
+GROUPS_MAX = 65_536
+"""The kernel's NGROUPS_MAX."""
 ROOT_HOME = "/root"
 
 
@@ -30,7 +31,7 @@ def resolve_user(user: str, more_groups: list[str], passwd: str, group: str) -> 
     group is also a supplementary one: otherwise a set-group-id program would drop it (CVE-2022-36109).
 
     Raises:
-        Refusal: a name is in neither file, or a number out of range.
+        Refusal: a name is in neither file, a number is out of range, or there are too many groups.
     """
     wanted_user, _, wanted_group = user.partition(":")
     uid, gid, home, name = _find_user(wanted_user or "0", passwd)
@@ -40,7 +41,10 @@ def resolve_user(user: str, more_groups: list[str], passwd: str, group: str) -> 
     elif name:
         groups = [number for number, members in _groups(group, name) if name in members]
     groups += [_find_group(wanted, group) for wanted in more_groups]
-    return User(uid, gid, list(dict.fromkeys((gid, *groups)))[:GROUPS_MAX], home or "/")
+    groups = list(dict.fromkeys((gid, *groups)))
+    if len(groups) > GROUPS_MAX:
+        raise Refusal(INVALID, f"a user can be in at most {GROUPS_MAX} groups, not {len(groups)}")
+    return User(uid, gid, groups, home or "/")
 
 
 def _find_user(wanted: str, passwd: str) -> tuple[int, int, str, str]:

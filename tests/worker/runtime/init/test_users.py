@@ -1,6 +1,6 @@
 import pytest
 
-from worker.runtime.init.users import resolve_user
+from worker.runtime.init.users import GROUPS_MAX, resolve_user
 from worker.shim.errors import Refusal
 
 PASSWD = """\
@@ -42,6 +42,13 @@ def test_resolves_by_dockers_rules(
 def test_an_image_without_files_has_root_and_numbers() -> None:
     found = resolve_user("", [], "", "")
     assert (found.uid, found.gid, found.groups, found.home) == (0, 0, [0], "/root")
+
+
+def test_no_group_is_dropped() -> None:
+    numbers = [str(number) for number in range(GROUPS_MAX + 1)]
+    assert len(resolve_user("", numbers[:-1], "", "").groups) == GROUPS_MAX
+    with pytest.raises(Refusal, match="at most 65536 groups"):
+        resolve_user("", numbers, "", "")
 
 
 REFUSED = {
