@@ -6,8 +6,8 @@ from typing import Final
 
 from common.error_codes import ErrorCode
 from common.errors import ConflictError, InvalidInputError
-from common.features import PROTECTION, is_enabled
-from common.labels.table import ROUTE_BASIC_AUTH
+from common.features import GUARDS, PROTECTION, is_enabled
+from common.labels.table import ROUTE_BASIC_AUTH, ROUTE_HEADERS
 from common.labels.validation import near_miss_warnings
 from common.model.endpoint import Protocol, PublishMode
 from common.model.service import Service, ServiceSpec
@@ -35,19 +35,19 @@ def check_routes(
 
     Raises:
         InvalidInputError: a route is taken or cannot work, or the service would take the routers' ports.
-        ConflictError: the swarm cannot have wildcards yet.
+        ConflictError: the swarm cannot have wildcards or folded headers yet.
     """
     _check_ports(state, spec, before)
     if not (routes := known_routes(spec.labels)):
         return
     had = {route.name for route in plain_routes(before.spec.labels)} if before else set()
     added = [route for route in routes if route.name not in had]
-    has_wildcard = any(is_wildcard(route.host) for route in routes)
-    if has_wildcard and not is_enabled(unfiltered(state).cluster(), PROTECTION):
-        raise ConflictError(
-            f"a wildcard route needs the feature {PROTECTION}, which this swarm has not enabled yet",
-            hint="upgrade swarmd on all managers; `swarmctl status` lists them",
-        )
+    for feature, subject in _features_used(spec, routes):
+        if not is_enabled(unfiltered(state).cluster(), feature):
+            raise ConflictError(
+                f"{subject} needs the feature {feature}, which this swarm has not enabled yet",
+                hint="upgrade swarmd on all managers; `swarmctl status` lists them",
+            )
     if added and state.route_count() + len(added) > SWARM_ROUTES_MAX:
         raise InvalidInputError(f"a swarm can have at most {SWARM_ROUTES_MAX} routes")
     closed = _closed_routes(spec, before, kept)
@@ -56,6 +56,17 @@ def check_routes(
         if route.secret and route not in closed:
             check_users(state, spec, route, before)
     check_auth(state, spec, before)
+
+
+def _features_used(spec: ServiceSpec, routes: Iterable[Route]) -> Iterator[tuple[str, str]]:
+    """Values that an older manager finds invalid, so that it would serve no route of the service."""
+    if any(is_wildcard(route.host) for route in routes):
+        yield PROTECTION, "a wildcard route"
+    if texts := [text for name, text in spec.labels.items() if name.startswith(ROUTE_HEADERS.name)]:
+        from common.routes.headers import has_folded_lines  # noqa: PLC0415 - only if it is used
+
+        if any(map(has_folded_lines, texts)):
+            yield GUARDS, f"{ROUTE_HEADERS.name}: a header on several lines"
 
 
 def label_warnings(spec: ServiceSpec) -> list[str]:

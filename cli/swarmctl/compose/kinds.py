@@ -497,7 +497,12 @@ class ServiceLabels(Pairs):
 def loose_text(value: Value, at: Spot) -> str:
     """A text where people write numbers and booleans: numbers as written, ``True`` as ``true``."""
     if not isinstance(value, Scalar):
-        at.fault("must be a string", "put the value in quotes")
+        hint = "put the value in quotes"
+        if isinstance(value, Items) and str(at.way[-1]).startswith("swarmd."):
+            hint = "separate the items with commas, without brackets or dashes"
+            if str(at.way[-1]).startswith("swarmd.route.headers"):
+                hint = "write | and then a line for each header, without dashes"
+        at.fault("must be a string", hint)
         return ""
     is_boolean = value.is_plain and value in ("True", "TRUE", "False", "FALSE")
     return value.lower() if is_boolean else str(value)

@@ -136,6 +136,18 @@ def test_listed_identity_headers_close_all_routes_only_on_older_routers(page, sh
         assert f"routers of release 0.4.0 {effect}" in warning
 
 
+def test_a_folded_header_waits_for_the_feature():
+    older = state_of([Cluster(id="c", features=("routes", "protection"))])
+    plain, folded = (
+        routed("web", "shop.test:80", labels={"swarmd.route.headers": text}).spec
+        for text in ("A: b\n C: d", "A: b\n c")
+    )
+    check_routes(older, plain, None, ())
+    check_routes(swarm_of(), folded, None, ())
+    with pytest.raises(ConflictError, match="feature guards"):
+        check_routes(older, folded, None, ())
+
+
 def with_users(users):
     return routed("web", "shop.test:80", labels={BASIC: "users"}, spec=template_with(users))
 

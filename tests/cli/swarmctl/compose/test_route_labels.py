@@ -27,3 +27,13 @@ def test_a_list_adds_routes_and_a_service_that_extends_it_replaces_them(folder):
     (warning,) = project.warnings
     assert "only its last value applies: '::2'" in str(warning)
     assert protected_routes(project) == ("a.test/admin",)
+
+
+def test_a_yaml_list_gets_the_advice_for_its_label(folder):
+    labels = "{swarmd.route: [a.test:80, b.test:80], swarmd.route.headers: ['A: b'], other: [a]}"
+    other, routes, headers = folder.faults(
+        f"services: {{web: {{image: web:1, deploy: {{labels: {labels}}}}}}}"
+    )
+    assert "separate the items with commas" in routes
+    assert "a line for each header" in headers
+    assert "put the value in quotes" in other
