@@ -100,6 +100,9 @@ def test_from_the_compose_file_to_every_process(host: Host, tmp_path_factory) ->
     host.ctl("backup", "configure", "--repository", repository, "--password-secret", "key")
     host.ctl("backup", "now")  # fails if the dump does
     assert host.ctl("exec", container, "cat", "/dumped").stdout == "rows\n"
+    failing = 'echo "bad $PASSWORD" >&2; exit 1'
+    host.ctl("service", "update", "-d", "--backup-dump", failing, "shop_web")
+    assert "status 1: bad <secret>" in host.ctl("backup", "now", check=False).stderr
     responses = shown(host, container)
     assert PLACEHOLDER in responses
     assert MARK not in responses
@@ -112,9 +115,6 @@ def test_from_the_compose_file_to_every_process(host: Host, tmp_path_factory) ->
     host.start()
     wait_for("the value after a reboot", lambda: f"PASSWORD={SECOND}" in variables(host))
 
-    failing = 'echo "bad $PASSWORD" >&2; exit 1'
-    host.ctl("service", "update", "-d", "--backup-dump", failing, "shop_web")
-    assert "status 1: bad <secret>" in host.ctl("backup", "now", check=False).stderr
     host.ctl("secret", "create", "db", "-", text=FIRST)
     host.ctl(
         "service", "create", "-d", "--name", "job", "--secret", "db", "-e", PLACEHOLDER,

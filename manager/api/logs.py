@@ -91,7 +91,7 @@ class Logs:
         output = await self._begin(request, options, manager, task.spec)
         is_slot = task in state.tasks_of_slot(reference)
         whose = {"slot": reference} if is_slot else {"task_id": task.id, "node_id": task.node_id}
-        wanted = _Wanted(service_id=task.service_id, run=None, is_exact=False, **whose)
+        wanted = _Wanted(service_id=task.service_id, run=None, **whose)
         return await self._answer(request, manager, output, wanted)
 
     async def _find_task(self, request: web.Request, manager: RunningManager, state: State) -> Task:

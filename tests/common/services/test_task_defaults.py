@@ -131,6 +131,7 @@ def test_warnings_are_bounded() -> None:
         for n in range(100)
     ]
     warnings = no_effect.of_service(spec(container(Mounts=mounts)), {})
+    assert warnings.pop().endswith("more such warnings")
     assert len(warnings) == WARNINGS_MAX
     assert all(len(text) < 300 and text.isprintable() for text in warnings)
 
