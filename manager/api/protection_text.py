@@ -15,6 +15,7 @@ from common.services.standby_labels import (
     standby_seconds,
 )
 from common.text.spans import exact_span
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more, named
 from manager.cluster.quorum import has_spare_manager, managers_in
 from manager.data.moves.colocation import disagreements
@@ -47,7 +48,12 @@ def notes(preview: Preview) -> list[str]:
             f"Downtime:  usually {usual} ({late} if the leader is lost), plus their start; a drill shows the worst",
             f"Data loss: about {exact_span(interval)} of writes; no failover if it could exceed {exact_span(limit)}",
         ]
-    return [*found, *[text for one in covered for text in _own_labels(one)][:WARNINGS_MAX]]
+    return [
+        *found,
+        *first_warnings(
+            [text for service in covered for text in _own_labels(service)], WARNINGS_MAX
+        ),
+    ]
 
 
 def warnings(preview: Preview, now: float) -> list[str]:
@@ -55,7 +61,7 @@ def warnings(preview: Preview, now: float) -> list[str]:
     found = [*_about_managers(preview), *_uncovered(preview)]
     found += disagreements(preview, preview.covered, now)
     found += (text for one in preview.covered for text in overruled_off_warnings(one))
-    return found[:WARNINGS_MAX]
+    return first_warnings(found, WARNINGS_MAX)
 
 
 def _fence(preview: Preview, writers: Sequence[Service], *, leader_died: bool) -> str:

@@ -20,6 +20,7 @@ from common.model.standby import Standby
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from common.specs.raw import body_object
 from common.system.clock import Clock
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
@@ -243,7 +244,7 @@ def removal_response(
         if any(removed_writers(state, name.__eq__)):
             body["SwarmdRemoval"] = name
     if warnings:
-        body["Warnings"] = warnings[:WARNINGS_MAX]
+        body["Warnings"] = first_warnings(warnings, WARNINGS_MAX)
     return json_response(body) if body else web.Response()
 
 

@@ -24,6 +24,7 @@ from common.services.service_volumes import (
 )
 from common.services.standby_labels import accepted_loss_of
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.cluster.quorum import why_no_quorum
 from manager.store.state import State
@@ -42,6 +43,7 @@ from manager.volumes.claims import (
     single_writers,
     tracks_volumes,
     wants_one_copy,
+    why_over_limit,
 )
 from manager.volumes.empty_starts import empty_starts
 from manager.volumes.groups import suits_all
@@ -64,7 +66,8 @@ def service_warnings(state: State, service: Service) -> list[str]:
     found = [text for volume in volumes for text in _about_volume(state, service, volume)]
     found += overruled_off_warnings(service)
     anonymous = [*data_warnings(state, service), *_about_anonymous(state, service)]
-    return [*anonymous, *found][:WARNINGS_MAX]
+    over_limit = filter(None, [why_over_limit(service)])
+    return first_warnings([*over_limit, *anonymous, *found], WARNINGS_MAX)
 
 
 def quorum_warnings(state: State, service: Service) -> list[str]:
@@ -148,11 +151,12 @@ def unrecovered_warnings(state: State, copies: Iterable[VolumeCopy]) -> list[str
     left = (
         one for one in copies if one.stale and one.former_users and is_node_lost(state, one.node_id)
     )
-    return [
+    found = [
         f"volume {copy.name} lacks the data that it had on node {host_of(state, copy)}: see "
         f"`swarmctl node recover --dry-run {shlex.quote(host_of(state, copy))}`"
         for copy in left
-    ][:WARNINGS_MAX]
+    ]
+    return first_warnings(found, WARNINGS_MAX)
 
 
 def data_warnings(state: State, service: Service) -> list[str]:
