@@ -151,8 +151,6 @@ class Volumes:
         body = parse(_StandbyDeletion, body_object(await read_json(request)), "the request")
         if not (body.node and body.volumes):
             raise InvalidInputError("Node and Volumes are required")
-        if (trail := trail_of(request)) is not None:
-            trail.set_object(and_more(body.volumes))
         state = store.state
         standbys: Sequence[Standby] = ()
 
@@ -164,6 +162,8 @@ class Volumes:
             return changes
 
         await update_in_sequence(store, decide)
+        if (trail := trail_of(request)) is not None:  # the commit has named a standby by its id
+            trail.set_object(and_more(body.volumes))
         shown = [
             _render_standby(state, standby, name) for standby in standbys for name in standby.names
         ]
