@@ -58,6 +58,8 @@ class Label(NamedTuple):
     needs: tuple[Requirement, ...] = ()
     """What a service must have for it, in the order of the checks."""
     rollback: Rollback = Rollback.RESTORED
+    follows_volumes: bool = False
+    """Of a setting: it passes to the service that takes over the volumes. Other settings follow the routes."""
 
     def value_in(self, labels: Mapping[str, str]) -> Any:  # noqa: ANN401 - as its type parses it
         """None without a valid value: release 0.1.0 stored labels unchecked."""
@@ -153,6 +155,7 @@ DISCONNECT_STOP_AFTER: Final = Label(
     manual="guides/nodes.md#never-two-copies",
     needs=(Requirement(Condition.SHORT_STOP, "a service with {label} must stop within 1h"),),
     rollback=Rollback.SETTING,
+    follows_volumes=True,
 )
 DISCONNECT_REPLACE: Final = Label(
     "swarmd.disconnect.replace",
@@ -623,6 +626,7 @@ VOLUME_STANDBY: Final = Label(
         ),
     ),
     rollback=Rollback.SETTING,
+    follows_volumes=True,
 )
 VOLUME_FAILOVER_MAX_LOSS: Final = Label(
     "swarmd.volume.failover-max-loss",
@@ -644,6 +648,7 @@ VOLUME_FAILOVER_MAX_LOSS: Final = Label(
         ),
     ),
     rollback=Rollback.SETTING,
+    follows_volumes=True,
 )
 VOLUME_KEEP_ANONYMOUS: Final = Label(
     "swarmd.volume.keep-anonymous",

@@ -39,6 +39,12 @@ def is_setting(name: str) -> bool:
     return row is not None and row.rollback is Rollback.SETTING
 
 
+def follows_volumes(name: str) -> bool:
+    """Whether a setting follows the volumes of its service, instead of its routes."""
+    row = find_label(name, Target.SERVICE)
+    return row is not None and row.follows_volumes
+
+
 def settings_in(labels: Mapping[str, str]) -> dict[str, str]:
     """The labels of a service that are settings."""
     return {name: text for name, text in labels.items() if is_setting(name)}

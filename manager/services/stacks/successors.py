@@ -10,13 +10,8 @@ from itertools import takewhile
 from typing import Final
 
 from common.features import PROTECTION, is_enabled
-from common.labels.table import (
-    DISCONNECT_STOP_AFTER,
-    ROUTE,
-    VOLUME_FAILOVER_MAX_LOSS,
-    VOLUME_STANDBY,
-)
-from common.labels.validation import settings_in
+from common.labels.table import ROUTE, VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
+from common.labels.validation import follows_volumes, settings_in
 from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Release, SavedSettings
 from common.routes.labels import Route, is_closing, option_of, plain_routes, serving
@@ -35,8 +30,6 @@ from manager.services.stacks.history import file_settings_of, history_of, is_goo
 from manager.services.stacks.removals import records_of, saved
 from manager.store.state import State
 
-_OF_DATA: Final = (VOLUME_STANDBY.name, VOLUME_FAILOVER_MAX_LOSS.name, DISCONNECT_STOP_AFTER.name)
-"""These follow the volumes of a service. The other settings follow its routes."""
 _NOTHING: Final = SavedSettings(name="", labels={})
 
 
@@ -69,7 +62,7 @@ def deployed(
         foreign = _routes(labels) - _routes(spec.labels) if of_routes.name != spec.name else set()
         for key in (one for one in in_files if option_of(one)[1] in foreign):
             labels.pop(key, None)
-        givers = {key: (of_data if key in _OF_DATA else of_routes).name for key in labels}
+        givers = {key: (of_data if follows_volumes(key) else of_routes).name for key in labels}
         by_commands = labels.keys() - in_files
         if by_commands.isdisjoint({VOLUME_STANDBY.name, VOLUME_FAILOVER_MAX_LOSS.name}):
             # The volume keeps its standby, so no warning may say that the deploy removes it.
@@ -155,7 +148,7 @@ def _predecessors(
     }
     # Services that share a volume may be renamed together. The one with settings decides, which protects more.
     renamed = list(takewhile(lambda one: one.release_id in deploys, writers))
-    renamed.sort(key=lambda one: one.labels.keys().isdisjoint(_OF_DATA))
+    renamed.sort(key=lambda one: not any(map(follows_volumes, one.labels)))
     if writers and _has_writer(state, spec, release_id):
         writers = []  # the new service joins one that has taken over already
     earlier = (one for one in removed if one.name == spec.name or one in writers[:1])
@@ -378,9 +371,9 @@ def _combined(
     in_files: list[str] = []
     for source, is_of_data in ((of_data, True), (of_routes, False)):
         labels |= {
-            key: one for key, one in source.labels.items() if (key in _OF_DATA) is is_of_data
+            key: one for key, one in source.labels.items() if follows_volumes(key) is is_of_data
         }
-        in_files += [key for key in source.file_settings if (key in _OF_DATA) is is_of_data]
+        in_files += [key for key in source.file_settings if follows_volumes(key) is is_of_data]
     return labels, tuple(sorted(in_files))
 
 
