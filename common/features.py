@@ -34,7 +34,7 @@ REQUESTS: Final = "requests"
 PROTECTION: Final = "protection"
 """Managers store read checks, planned stops, stops by the lease and standby settings; agents answer read checks."""
 GUARDS: Final = "guards"
-"""Managers store the owners of retained logs, and structured reasons; routers pass further identity headers."""
+"""Managers store the owners of retained logs, and deletions of standbys; routers pass further identity headers."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),

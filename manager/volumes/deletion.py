@@ -13,7 +13,8 @@ Why that never deletes the last copy:
    no other volume of that name does. An empty volume confirms only a standby that is empty too.
 4. A confirmation ends after ``CHECK_SECONDS``, when the holder or the node that waits for the order is no longer Ready,
    when the copy is wanted again, and with a rollback of the swarm.
-5. A ``Replacement`` needs no check: the node that deletes has the newer data, and reads it first.
+5. A ``Replacement`` needs no check: the node that deletes has the newer data, and reads it first. Nor does a
+   standby that a user has deleted together with its volumes (``compose down --volumes``).
 
 This assumes that nodes report truthfully, and that the holder is not lost between its read and the deletion.
 """
@@ -116,6 +117,8 @@ def judge(state: State, subject: Subject | Replacement) -> Confirmation:
         return Confirmation(Outcome.LAST_COPY)
     if isinstance(subject, VolumeCopy) and not has_data(subject):
         return Confirmation(Outcome.CONFIRMED)  # there is nothing to lose
+    if isinstance(subject, Standby) and subject.is_deleted_by_user:
+        return Confirmation(Outcome.CONFIRMED)  # the user has asked to delete all copies
     holders = _holders(state, subject)
     if not all(holders.values()):
         return Confirmation(Outcome.LAST_COPY)

@@ -3,6 +3,7 @@
 The rule: a node deletes a copy only after newer data has been read. Either the managers' order says that another node
 has read it (``manager.volumes.deletion`` explains why that is safe), or this node is about to install that data and
 finds files in it. A missing assignment is no order, since the managers may have lost the record in a rollback.
+The managers also order the deletion of a standby that a user has asked for.
 """
 
 import logging
@@ -40,7 +41,11 @@ async def delete_copy(
     if not (is_confirmed or (newer_data and await _can_read(newer_data))):
         return False
     await delete()
-    _log.info("deleted %s: newer data is confirmed", what)
+    _log.info(
+        "deleted %s: %s",
+        what,
+        "the managers have ordered it" if is_confirmed else "newer data is confirmed",
+    )
     return True
 
 

@@ -47,11 +47,7 @@ def await_deletion(state: State, standby: Standby) -> Decision:
     if (
         target is None
         or standby.target.ended_id == standby.id
-        or (
-            target.status.state is NodeState.READY
-            and not standby.is_deleted_by_user
-            and judge(state, standby).must_keep
-        )
+        or (target.status.state is NodeState.READY and judge(state, standby).must_keep)
     ):
         return Decision(changes=(detach(standby),))
     return Decision()

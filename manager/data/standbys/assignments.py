@@ -5,7 +5,7 @@ from common.model.standby import Standby
 from common.protocol.volume_messages import AssignedActivation, AssignedStandby
 from manager.store.state import State
 from manager.volumes.assignments import images_of, tasks_of_standby
-from manager.volumes.deletion import Confirmation, Outcome, judge
+from manager.volumes.deletion import judge
 from manager.volumes.standbys import is_used_by_recovery
 
 
@@ -22,9 +22,7 @@ def standby_assignments(state: State, node_id: str) -> tuple[AssignedStandby, ..
 
 def _deleting(state: State, standby: Standby) -> AssignedStandby:
     """The order to delete it; without a confirmation, a standby that has no source and stays as it is."""
-    confirmation = (
-        Confirmation(Outcome.CONFIRMED) if standby.is_deleted_by_user else judge(state, standby)
-    )
+    confirmation = judge(state, standby)
     volumes = () if confirmation.may_delete else standby.deleting
     return AssignedStandby(
         id=standby.id,

@@ -152,6 +152,7 @@ REFRESHED = data(
     "n1", DB, clone_id="c", history=History(id="new", origin=Origin.RESTORE, parent_id=HISTORY.id)
 )
 STANDBYS = {
+    "a user has deleted the last copy": (deleting("data", is_deleted_by_user=True), down("n1"), CONFIRMED),
     "a standby in service": (standby(), PENDING),
     "a standby to be deleted": (deleting(), PENDING),
     "the standby's source has read it": (deleting(), READ, CONFIRMED),
