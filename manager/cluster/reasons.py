@@ -61,6 +61,7 @@ class Code(Enum):
     RETRYING = Wording("it has failed and will be retried: {quote}")
     RECOVERY_REFUSED = Wording("{quote}")
     OTHER_VOLUMES = Wording("its standby is of other volumes than its services use now")
+    TOO_MANY_VOLUMES = Wording("{services} has more volumes than a task can follow, so its standby lacks {volumes}")
 
     # The quorum
     TWO_MANAGERS = Wording(

@@ -39,6 +39,7 @@ JOB_SLOT = 1
 """Holds the claim for all slots of a replicated job."""
 CLAIMS_PER_TASK_MAX = 64
 """A task follows at most this many volumes, so that its claims and a move fit into one entry."""
+FEWER_VOLUMES = "mount subpaths of fewer volumes"
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,18 +106,23 @@ def pinned_volumes(service: Service, task: Task) -> list[NamedVolume]:
     return [volume for volume in volumes_of_task(task) if volume.is_pinned][:CLAIMS_PER_TASK_MAX]
 
 
-def why_over_limit(service: Service) -> str:
-    """Names the volumes that ``pinned_volumes`` leaves out; "" if there are none."""
+def volumes_over_limit(service: Service, slot: int) -> tuple[str, ...]:
+    """The names that ``pinned_volumes`` leaves out, unless their content is mounted from elsewhere."""
     container = service.spec.task_template.container_spec
     if not (container and len(container.mounts) > CLAIMS_PER_TASK_MAX and follows_volumes(service)):
-        return ""
-    names = [volume.name for volume in volumes_of_service(service, 1) if volume.is_pinned]
-    if len(names) <= CLAIMS_PER_TASK_MAX:
+        return ()
+    pinned = [volume for volume in volumes_of_service(service, slot) if volume.is_pinned]
+    beyond = pinned[CLAIMS_PER_TASK_MAX:]
+    return tuple(volume.name for volume in beyond if not volume.options_digest)
+
+
+def why_over_limit(service: Service) -> str:
+    """What ``volumes_over_limit`` means for the service; "" if there are none."""
+    if not (names := volumes_over_limit(service, 1)):
         return ""
     return (
-        f"service {service.spec.name} has {len(names)} volumes, but a task follows at most {CLAIMS_PER_TASK_MAX}, "
-        f"so it cannot move, and a standby, failover or recovery leaves out {and_more(names[CLAIMS_PER_TASK_MAX:])}: "
-        "mount subpaths of fewer volumes"
+        f"a task follows at most {CLAIMS_PER_TASK_MAX} volumes, so service {service.spec.name} cannot move or fail "
+        f"over, and a standby or recovery leaves out {and_more(names)}: {FEWER_VOLUMES}"
     )
 
 

@@ -16,10 +16,13 @@ from manager.data.standbys import targets
 from manager.services.protection_conflicts import conflict_of
 from manager.store.state import State
 from manager.volumes.claims import (
+    CLAIMS_PER_TASK_MAX,
+    FEWER_VOLUMES,
     LiveUser,
     has_options,
     is_node_lost,
     name_of_node,
+    volumes_over_limit,
 )
 from manager.volumes.groups import VolumeGroup, group_of, joined
 from manager.volumes.standbys import is_available, standbys_of
@@ -51,6 +54,8 @@ def check_stack(preview: Preview, plans: Sequence[Colocation]) -> None:
         if error := conflict_of(preview, service):
             raise error
     groups = placed_groups(preview)
+    if why := why_too_many_volumes(preview, groups):
+        raise _refusal(preview.stack, why, FEWER_VOLUMES)
     for group in groups:
         _check_source(preview, group)
     merged = [replace(joined(one.parts), node_id=one.target_id) for one in plans if one.moves]
@@ -59,6 +64,17 @@ def check_stack(preview: Preview, plans: Sequence[Colocation]) -> None:
         _check_second_node(preview, group)
     for group in _unplaced_groups(preview):
         _check_unplaced(preview, group)
+
+
+def why_too_many_volumes(preview: Preview, placed: Sequence[VolumeGroup]) -> str:
+    """Names the services whose volumes do not fit into one standby; "" if there are none."""
+    services = [service for service in preview.covered if volumes_over_limit(service, 1)]
+    for group in (*placed, *_unplaced_groups(preview)):
+        if len({user.volume.name for user in group.users}) > CLAIMS_PER_TASK_MAX:
+            services += group.services
+    names = sorted({service.spec.name for service in services})
+    text = f"a standby has at most {CLAIMS_PER_TASK_MAX} volumes, too few for {named('service', names)}"
+    return text if names else ""
 
 
 def placed_groups(preview: Preview) -> list[VolumeGroup]:

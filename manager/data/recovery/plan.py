@@ -36,6 +36,7 @@ from manager.volumes.claims import (
     live_users,
     name_of_node,
     same_directory,
+    volumes_over_limit,
 )
 from manager.volumes.histories import derived_id, history_id, stale_data_at
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
@@ -138,7 +139,7 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
     check_sources(state, losses, wanted.empty, wanted.backup)
     targets, count = Targets(state, free_bytes), 0
     groups, sources = list[RecoveredGroup](), dict[str, Source]()
-    for together in grouped(losses):
+    for together in (_within_limit(group, wanted.empty) for group in grouped(losses)):
         if groups and count + len(together) > VOLUMES_MAX:
             break
         _check_is_idle(state, together)
@@ -275,6 +276,17 @@ def _check_is_lost(state: State, node_id: str, losses: Sequence[Loss]) -> None:
             )
 
 
+def _within_limit(losses: list[Loss], empty: Collection[str]) -> list[Loss]:
+    """Volumes that the user gives up and no task follows are left to the next recovery, if the others then fit."""
+
+    def can_wait(loss: Loss) -> bool:
+        unfollowed = (volumes_over_limit(user.service, user.slot) for user in loss.live_users)
+        return loss.copy.name in empty and all(loss.copy.name in names for names in unfollowed)
+
+    ranked = sorted(losses, key=can_wait)
+    return ranked[:VOLUMES_MAX] if all(map(can_wait, ranked[VOLUMES_MAX:])) else losses
+
+
 def _check_is_idle(state: State, losses: Sequence[Loss]) -> None:
     if len(losses) > VOLUMES_MAX:
         raise ConflictError(
@@ -331,6 +343,14 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
             f"{and_more(sorted(services_of(group)))} will use"
         )
         return
+    for user in dict.fromkeys(user for volume in group.volumes for user in volume.users):
+        service = state.service_named(user.service)
+        beyond = volumes_over_limit(service, user.slot) if service else ()
+        if left := sorted(set(beyond) - {volume.name for volume in group.volumes}):
+            yield (
+                f"service {user.service} will start without the data of {named('volume', left)}: "
+                f"a task follows at most {CLAIMS_PER_TASK_MAX} volumes"
+            )
     standby = state.standbys.get(group.standby_id)
     for volume in group.volumes:
         claimed = filter(None, (state.volumes.claimed(volume.name, one) for one in volume.users))

@@ -15,6 +15,7 @@ Why that is safe. ``failover_plan`` returns a ``Reason`` unless steps 1 to 6 hol
 4. The standby is complete, on a node that is not down, and has every write from before its ``data_at``. A volume
    that it lacks is newer than that, within ``covers.NOTING_SECONDS``, and starts empty. So the loss is
    ``fenced_at - data_at``, or none after a last sync. A negative span means that a clock was set back, and is refused.
+   So is a service with more volumes than a task can follow.
 5. The accepted loss is for accidents. A planned stop whose last writes are not synced prevents a failover (``stops``).
 6. The standby is newer than the last rollback of the swarm's state, which may have forgotten tasks that still run.
 7. The entry that starts the recovery names the node's version, so the store rejects it if the node has returned.
@@ -58,6 +59,7 @@ from manager.volumes.claims import (
     name_of_node,
     suits,
     tasks_mounting,
+    volumes_over_limit,
 )
 from manager.volumes.failovers import arriving_groups, essential, quoting
 from manager.volumes.groups import VolumeGroup, groups_on
@@ -147,6 +149,14 @@ def _excessive_loss(group: VolumeGroup, loss: float) -> Reason | None:
     return Reason(Code.EXCESSIVE_LOSS, seconds=loss, limit_seconds=accepted)
 
 
+def _left_behind(group: VolumeGroup) -> Reason | None:
+    """No task waits for these volumes, so they would start empty."""
+    for user in {user.claim: user for user in group.users}.values():
+        if names := volumes_over_limit(user.service, user.slot):
+            return Reason(Code.TOO_MANY_VOLUMES, services=(user.claim.service,), volumes=names)
+    return None
+
+
 def _why_writers_prevent_it(state: State, group: VolumeGroup) -> Reason | None:
     """A service that would lose writes without having accepted that, or might never stop."""
     for user in group.users:
@@ -172,7 +182,7 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | Reason
         if isinstance(planned, Plan):
             return planned
         reason = reason or planned
-    return reason or Reason(Code.NO_STANDBY)
+    return reason or _left_behind(group) or Reason(Code.NO_STANDBY)
 
 
 def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan | Reason:
@@ -180,7 +190,11 @@ def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan |
     group, standby = cover.group, cover.standby
     standby = stops.without_accidents(state, group, stops.noted(state, standby, now))
     standby = lost_volumes.with_expected_fence(state, standby, now)
-    why = _why_writers_prevent_it(state, group) or _unsynced_stop(state, standby)
+    why = (
+        _left_behind(group)
+        or _why_writers_prevent_it(state, group)
+        or _unsynced_stop(state, standby)
+    )
     if is_down(state.nodes.get(group.node_id)):
         why = why or _without_lease(running_writers(state, group.node_id, group.names))
     if waits:

@@ -17,7 +17,7 @@ from common.services.standby_labels import lease_of
 from common.text.sizes import size
 from common.text.wording import drill_advice, drill_failure, named
 from manager.data.moves.colocation import disagreements, plan_colocations
-from manager.data.protection.checks import placed_groups
+from manager.data.protection.checks import placed_groups, why_too_many_volumes
 from manager.data.protection.preview import Preview
 from manager.data.standbys import stops, targets
 from manager.data.standbys.covers import needed_names
@@ -51,6 +51,8 @@ def protection_status(state: State, query: Query, now: float) -> Status:
     plans = plan_colocations(preview, preview.covered, now)
     moving = {copy.id for plan in plans for part in plan.moves for copy in part.copies}
     groups = placed_groups(preview)
+    if why := why_too_many_volumes(preview, groups):
+        return status._replace(state=_FAILED, reason=why)
     rows = [_of_group(preview, one, now, must_move=one.copies[0].id in moving) for one in groups]
     rows += (row for service in preview.covered for row in _of_service(preview, service))
     status = status._replace(rows=tuple(rows))

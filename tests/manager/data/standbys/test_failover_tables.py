@@ -107,6 +107,7 @@ REPLICAS = (
     data("n3", replace(DB, slot=3)),
 )
 FILES = standby("files", id="t", data_at=700, fenced_at=900)
+MANY = [f"v{number}" for number in range(64)]
 
 LOSSES = {  # the seconds of writes that the failover gives up, or why there is none
     "exactly the accepted loss": (accepting(100), 100),
@@ -128,6 +129,10 @@ LOSSES = {  # the seconds of writes that the failover gives up, or why there is 
     "the copy has been replaced": (data("n1", DB, lost_at=850, stale=STALE), Code.OTHER_VOLUMES),
     "one of two copies has been replaced": (*WAL, data("n1", DB, name="wal", stale=STALE), Code.OTHER_VOLUMES),
     "every other node has a replica's own copy": (*REPLICAS, Code.OTHER_VOLUMES),
+    "as many volumes as a task follows": (accepting(300, "data", *MANY[1:]), 100),
+    "one volume more": (accepting(300, "data", *MANY), Code.TOO_MANY_VOLUMES),
+    "it is claimed": (accepting(300, "data", *MANY), data("n1", DB, name=MANY[-1]), Code.TOO_MANY_VOLUMES),
+    "a reader has one more": (SHARED, mounting("data:ro", *MANY, name="other"), Code.TOO_MANY_VOLUMES),
     "the first of two standbys is unusable": (*STACK, FILES, fenced(0), 200),
     "both are": (*STACK, FILES, fenced(0), rollback(700), Code.NOT_FENCED),
 }  # fmt: skip
