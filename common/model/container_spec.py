@@ -8,6 +8,8 @@ from common.model.fields import NOT_IN_JSON, NOT_ZERO, Seconds, called
 
 NO_ENTRYPOINT_LABEL = "swarmctl.no-entrypoint"
 """On a container whose ``command`` is no entrypoint, but a command that runs without the image's entrypoint."""
+NAMESERVERS_MAX = 3
+"""The C library reads no more."""
 LOG_DRIVERS = ("journald", "json-file", "local", "none")
 """The log drivers that nodes have."""
 VOLUME_DRIVERS = ("", "local")

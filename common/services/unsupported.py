@@ -1,7 +1,6 @@
 """Warnings about task templates that the API accepts, as Docker's does, and that nodes reject or ignore. Pure."""
 
 from collections.abc import Iterator
-from itertools import islice
 from typing import Final
 
 from common.labels.table import Target
@@ -17,7 +16,7 @@ _QUOTED_MAX: Final = 100
 def unsupported_warnings(spec: TaskSpec) -> list[str]:
     """A warning for each setting that no node supports and each misplaced label, with what to use instead."""
     found = list(dict.fromkeys(_unsupported_fields(spec)))
-    misplaced = dict.fromkeys(islice(_misplaced_labels(spec), WARNINGS_MAX))
+    misplaced = dict.fromkeys(first_warnings(_misplaced_labels(spec), WARNINGS_MAX))
     rejected = [
         f"no node can run a task with {setting} {value[:_QUOTED_MAX]!r}: {advice}"
         for setting, value, advice in found

@@ -1,7 +1,7 @@
 """Checks the routes of a service against the rest of the swarm, and warns of misplaced labels."""
 
 from collections.abc import Collection, Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain
 from typing import Final
 
 from common.error_codes import ErrorCode
@@ -13,6 +13,7 @@ from common.model.endpoint import Protocol, PublishMode
 from common.model.service import Service, ServiceSpec
 from common.routes.hosts import is_wildcard
 from common.routes.labels import LABEL, Route, known_routes, plain_routes
+from common.text.warning_lists import first_warnings
 from manager.allocator.published_ports import requested_ports
 from manager.routes.basic_auth import check_users, routes_without_secret
 from manager.routes.claims import conflict_of, served_routes, stack_of
@@ -78,7 +79,7 @@ def label_warnings(spec: ServiceSpec) -> list[str]:
         from common.routes.mistakes import mistake_warnings  # noqa: PLC0415 - only with routes
 
         found = chain(found, mistake_warnings(spec.labels, inner))
-    return [f"service {spec.name}: {text}" for text in islice(found, LABEL_WARNINGS_MAX)]
+    return [f"service {spec.name}: {text}" for text in first_warnings(found, LABEL_WARNINGS_MAX)]
 
 
 def opened_paths(

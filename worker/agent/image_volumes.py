@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from common.model.task import IMAGE_VOLUME_CHARS_MAX, IMAGE_VOLUMES_MAX, TaskStatus
+from common.system.limit_log import limited
 from worker.containers.record import Container
 
 
@@ -20,5 +21,6 @@ def with_image_volumes(find: Callable[[str], Container | None], status: TaskStat
     )
     if not paths:
         return status
-    reported = replace(reported, image_volumes=paths[:IMAGE_VOLUMES_MAX])
+    what = f"VOLUME paths of image {container.config.spec.image} are named in warnings"
+    reported = replace(reported, image_volumes=limited(paths, IMAGE_VOLUMES_MAX, what))
     return replace(status, container_status=reported)

@@ -11,7 +11,7 @@ from common.errors import SwarmdError
 from common.protocol.image_messages import TAG_CHANGES_PER_MESSAGE_MAX, TagChange, TagsChanged
 from common.system.clock import Clock
 from common.text.wording import abridged
-from worker.images.pending_tags import PendingTag, PendingTags
+from worker.images.pending_tags import PENDING_MAX, PendingTag, PendingTags
 
 WAIT_SECONDS_MAX: Final = 30.0
 """How long a build, load, tag or push waits for its tags to be stored."""
@@ -63,7 +63,10 @@ class TagReporter:
         if not names or not self.is_supported:
             return ""
         shown = abridged(names[-1:], len(names))
-        return f"no manager has stored the tag {shown} yet: services may get an older image"
+        text = f"no manager has stored the tag {shown} yet: services may get an older image"
+        if len(pending) >= PENDING_MAX:
+            text += f"; only the last {PENDING_MAX} changes are kept, so set earlier tags again"
+        return text
 
     def offer(self, pending: PendingTags) -> None:
         """These changes may be reported: the leader has been sent their images."""

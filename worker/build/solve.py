@@ -11,6 +11,7 @@ from typing import Any, Final
 from common.aio.gather import first_error
 from common.errors import InvalidInputError, NotFoundError, SwarmdError
 from common.images.oci import Platform, digest_of, fits
+from common.text.warning_lists import first_warnings
 from worker.build.base_images import SCRATCH_IMAGE, BaseImage, BaseImages
 from worker.build.cache import BuildCache, Record, key_of, namespaced
 from worker.build.copy import FileCopies
@@ -128,8 +129,10 @@ class Build:
         Raises:
             SwarmdError: a step failed, or cannot be.
         """
-        for warning in self.dockerfile.warnings[:WARNINGS_MAX]:
-            self.progress.warned(f"{warning.rule}: {warning.message}", warning.line)
+        found = self.dockerfile.warnings
+        texts = first_warnings((f"{lint.rule}: {lint.message}" for lint in found), WARNINGS_MAX)
+        for text, lint in zip(texts, found, strict=False):
+            self.progress.warned(text, lint.line)
         await in_dockerfile_thread(self._name_steps)
         self.progress.planned(list(self._steps.values()))
         await asyncio.sleep(0)
@@ -176,9 +179,10 @@ class Build:
 
     def _warn(self, message: str, line: int) -> None:
         """Reports a warning once."""
-        if message not in self._warnings and len(self._warnings) < WARNINGS_MAX:
+        if message not in self._warnings and len(self._warnings) <= WARNINGS_MAX:
             self._warnings.add(message)
-            self.progress.warned(message, line)
+            is_shown = len(self._warnings) <= WARNINGS_MAX
+            self.progress.warned(message if is_shown else "further warnings are not shown", line)
 
     async def _import(self, name: str) -> None:
         """Takes the steps of an image of ``--cache-from``; without one the build goes on."""
@@ -363,7 +367,7 @@ class Build:
                 done.history.append(HistoryEntry(created_by=work.created_by))
                 return tree
             result = await self._do(step, step.instruction, work.operation, tree, one)
-            for reason in result.left_out[:WARNINGS_MAX]:
+            for reason in result.left_out[: WARNINGS_MAX + 1]:
                 self._warn(reason, step.first_line)
             record = result.record
             done.steps.append(record)

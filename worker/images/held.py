@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from common.images.lookup import placement_platforms
 from common.images.reference import is_digest
 from common.protocol.image_messages import HeldImage, layer_key, told_names
+from common.system.limit_log import log_limit
 from worker.images.content_store import Index
 from worker.images.pending_tags import PendingTags
 from worker.images.platforms import platform_of
@@ -76,10 +77,13 @@ class HeldContent:
 
 def held_image(image: Image, *, is_whole: bool = True) -> HeldImage:
     """An image as the managers are told of it; ``is_whole``: the archives of its layers are here."""
+    names = [*map(str, image.names)]
+    if len(told := told_names(names)) < len(names):
+        log_limit(len(told), len(names), f"names of image {image.id} are reported to managers")
     return HeldImage(
         id=image.id,
         manifest=image.stored.manifest if is_whole else "",
-        names=told_names([*map(str, image.names)]),
+        names=told,
         size=image.stored.size_bytes,
         is_local=image.stored.is_local or not image.digests,
         created=image.config.created,

@@ -3,7 +3,6 @@
 import os
 from collections.abc import Callable, Sequence
 from functools import cache
-from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from common.metrics.reports import (
@@ -15,6 +14,7 @@ from common.metrics.reports import (
 )
 from common.metrics.series import MISSING
 from common.model.stack import STACK_LABEL
+from common.system.limit_log import limited
 from worker.containers.record import Container
 from worker.kernel.cgroup.interface import read_text
 from worker.metrics import procfs
@@ -56,7 +56,7 @@ def read_host(uplinks: procfs.Uplinks) -> Counters:
         memory_rss=memory.anonymous,
         memory_limit=memory.total,
         started_at=times.booted_at,
-        interfaces=dict(islice(uplinks.read().items(), HOST_DEVICES_MAX)),
+        interfaces=dict(limited(uplinks.read().items(), HOST_DEVICES_MAX, "uplinks have metrics")),
     )
 
 
@@ -102,7 +102,8 @@ def _counters(
     quota, period = read_cpu_quota(cgroups, container.id)
     detail = usage.memory_detail
     interfaces = procfs.read_interfaces(container.pid) if has_own_network(container) else {}
-    operations = read_block_operations(cgroups, container.id)
+    devices = _devices(usage.block_io, read_block_operations(cgroups, container.id), name_of)
+    measured = f"of container {container.config.name} have metrics"
     return Counters(
         cpu_seconds=usage.cpu_ns / _NANO,
         cpu_user_seconds=usage.cpu_user_ns / _NANO,
@@ -118,8 +119,8 @@ def _counters(
         memory_rss=detail.get("total_rss", detail.get("anon", MISSING)),
         memory_limit=usage.memory_limit_bytes,
         started_at=container.started_at,
-        interfaces=dict(islice(interfaces.items(), DEVICES_MAX)),
-        devices=_devices(usage.block_io, operations, name_of),
+        interfaces=dict(limited(interfaces.items(), DEVICES_MAX, f"interfaces {measured}")),
+        devices=dict(limited(devices.items(), DEVICES_MAX, f"block devices {measured}")),
         processes=_process_states(pids) if pids else (),
     )
 
@@ -134,7 +135,7 @@ def _devices(
             if count:
                 counters = found.setdefault((major, minor), [0.0] * 4)
                 counters[offset + (direction == "write")] = count
-    return {name_of(*device): tuple(found[device]) for device in sorted(found)[:DEVICES_MAX]}
+    return {name_of(*device): tuple(found[device]) for device in sorted(found)}
 
 
 def _process_states(pids: Sequence[int]) -> tuple[float, ...]:

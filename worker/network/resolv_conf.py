@@ -4,11 +4,11 @@ import ipaddress
 from dataclasses import dataclass
 from pathlib import Path
 
+from common.model.container_spec import NAMESERVERS_MAX
+
 SYSTEMD_RESOLVED = Path("/run/systemd/resolve/resolv.conf")
 """Where systemd-resolved lists the real nameservers when /etc/resolv.conf names only its own stub."""
 MAX_BYTES = 64 * 1024
-NAMESERVERS_MAX = 3
-"""The C library reads no more."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from common.errors import InvalidInputError
+from common.system.limit_log import limited
 from worker.runtime.bundle import IdMapping
 
 DEFAULT = "default"
@@ -87,10 +88,10 @@ def mappings_of(ranges: Sequence[Range], owners: set[str]) -> tuple[IdMapping, .
     inside = 0
     for one in ranges:
         usable = one.size and one.first and one.first + one.size - 1 <= _LAST_ID
-        if one.owner in owners and usable and len(mappings) < RANGES_MAX:
+        if one.owner in owners and usable:
             mappings.append(IdMapping(container_id=inside, host_id=one.first, size=one.size))
             inside += one.size
-    return tuple(mappings)
+    return limited(mappings, RANGES_MAX, "subordinate id ranges are mapped by userns-remap")
 
 
 def free_range(taken: Sequence[Range]) -> tuple[IdMapping, ...]:

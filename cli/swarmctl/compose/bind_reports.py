@@ -145,9 +145,16 @@ def changed_sources(client: Client, project: Project, plan: Plan) -> list[Fault]
         if newer := sorted(_changed_since(source, min(times))) if times else []:
             paths = and_more([shown_path(project, one) for one in newer])
             message = f"{paths} changed after the tasks of {service} started, and a deploy does not restart them"
-            hint = f"run `swarmctl service update --force {service}`"
-            hint += f"; {KEY_HINT}" * is_shippable(project, source)
-            warnings.append(Fault(project.place(way), key_text(way), message, hint))
+        elif times and any(islice(_files(source), FILES_CHECKED_MAX, None)):
+            message = (
+                f"only {FILES_CHECKED_MAX} files of {shown_path(project, source)} were checked for changes, "
+                f"and a deploy does not restart the tasks of {service}"
+            )
+        else:
+            continue
+        hint = f"run `swarmctl service update --force {service}`"
+        hint += f"; {KEY_HINT}" * is_shippable(project, source)
+        warnings.append(Fault(project.place(way), key_text(way), message, hint))
     return warnings
 
 

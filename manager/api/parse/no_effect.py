@@ -5,7 +5,13 @@ from typing import Any, Final
 
 from common.model.cluster import ClusterSpec, RaftConfig
 from common.model.config import ConfigSpec
-from common.model.container_spec import LOG_DRIVERS, ContainerSpec, Mount, MountType
+from common.model.container_spec import (
+    LOG_DRIVERS,
+    NAMESERVERS_MAX,
+    ContainerSpec,
+    Mount,
+    MountType,
+)
 from common.model.engine_json import render
 from common.model.network import NODE_NETWORKS
 from common.model.node import Node
@@ -95,6 +101,10 @@ def _of_container(container: ContainerSpec, raw: Any) -> Iterator[_IgnoredField]
     seccomp = container.privileges.seccomp if container.privileges else None
     if seccomp is not None and seccomp.profile and seccomp.mode != "custom":
         yield "Seccomp.Profile", "it requires custom mode"
+    for server in (
+        container.dns_config.nameservers[NAMESERVERS_MAX:] if container.dns_config else ()
+    ):
+        yield f"DNS server {server!r}", f"only the first {NAMESERVERS_MAX} are used"
     if not (container.mounts or container.configs):
         return
     for mount in container.mounts:

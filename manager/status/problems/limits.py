@@ -3,11 +3,12 @@
 from collections.abc import Iterator
 from functools import partial
 
-from common.model.node import node_name
+from common.model.node import SOURCE_ADDRESSES_MAX, Node, node_name
 from common.model.service import Service
 from common.protocol.volume_messages import INVENTORY_MAX
 from common.services.standby_labels import interval_of
 from common.text.wording import and_more
+from manager.routes.routers import routing_of
 from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
 from manager.store.filtered import FilteredState
 from manager.store.state import State
@@ -55,3 +56,21 @@ def _full_lists(state: State) -> Iterator[str]:
 
         if full := [host.id for host in hosts if len(host.protected_paths) >= PATHS_MAX]:
             yield f"only {PATHS_MAX} protected paths of {and_more(full)} stay closed if they lose their route"
+    routing = routing_of(state)
+    nodes = state.nodes.values() if routing.trusted_proxies or routing.proxy_protocol_peers else ()
+    if full := [node_name(node) for node in nodes if _may_have_more_addresses(node)]:
+        yield (
+            f"routers know only {SOURCE_ADDRESSES_MAX // 2} addresses per IP version of {and_more(full)}: tasks can "
+            "forge a client's address from a further one in a trusted subnet, so list proxies by their exact addresses"
+        )
+    if stacks := [stack for stack in state.stacks.values() if stack.removed]:
+        from manager.services.stacks.removals import RECORDS_MAX  # noqa: PLC0415 - only with stacks
+
+        if full := [stack.id for stack in stacks if len(stack.removed) >= RECORDS_MAX]:
+            yield f"only the last {RECORDS_MAX} services and routes removed from {and_more(full)} keep their settings"
+
+
+def _may_have_more_addresses(node: Node) -> bool:
+    addresses = node.description.source_addresses
+    ipv6 = sum(":" in address for address in addresses)
+    return max(ipv6, len(addresses) - ipv6) >= SOURCE_ADDRESSES_MAX // 2

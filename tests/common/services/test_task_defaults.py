@@ -125,6 +125,19 @@ def test_supported_settings_get_none() -> None:
         assert no_effect.of_service(spec(template), {}) == []
 
 
+def test_a_fourth_dns_server_gets_a_warning() -> None:
+    servers = {"Nameservers": [f"192.0.2.{host}" for host in range(1, 5)]}
+    assert no_effect.of_service(spec(container(DNSConfig=servers)), {}) == [
+        "DNS server '192.0.2.4' has no effect: only the first 3 are used"
+    ]
+
+
+def test_further_misplaced_labels_are_mentioned() -> None:
+    labels = {f"swarmd.x{number}": "" for number in range(WARNINGS_MAX + 2)}
+    warnings = no_effect.of_service(spec(container(Labels=labels)), {})
+    assert warnings[WARNINGS_MAX:] == ["and more such warnings"]
+
+
 def test_warnings_are_bounded() -> None:
     mounts = [
         {"Target": f"/{n}", "VolumeOptions": {"DriverConfig": {"Name": f"{n}\n" * 1000}}}

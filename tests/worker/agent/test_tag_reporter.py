@@ -29,6 +29,7 @@ from worker.agent.image_requests import ImageRequests
 from worker.agent.tag_reporter import ALONE_SECONDS_MAX, TagReporter
 from worker.images.content_store import ContentStore
 from worker.images.held import HeldContent
+from worker.images.pending_tags import PENDING_MAX
 from worker.images.prune_guard import needed_ids
 from worker.images.pull import Puller
 from worker.images.store import ImageStore
@@ -115,6 +116,13 @@ async def test_a_tag_that_was_set_without_a_leader_is_reported_with_its_age_afte
         assert changes == (TagChange(name=NAME, digest=digest, age_seconds=60.0),)
         assert await manager.receive() == ImagesReported()
     assert restarted.store.tagger.pending_tags == {}
+
+
+async def test_a_full_list_of_pending_tags_is_reported(node: Node) -> None:
+    digest = await node.load()
+    assert "set earlier tags again" not in node.tags.fault
+    await node.store.tagger.note_tags((f"{NAME}.{patch}" for patch in range(PENDING_MAX)), digest)
+    assert "set earlier tags again" in node.tags.fault
 
 
 async def test_pushes_and_removals_are_noted(node: Node) -> None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from common.model.container_spec import VOLUME_DRIVERS
+from common.model.container_spec import NAMESERVERS_MAX, VOLUME_DRIVERS
 from common.network.driver_options import ENDPOINT_OPTIONS
 from worker.api.parse.node import Node
 from worker.api.parse.wire import WireCreate, WireEndpoint
@@ -127,6 +127,9 @@ def _namespaces(config: ContainerConfig, node: Node) -> Mapping[str, object]:
         ),
         "DNS options are discarded when using the network of another container.": (
             dns is not None and joined(config.network)
+        ),
+        f"Only the first {NAMESERVERS_MAX} DNS servers are used.": (
+            dns and dns.nameservers[NAMESERVERS_MAX:]
         ),
         "Domainname is not set in a shared UTS namespace.": host.domainname and host.uts_mode,
         "ShmSize is discarded: the container has no private /dev/shm in this IPC mode.": (

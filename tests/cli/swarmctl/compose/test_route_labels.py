@@ -29,6 +29,15 @@ def test_a_list_adds_routes_and_a_service_that_extends_it_replaces_them(folder):
     assert protected_routes(project) == ("a.test/admin",)
 
 
+def test_a_deploy_warns_when_it_can_announce_no_further_path(folder, monkeypatch, capsys):
+    project = folder.load(BASE)
+    protected_routes(project)
+    assert not capsys.readouterr().err
+    monkeypatch.setattr("cli.swarmctl.compose.handover.PROTECTED_NAMES_MAX", 1)
+    protected_routes(project)
+    assert "may serve those after a.test/admin" in capsys.readouterr().err
+
+
 def test_a_yaml_list_gets_the_advice_for_its_label(folder):
     labels = "{swarmd.route: [a.test:80, b.test:80], swarmd.route.headers: ['A: b'], other: [a]}"
     other, routes, headers = folder.faults(

@@ -217,7 +217,7 @@ def test_the_warnings_of_a_remote_or_global_service_name_the_key(folder):
     )
 
 
-def test_a_bound_file_that_is_newer_than_a_task_is_named(folder):
+def test_a_bound_file_that_is_newer_than_a_task_is_named(folder, monkeypatch):
     project = project_of(folder, {}, web=[*BINDS, "./data:/data"])
     stack = stack_of(project, HERE)
 
@@ -236,6 +236,9 @@ def test_a_bound_file_that_is_newer_than_a_task_is_named(folder):
     ]
     assert "service update --force shop_web`; to send" in warnings(before)[0].hint
     assert warnings(before + 7200) == warnings(before, image="replaced") == []
+    monkeypatch.setattr(bind_reports, "FILES_CHECKED_MAX", 1)
+    [unchecked] = warnings(before + 7200)
+    assert "of ./conf were checked for changes" in unchecked.message
 
 
 @pytest.mark.parametrize("escape", [r"\n", r"\r", r"\x1b", r"\x85", r"\u2028", r"\u202e"])

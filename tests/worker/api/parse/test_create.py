@@ -657,6 +657,7 @@ WARNED: dict[str, tuple[Node, dict[str, Any]]] = {
         replace(NODE, cgroup_version="2"),
         {"OomKillDisable": True, "Memory": 64 * MB},
     ),
+    "Only the first 3 DNS servers": (NODE, {"Dns": [f"192.0.2.{host}" for host in range(1, 5)]}),
     "Memory swappiness discarded.": (replace(NODE, cgroup_version="2"), {"MemorySwappiness": 5}),
 }
 
