@@ -1,16 +1,16 @@
 """Reads a registry's directory in ``registry-config-path``: dockerd's certificates, containerd's ``hosts.toml``."""
 
-import logging
 import re
 import ssl
 import threading
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from common.cache import BoundedCache, ExpiringCache
 from common.errors import InvalidInputError
 from common.pki.web_tls import client_context
 from common.system.clock import Clock
+from common.system.limit_log import limited
 from worker.images.registry.hosts import HOSTS_FILE, Host, Tls, hosts_of
 from worker.images.registry.settings import RegistrySettings
 
@@ -24,8 +24,6 @@ FILES_MAX: Final = 100
 MIRRORS_MAX: Final = 32
 _DEFAULT: Final = "_default"
 _DIRECTORY: Final = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9._:\[\]-]*")
-_Item = TypeVar("_Item")
-_log = logging.getLogger(__name__)
 
 
 class HostFiles:
@@ -47,7 +45,7 @@ class HostFiles:
             if known := self._hosts.get(registry):
                 return known
             *mirrors, own = self._read(registry)
-            hosts = (*_first(mirrors, MIRRORS_MAX, f"mirrors of {registry}"), own)
+            hosts = (*limited(mirrors, MIRRORS_MAX, f"mirrors of {registry} are used"), own)
             return self._hosts.put(registry, hosts, READ_AGAIN_SECONDS)
 
     def _read(self, registry: str) -> tuple[Host, ...]:
@@ -113,14 +111,10 @@ def _text(path: Path) -> str:
     return data.decode()
 
 
-def _first(items: list[_Item], limit: int, what: str) -> tuple[_Item, ...]:
-    if len(items) > limit:
-        _log.warning("using only the first %d of %d %s", limit, len(items), what)
-    return tuple(items[:limit])
-
-
 def _files(directory: Path, pattern: str) -> tuple[Path, ...]:
-    return _first(sorted(directory.glob(pattern)), FILES_MAX, f"files {directory / pattern}")
+    return limited(
+        sorted(directory.glob(pattern)), FILES_MAX, f"files {directory / pattern} are used"
+    )
 
 
 def _certificates(directory: Path) -> Tls:

@@ -14,6 +14,6 @@ def test_the_log_says_how_many_are_used(tmp_path, caplog):
     *used, own = HostFiles(settings, FakeClock()).hosts("docker.io")
     assert (len(used), len(own.tls.authorities)) == (MIRRORS_MAX, FILES_MAX)
     assert caplog.messages == [
-        f"using only the first 100 of 101 files {directory}/*.crt",
-        "using only the first 32 of 33 mirrors of docker.io",
+        f"only 100 of 101 files {directory}/*.crt are used",
+        "only 32 of 33 mirrors of docker.io are used",
     ]
