@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import Enum, auto
-from itertools import islice
 
 from common.errors import InvalidInputError
 from common.labels.validation import settings_in
@@ -11,6 +10,7 @@ from common.model.service import Global, PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, SavedSettings
 from common.services.jobs import stack_of
 from common.services.revisions import current_revision
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.api.route_checks import label_warnings, route_warnings
 from manager.api.service_checks import check_service, scale_warnings
@@ -125,7 +125,7 @@ def written_warnings(state: State, service: Service) -> list[str]:
         *old_router_warnings(state, service.spec),
         *label_warnings(service.spec),
         *ineffective_warnings(state.cluster(), service.spec),
-        *islice(sleep_warnings(state, service, is_deploying=is_deploying), WARNINGS_MAX),
+        *first_warnings(sleep_warnings(state, service, is_deploying=is_deploying), WARNINGS_MAX),
     ]
 
 

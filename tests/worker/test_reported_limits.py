@@ -12,7 +12,7 @@ from tests.support.pem_certificates import made
 from worker.agent.image_volumes import with_image_volumes
 from worker.build import solve
 from worker.images.held import held_image
-from worker.metrics.counters import read_host
+from worker.metrics import counters
 from worker.router import certificates, workers
 from worker.runtime.userns_remap import Range, mappings_of
 
@@ -29,8 +29,16 @@ def test_a_limit_is_logged_once_and_only_if_it_is_exceeded(caplog):
 
 def test_interfaces_without_metrics_are_logged(caplog):
     uplinks = SimpleNamespace(read=lambda: {f"eth{number}": () for number in range(33)})
-    assert len(read_host(uplinks).interfaces) == 32
+    assert len(counters.read_host(uplinks).interfaces) == 32
     assert "only 32 of 33 uplinks" in caplog.text
+
+
+def test_containers_without_process_states_are_logged(caplog, monkeypatch):
+    monkeypatch.setattr(counters, "_counters", Mock())
+    monkeypatch.setattr(counters, "_report", Mock())
+    cgroups = SimpleNamespace(processes=lambda _: range(counters.PROCESSES_MAX // 2))
+    counters.read_containers(lambda: cgroups, [Mock()] * 3)
+    assert "only 2 of 3 containers have metrics of process states" in caplog.text
 
 
 def test_unmapped_id_ranges_are_logged(caplog):

@@ -14,7 +14,7 @@ from common.metrics.reports import (
 )
 from common.metrics.series import MISSING
 from common.model.stack import STACK_LABEL
-from common.system.limit_log import limited
+from common.system.limit_log import limited, log_limit
 from worker.containers.record import Container
 from worker.kernel.cgroup.interface import read_text
 from worker.metrics import procfs
@@ -65,6 +65,7 @@ def read_containers(
 ) -> tuple[ContainerReport, ...]:
     """The containers that still run."""
     reports, processes_left, name_of = [], PROCESSES_MAX, cache(procfs.device_name)
+    uncounted = 0
     for container in containers:
         try:
             pids = cgroups().processes(container.id)
@@ -73,7 +74,12 @@ def read_containers(
         except OSError:
             continue  # it has just ended
         processes_left -= len(counted)
+        uncounted += len(counted) < len(pids)
         reports.append(_report(container, counters))
+    if uncounted:
+        log_limit(
+            len(reports) - uncounted, len(reports), "containers have metrics of process states"
+        )
     return tuple(reports)
 
 

@@ -85,6 +85,12 @@ def bounded(records: Sequence[SavedSettings]) -> tuple[SavedSettings, ...]:
     return tuple(kept)
 
 
+def is_full(records: Sequence[SavedSettings]) -> bool:
+    """Whether another record like the largest would displace the oldest."""
+    sizes = [len(encode(record)) for record in records]
+    return len(sizes) >= RECORDS_MAX or sum(sizes) + max(sizes, default=0) > RECORDS_BYTES_MAX
+
+
 def removal_warnings(state: State, service: Service) -> list[str]:
     """For a service that was just removed: the settings that no deploy brings back."""
     labels = service.spec.labels

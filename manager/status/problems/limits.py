@@ -64,10 +64,11 @@ def _full_lists(state: State) -> Iterator[str]:
             "forge a client's address from a further one in a trusted subnet, so list proxies by their exact addresses"
         )
     if stacks := [stack for stack in state.stacks.values() if stack.removed]:
-        from manager.services.stacks.removals import RECORDS_MAX  # noqa: PLC0415 - only with stacks
+        from manager.services.stacks.removals import is_full  # noqa: PLC0415 - only with stacks
 
-        if full := [stack.id for stack in stacks if len(stack.removed) >= RECORDS_MAX]:
-            yield f"only the last {RECORDS_MAX} services and routes removed from {and_more(full)} keep their settings"
+        if full := {stack.id: len(stack.removed) for stack in stacks if is_full(stack.removed)}:
+            count, names = min(full.values()), and_more([*full])
+            yield f"only the last {count} services and routes removed from {names} keep their settings"
 
 
 def _may_have_more_addresses(node: Node) -> bool:

@@ -141,6 +141,12 @@ def test_a_stack_that_forgets_settings_is_noted():
     )
 
 
+def test_large_settings_fill_a_stack_sooner():
+    records = (SavedSettings(name="web", labels={"swarmd.route.allow": "x" * 40_000}),) * 3
+    stacks = Stack(id="shop", removed=records), Stack(id="blog", removed=records[1:])
+    assert "the last 3 services and routes removed from shop keep" in notes(*stacks)
+
+
 def test_a_drain_names_the_volumes_that_it_has_not_checked(monkeypatch):
     monkeypatch.setattr(drains, "WARNINGS_MAX", 1)
     state = tracking(
