@@ -8,7 +8,8 @@ import time
 from collections.abc import Generator, Iterator
 
 import pytest
-from hypothesis import HealthCheck, is_hypothesis_test, seed, settings
+from hypothesis import HealthCheck, given, is_hypothesis_test, seed, settings
+from hypothesis import strategies as st
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
@@ -51,6 +52,10 @@ settings.load_profile("repeatable")
 # tests that run with it, and change with unrelated code. It has no setting for this.
 assert hasattr(providers, "_get_local_constants")
 providers._get_local_constants = Constants
+
+# The first property of a thread registers a random generator, and warns unless gc.get_referrers finds its owner. Since
+# Python 3.14 that owner is tracked from its creation, so gc.freeze would hide it. Run a property before the first freeze.
+given(st.none())(lambda _: None)()
 
 
 @pytest.fixture
