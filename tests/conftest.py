@@ -53,10 +53,6 @@ settings.load_profile("repeatable")
 assert hasattr(providers, "_get_local_constants")
 providers._get_local_constants = Constants
 
-# The first property of a thread registers a random generator, and warns unless gc.get_referrers finds its owner. Since
-# Python 3.14 that owner is tracked from its creation, so gc.freeze would hide it. Run a property before the first freeze.
-given(st.none())(lambda _: None)()
-
 
 @pytest.fixture
 def idle_time() -> Iterator[None]:
@@ -69,6 +65,9 @@ def idle_time() -> Iterator[None]:
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
     """Hides modules and collected tests from the garbage collector: a full collection of them takes a second."""
+    # The first property registers a random generator, and warns unless gc.get_referrers finds its owner. On Python
+    # 3.14, gc.freeze hides that owner.
+    given(st.none())(lambda _: None)()
     gc.disable()
     try:
         return (yield)
