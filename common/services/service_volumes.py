@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from common.cache import BoundedCache
 from common.errors import InvalidInputError
 from common.model.container_spec import Driver, Mount, MountType, VolumeOptions
 from common.model.node import Node
@@ -23,6 +24,7 @@ _NODE_ID: Final = "{{.Node.ID}}"
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
 _NO_OPTIONS: Final = VolumeOptions()
 _LOCAL: Final = Driver()
+_CACHED_MAX: Final = 512
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +45,10 @@ class NamedVolume:
         return is_pinned(self.labels)
 
 
+_fixed = BoundedCache[int, tuple[tuple[Mount, ...], tuple[NamedVolume, ...] | None]](_CACHED_MAX)
+"""By the id of the mounts, which are not hashable. The entry keeps them alive, so the id is not reused."""
+
+
 def mounts_volumes(spec: TaskSpec) -> bool:
     """Whether the spec has a named volume."""
     container = spec.container_spec
@@ -58,15 +64,15 @@ def follows_volumes(service: Service) -> bool:
 
 def volumes_of_service(service: Service, slot: int) -> list[NamedVolume]:
     """The volumes of a slot by the present spec. Names that depend on the node or the task are left out."""
-    if not mounts_volumes(service.spec.task_template):
-        return []
+    if (fixed := _fixed_volumes(service.spec.task_template)) is not None:
+        return list(fixed)
     return _volumes(service.spec.task_template, _facts(service, str(slot - _offset(service))))
 
 
 def volumes_of_task(task: Task) -> list[NamedVolume]:
     """The volumes of a task, like ``volumes_of_service``."""
-    if not mounts_volumes(task.spec):
-        return []
+    if (fixed := _fixed_volumes(task.spec)) is not None:
+        return list(fixed)
     return _volumes(task.spec, _task_facts(task))
 
 
@@ -78,7 +84,7 @@ def node_volumes_of_service(service: Service) -> list[NamedVolume]:
 
 def node_volumes_of_task(task: Task) -> list[NamedVolume]:
     """The volumes of a task, like ``node_volumes_of_service``."""
-    if not mounts_volumes(task.spec):
+    if _fixed_volumes(task.spec) is not None:
         return []
     facts = _task_facts(task)
     return list(
@@ -150,8 +156,8 @@ def _offset(service: Service) -> int:
 
 def _any_slot_names(service: Service) -> list[str]:
     spec = service.spec.task_template
-    if not mounts_volumes(spec):
-        return []
+    if (fixed := _fixed_volumes(spec)) is not None:
+        return [volume.name for volume in fixed]
     return [volume.name for volume in _volumes(spec, _facts(service, _ANY_SLOT))]
 
 
@@ -173,6 +179,24 @@ def _task_facts(task: Task) -> Facts:
 
 def _is_named(mount: Mount) -> bool:
     return mount.type is MountType.VOLUME and bool(mount.source)
+
+
+def _fixed_volumes(spec: TaskSpec) -> tuple[NamedVolume, ...] | None:
+    """The volumes of every slot, or None if a placeholder may make them differ. Cached: most decisions need them."""
+    mounts = spec.container_spec.mounts if spec.container_spec else ()
+    if not mounts:
+        return ()
+    known = _fixed.use(id(mounts))
+    if known is None:
+        varies = any(map(_has_placeholder, filter(_is_named, mounts)))
+        known = _fixed[id(mounts)] = mounts, None if varies else tuple(_volumes(spec, Facts()))
+    return known[1]
+
+
+def _has_placeholder(mount: Mount) -> bool:
+    driver = (mount.volume_options or _NO_OPTIONS).driver_config or _LOCAL
+    texts = mount.source, *driver.options.values()
+    return _ANY_SLOT in mount.source or any("{{" in text for text in texts)
 
 
 def _volumes(spec: TaskSpec, facts: Facts) -> list[NamedVolume]:
