@@ -390,4 +390,5 @@ class Segments:
 
 def _is_blank(reserve: File) -> bool:
     """Whether the reserve has only zeros where a segment would be read."""
-    return not reserve.read(_RESERVE_HEAD_BYTES, reserve.size()).strip(b"\0")
+    data = reserve.read(_RESERVE_HEAD_BYTES, reserve.size())
+    return data == bytes(len(data))
