@@ -229,13 +229,14 @@ class SegmentReader:
         Raises:
             JournalDamagedError: no interrupted write leaves what stands there.
         """
-        tail = self._data[self.end :].rstrip(b"\0")
-        if not tail:
+        tail = self._data[self.end :]
+        if tail == bytes(len(tail)):
             return 0
         self._refuse_good_batch_behind()
-        if not self._looks_interrupted(len(tail)):
+        torn = len(tail.rstrip(b"\0"))
+        if not self._looks_interrupted(torn):
             raise self._damage("checksum mismatch")
-        return len(tail)
+        return torn
 
     def _body(self, offset: int) -> tuple[int, int] | None:
         """The range of the batch's body at ``offset``; None if it is incomplete."""
