@@ -3,7 +3,7 @@
 import dataclasses
 import types
 import typing
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from enum import Enum
 from functools import lru_cache
 from typing import Any
@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 TEXT = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), max_size=5)
 """As the API takes it."""
 INTEGERS = st.integers(-(2**63), 2**63 - 1)
+ONE_OF_THREE = st.integers(0, 2)
 NANOSECONDS = 1_000_000_000
 EARLIEST, LATEST = 1_000_000_000.0, 4_000_000_000.0
 """Moments between which a float cannot tell two nanoseconds apart, so that writing them loses nothing."""
@@ -39,7 +40,7 @@ def any_of(kind: Any) -> st.SearchStrategy[Any]:
     if origin is not None:
         return _any_generic(kind, origin, args)
     if dataclasses.is_dataclass(kind):
-        return st.builds(_sometimes_default(kind), st.data())
+        return _sometimes_default(kind)
     if issubclass(kind, Enum):
         return st.sampled_from(kind)
     return PLAIN[kind]
@@ -56,19 +57,20 @@ def _any_generic(kind: Any, origin: Any, args: tuple[Any, ...]) -> st.SearchStra
     return st.dictionaries(any_of(args[0]), any_of(args[1]), max_size=2)
 
 
-def _sometimes_default(kind: Any) -> Callable[[st.DataObject], Any]:
+def _sometimes_default(kind: Any) -> st.SearchStrategy[Any]:
     hints = typing.get_type_hints(kind, include_extras=True)
     fields = dataclasses.fields(kind)
 
-    def draw(data: st.DataObject) -> Any:
+    @st.composite
+    def instances(draw: st.DrawFn) -> Any:
         given = {}
         for field in fields:
             needed = (
                 field.default is dataclasses.MISSING
                 and field.default_factory is dataclasses.MISSING
             )
-            if needed or data.draw(st.integers(0, 2)) == 0:
-                given[field.name] = data.draw(any_of(hints[field.name]))
+            if needed or draw(ONE_OF_THREE) == 0:
+                given[field.name] = draw(any_of(hints[field.name]))
         return kind(**given)
 
-    return draw
+    return instances()

@@ -2,6 +2,7 @@
 
 import asyncio
 import heapq
+import threading
 from itertools import count
 
 TURNS = 50
@@ -10,8 +11,21 @@ TURNS = 50
 
 async def settle(turns: int = TURNS) -> None:
     """Lets everything that can run do so."""
+    loop = asyncio.get_running_loop()
     for _ in range(turns):
         await asyncio.sleep(0)
+        if _is_at_rest(loop):
+            return
+
+
+def _is_at_rest(loop: asyncio.AbstractEventLoop) -> bool:
+    """Whether further turns would do nothing: no callback is ready, and no timer, thread or socket can add one."""
+    return (
+        isinstance(loop, asyncio.SelectorEventLoop)
+        and not (loop._ready or loop._scheduled)
+        and threading.active_count() == 1
+        and len(loop._selector.get_map()) == 1  # its own wakeup socket
+    )
 
 
 async def _settle_until_idle() -> None:
