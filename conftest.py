@@ -13,6 +13,8 @@ import pytest
 from tests.support import run_report
 from tests.support.skips import is_allowed, reason_of
 
+pytest_plugins = ["tests.support.sampling", "tests.support.shards"]
+
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 # A shell has its background jobs ignore SIGINT, and so does all that they start: a program that a test interrupts

@@ -14,8 +14,8 @@ unset PYTHONUNBUFFERED # it would hide a missing flush
 
 usage() {
     cat <<END
-usage: ./test.sh                                  lint, the unit tests, and each main job on one cluster
-       ./test.sh all                              the same with all integration tests: what CI checks
+usage: ./test.sh                                  lint, the unit tests with a sample of their seeds, and each main job on one cluster
+       ./test.sh all                              the same with all seeds and all integration tests: what CI checks
        ./test.sh lint | unit [PYTEST ARGS…] | integration [PYTEST ARGS…]
        ./test.sh bench [NAME…] [--quick] [--json FILE]
                                                   benchmarks; the results never fail the run
@@ -74,12 +74,17 @@ check_code() {
 
 lint() { counted lint check_code; }
 
+# With a fixed order of sets (PYTHONHASHSEED), a seed gives the same examples and simulations in every run.
 unit() {
     say "unit tests"
-    # Starting the workers takes longer than a few files do.
-    if [ $# -eq 0 ] || [ $# -gt 10 ]; then set -- --numprocesses 2 --durations 5 "$@"; fi
-    # With a fixed order of sets, a seed gives the same examples and simulations in every run.
-    PYTHONHASHSEED=0 "$venv/bin/pytest" -q "$@"
+    case $* in
+        "" | --sample) seq 0 1 | PYTHONHASHSEED=0 xargs -n 1 -P 0 "$venv/bin/pytest" -q --durations 5 "$@" --shard || return 1 ;;
+        *)
+            # Starting the workers takes longer than a few files do.
+            [ $# -le 10 ] || set -- --numprocesses 2 --durations 5 "$@"
+            PYTHONHASHSEED=0 "$venv/bin/pytest" -q "$@"
+            ;;
+    esac
 }
 
 # They fill the gaps that the clusters leave. A single process would leave a core idle if the clusters end first.
@@ -164,7 +169,8 @@ case $what in
         begin_report
         set_up lint unit clusters
         together lint main_jobs # each uses about one core
-        unit
+        echo "four fifths of the unit tests' seeds, slow variants and property examples, and the other integration tests" >"$report/only-in-all"
+        unit --sample
         ;;
     all)
         begin_report

@@ -49,6 +49,7 @@ end_report() {
         awk '{ seconds = $1; $1 = ""; sum[$0] += seconds; sum[" total"] += seconds }
             END { for (area in sum) printf "%8.0f %s\n", sum[area], area }' "$report/cpu" | sort -rn
     fi
+    print_list only-in-all "only in ./test.sh all:"
     print_list not-applicable "not applicable to this kernel or CPU:"
     print_list left-out "left out:"
     outcome=passed

@@ -2,10 +2,12 @@
 
 import asyncio
 import gc
+import itertools
 import os
 import re
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, given, is_hypothesis_test, seed, settings
@@ -16,6 +18,7 @@ from hypothesis.internal.constants_ast import Constants
 from tests.support import forked_helpers
 from tests.support.idle_time import use_idle_time
 from tests.support.privileges import needs_root
+from tests.support.sampling import STRIDE
 
 PROPERTY_SEED = os.environ.get("SWARMD_PROPERTY_SEED")
 """Set by ``./test.sh chaos --only properties``: run only the properties, with more examples, drawn from this seed."""
@@ -23,6 +26,7 @@ MORE_EXAMPLES = 10
 GC_THRESHOLD = 10_000
 USER_SETTINGS = re.compile(r"(DOCKER|COMPOSE|SWARM)_.*|(?i:.*_proxy)|SSH_AUTH_SOCK|PYTEST_ADDOPTS")
 """Environment variables that change what swarmctl, swarmd and a test's own pytest do."""
+_directories = itertools.count()
 
 for name in list(filter(USER_SETTINGS.fullmatch, os.environ)):
     del os.environ[name]
@@ -52,6 +56,14 @@ settings.load_profile("repeatable")
 # tests that run with it, and change with unrelated code. It has no setting for this.
 assert hasattr(providers, "_get_local_constants")
 providers._get_local_constants = Constants
+
+
+@pytest.fixture
+def tmp_path(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Replaces pytest's, which lists the directories of all earlier tests to number the next one."""
+    path = tmp_path_factory.getbasetemp() / f"test-{next(_directories)}"
+    path.mkdir(mode=0o700)
+    return path
 
 
 @pytest.fixture
@@ -103,14 +115,21 @@ def pytest_runtest_teardown(
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if PROPERTY_SEED is None:
-        return
-    others = [item for item in items if not is_hypothesis_test(item.obj)]
-    config.hook.pytest_deselected(items=others)
-    items[:] = [item for item in items if is_hypothesis_test(item.obj)]
-    for test in {item.function for item in items}:
-        seed(f"{PROPERTY_SEED} {test.__name__}")(test)
-        own = test._hypothesis_internal_use_settings
-        test._hypothesis_internal_use_settings = settings(
-            own, max_examples=own.max_examples * MORE_EXAMPLES
+    properties = {item.function for item in items if is_hypothesis_test(item.obj)}
+    if PROPERTY_SEED is not None:
+        config.hook.pytest_deselected(
+            items=[item for item in items if item.function not in properties]
         )
+        items[:] = [item for item in items if item.function in properties]
+        for test in properties:
+            seed(f"{PROPERTY_SEED} {test.__name__}")(test)
+            _scale_examples(test, MORE_EXAMPLES)
+    elif config.getoption("sample"):
+        for test in properties:
+            _scale_examples(test, 1 / STRIDE)
+
+
+def _scale_examples(test: Callable[..., object], factor: float) -> None:
+    own = test._hypothesis_internal_use_settings
+    examples = max(1, round(own.max_examples * factor))
+    test._hypothesis_internal_use_settings = settings(own, max_examples=examples)

@@ -25,14 +25,14 @@ def test_other():
 """
 
 
-def examples(directory: Path, **environment: str) -> list[str]:
+def examples(directory: Path, *options: str, **environment: str) -> list[str]:
     shutil.copy(ROOT / "tests" / "conftest.py", directory)
     (directory / "test_it.py").write_text(PROPERTY)
     (directory / "examples").write_text("")
     environment |= {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     environment["HYPOTHESIS_STORAGE_DIRECTORY"] = str(ROOT / ".hypothesis")  # its Unicode tables
     inherited = {name: value for name, value in os.environ.items() if name != "CI"}
-    pytest = [sys.executable, "-m", "pytest"]
+    pytest = [sys.executable, "-m", "pytest", "-p", "tests.support.sampling", *options]
     subprocess.run(pytest, cwd=directory, env=inherited | environment, check=True)
     return (directory / "examples").read_text().splitlines()
 
@@ -41,6 +41,10 @@ def test_the_examples_depend_neither_on_ci_nor_on_the_loaded_modules(tmp_path):
     usual = examples(tmp_path)
     assert len(usual) == 30
     assert examples(tmp_path, CI="true", LOAD_MORE="1") == usual
+
+
+def test_a_sample_has_a_fifth_of_the_examples(tmp_path):
+    assert len(examples(tmp_path, "--sample")) == 6
 
 
 def test_a_seed_gives_its_own_examples_and_ten_times_as_many(tmp_path):

@@ -1,0 +1,66 @@
+"""Which tests ``--shard`` and ``--sample`` run."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.sampling import SLOW
+from tests.support.shards import SHARDS
+
+ROOT = Path(__file__).parents[1]
+VARIANTS = """
+import pytest
+
+@pytest.mark.parametrize("seed", range(6))
+def test_seeds(seed): ...
+
+@pytest.mark.parametrize("row", "ab")
+def test_table(row): ...
+"""
+
+
+def selected(directory: Path, files: list[str], *options: str) -> list[str]:
+    shutil.copy(ROOT / "conftest.py", directory)
+    for name in files:
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(VARIANTS)
+    output = subprocess.check_output(
+        [sys.executable, "-m", "pytest", "-q", "--collect-only", *options],
+        cwd=directory,
+        env=os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        text=True,
+    )
+    return re.findall(r"\w+\.py::.*", output)
+
+
+def test_each_test_runs_in_exactly_one_shard(tmp_path):
+    files = [f"area/test_{number}.py" for number in range(8)]
+    tests = [
+        test for shard in range(SHARDS) for test in selected(tmp_path, files, f"--shard={shard}")
+    ]
+    assert len(tests) == len(set(tests)) == len(files) * 8
+
+
+def test_the_script_starts_every_shard():
+    assert re.search(rf"seq 0 {SHARDS - 1} \| .* --shard ", (ROOT / "test.sh").read_text())
+
+
+def test_a_sample_has_every_test_and_whole_tables(tmp_path):
+    assert selected(
+        tmp_path, ["tests/simulation/test_slow.py", "tests/test_fast.py"], "--sample"
+    ) == [
+        "test_slow.py::test_seeds[0]",
+        "test_slow.py::test_seeds[5]",
+        "test_slow.py::test_table[a]",
+        "test_fast.py::test_seeds[0]",
+        "test_fast.py::test_seeds[5]",
+        "test_fast.py::test_table[a]",
+        "test_fast.py::test_table[b]",
+    ]
+
+
+def test_the_slow_tests_exist():
+    assert [path for path in SLOW if not (ROOT / path).exists()] == []
