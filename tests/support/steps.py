@@ -24,6 +24,7 @@ def counting_steps() -> Iterator[Callable[[], int]]:
 
     def trace(frame: FrameType, event: str, _: object) -> object:
         nonlocal count
+        frame.f_trace = trace  # without it, Python 3.14 ignores the request for opcodes
         frame.f_trace_lines, frame.f_trace_opcodes = False, True
         count += event == "opcode"
         return trace

@@ -16,7 +16,9 @@ DAEMON_ONLY = {
 }  # fmt: skip
 """Distributions, and their modules."""
 PROGRAM = """
-import _socket, asyncio, importlib, os, select, selectors, signal, socket, ssl, subprocess, sys, tempfile
+import os
+os.supports_dir_fd.clear()  # as on Windows; else shutil.rmtree would use O_NONBLOCK
+import _socket, asyncio, importlib, select, selectors, signal, socket, ssl, subprocess, sys, tempfile
 
 # The standard library has its own variants for each system, so its part is loaded first.
 for name in [*"fcntl termios tty pty pwd grp resource syslog".split(), *sys.argv[1:]]:
