@@ -10,8 +10,6 @@ from integration.services.test_secrets import content, places_with
 from integration.support.host import Host, wait_for
 from worker.containers.secret_env import is_in_memory
 
-pytestmark = pytest.mark.exhaustive
-
 MARK = "tr0ub4dor"
 FIRST, SECOND = f"{MARK}/1 {{{{.Task.ID}}}}", f"{MARK}/2"
 IS_SET = '[ "$$PASSWORD" = "$$(cat /run/secrets/db)" ]'
@@ -100,6 +98,9 @@ def test_from_the_compose_file_to_every_process(host: Host, tmp_path_factory) ->
     host.ctl("backup", "configure", "--repository", repository, "--password-secret", "key")
     host.ctl("backup", "now")  # fails if the dump does
     assert host.ctl("exec", container, "cat", "/dumped").stdout == "rows\n"
+    failing = 'echo "bad $PASSWORD" >&2; exit 1'
+    host.ctl("service", "update", "-d", "--backup-dump", failing, "shop_web")
+    assert "status 1: bad <secret>" in host.ctl("backup", "now", check=False).stderr
     responses = shown(host, container)
     assert PLACEHOLDER in responses
     assert MARK not in responses
@@ -112,8 +113,17 @@ def test_from_the_compose_file_to_every_process(host: Host, tmp_path_factory) ->
     host.start()
     wait_for("the value after a reboot", lambda: f"PASSWORD={SECOND}" in variables(host))
 
+    host.ctl("secret", "create", "db", "-", text=FIRST)
+    host.ctl(
+        "service", "create", "-d", "--name", "job", "--secret", "db", "-e", PLACEHOLDER,
+        "--mode", "replicated-job", "--restart-condition", "none", "hello:1", "sh", "-c", failing,
+    )  # fmt: skip
+    wait_for("a masked error", lambda: "(1): bad <secret>" in str(host.tasks("job")))
+    assert MARK not in host.ctl("status", check=False).stdout
+
 
 @pytest.mark.skipif(not shutil.which("crun"), reason="needs crun")
+@pytest.mark.exhaustive
 def test_an_oci_runtime_stores_no_value_on_a_disk(host: Host) -> None:
     host.ctl("secret", "create", "db", "-", text=FIRST)
     host.ctl(

@@ -24,6 +24,7 @@ from common.services.service_volumes import (
 )
 from common.services.standby_labels import accepted_loss_of
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.cluster.quorum import why_no_quorum
 from manager.store.state import State
@@ -42,6 +43,7 @@ from manager.volumes.claims import (
     single_writers,
     tracks_volumes,
     wants_one_copy,
+    why_over_limit,
 )
 from manager.volumes.empty_starts import empty_starts
 from manager.volumes.groups import suits_all
@@ -64,7 +66,8 @@ def service_warnings(state: State, service: Service) -> list[str]:
     found = [text for volume in volumes for text in _about_volume(state, service, volume)]
     found += overruled_off_warnings(service)
     anonymous = [*data_warnings(state, service), *_about_anonymous(state, service)]
-    return [*anonymous, *found][:WARNINGS_MAX]
+    over_limit = filter(None, [why_over_limit(service)])
+    return first_warnings([*over_limit, *anonymous, *found], WARNINGS_MAX)
 
 
 def quorum_warnings(state: State, service: Service) -> list[str]:
@@ -74,7 +77,7 @@ def quorum_warnings(state: State, service: Service) -> list[str]:
     holders = {copy.node_id for copy in state.volumes.of_service(service.spec.name)}
     why = why_no_quorum(state, holders)
     text = f"service {service.spec.name} cannot fail over"
-    return [f"{text}: {why.reason}; {why.advice}"] if why else []
+    return [f"{text}: {why.text(state)}; {why.advice}"] if why else []
 
 
 def overruled_off_warnings(service: Service) -> list[str]:
@@ -112,7 +115,7 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
         if same_directory(state, copy) is not None or is_of_rehearsal(state, copy):
             continue
         loss = loss_of(state, inventory, copy) if records_histories(state) else None
-        advice = f"; {recovery_advice(state, loss, now)}" if loss else ""
+        advice = f"; {recovery_advice(state, loss, now).text(state)}" if loss else ""
         if copy.name in empty:
             names = empty[copy.name]
             verb = "start" if names[1:] else "starts"
@@ -148,11 +151,12 @@ def unrecovered_warnings(state: State, copies: Iterable[VolumeCopy]) -> list[str
     left = (
         one for one in copies if one.stale and one.former_users and is_node_lost(state, one.node_id)
     )
-    return [
+    found = [
         f"volume {copy.name} lacks the data that it had on node {host_of(state, copy)}: see "
         f"`swarmctl node recover --dry-run {shlex.quote(host_of(state, copy))}`"
         for copy in left
-    ][:WARNINGS_MAX]
+    ]
+    return first_warnings(found, WARNINGS_MAX)
 
 
 def data_warnings(state: State, service: Service) -> list[str]:
@@ -283,7 +287,7 @@ def _about_failover(state: State, service: Service, volume: NamedVolume) -> Iter
             continue
         for asking, writer, mount in ((service, other, shared), (other, service, volume)):
             if accepted_loss_of(asking) and (why := unprepared_writer(writer, mount)):
-                yield f"service {asking.spec.name} might not fail over: {why}"
+                yield f"service {asking.spec.name} might not fail over: {why.text(state)}"
 
 
 def _claimed_by(service: Service, copies: Iterable[VolumeCopy]) -> list[VolumeCopy]:

@@ -25,6 +25,8 @@ WILDCARDS: Final = "wildcards.map"
 """Likewise for ``*.NAME``. In ``HOSTS``, a request with that very text as its host would match."""
 PATHS: Final = "paths.map"
 """``HOST/PATH/`` to the value of a route: the name of its backend, or its ``Options`` as a ``_record``."""
+GUARDED: Final = "guarded.map"
+"""The names and wildcards with paths of which one can refuse a request."""
 SUBNETS: Final = "subnets.map"
 USERS: Final = "users.map"
 HEADERS: Final = "headers.map"
@@ -46,9 +48,11 @@ CHALLENGES: Final = "challenges.map"
 RESUMED: Final = "resumed.map"
 """``SERVICE/HOST/PATH`` to the ``backend``, ``sticky`` and ``held`` of ``Options``, for the queue and forward auth."""
 NODE: Final = "node.map"
+"""Has ``drained`` while the node is. HAProxy adds the time at which each unverified subnet last named a client."""
 TRUSTED, BALANCERS = "trusted.map", "balancers.map"
 """Written by ``peers.py``."""
 ALL: Final = (
+    GUARDED,
     SUBNETS,
     USERS,
     HEADERS,
@@ -105,6 +109,12 @@ class Options(NamedTuple):
     """In Base64: the auth service's key in ``RESUMED``, ``|``, and the URI."""
     key: str = ""
     """The route's own key in ``RESUMED``, if its requests can wait for an answer about them."""
+    names: str = ""
+    """Of further identity headers, separated by dots."""
+
+
+HARMLESS: Final = ("backend", "prefix", "sticky", "canary", "weight", "uptime", "held", "id")
+"""The fields of ``Options`` that refuse no request. Any other is taken for a protection."""
 
 
 class Destination(NamedTuple):
@@ -133,6 +143,8 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
         found[names, record.host] = BY_PATH if has_paths else value
         if has_paths:
             found[PATHS, f"{record.host}{route.path}/"] = value
+            if any(text for name, text in options._asdict().items() if name not in HARMLESS):
+                found[GUARDED, record.host] = PRESENT
         found[RESUMED, _queued_key(served)] = _resumed(served, options)
         users = served.users if served.auth is None else served.auth.users
         found.update({(USERS, user): PRESENT for user in users})
@@ -199,7 +211,7 @@ def _options(served: ServedRoute, to: Destination) -> Options:
         backend=to.backend,
         allow=_list_id(served) if route.allowed else "",
         redirect=route.redirect,
-        maintenance=base64.b64encode(route.maintenance.encode(errors="replace")).decode(),
+        maintenance=_page(served),
         salt=_salt_of(served),
         prefix=route.path if route.strips_prefix else "",
         sticky=(route.path or "/") if route.is_sticky else "",
@@ -216,7 +228,15 @@ def _options(served: ServedRoute, to: Destination) -> Options:
         key=_queued_key(served) if served.hashes or route.auth else "",
         identity=PRESENT if route.auth or served.auth else "",
         auth=_question(route.auth.uri, served.auth or ForwardAuth()) if route.auth else "",
+        names=".".join(route.identity_headers) if served.auth else "",
     )
+
+
+def _page(served: ServedRoute) -> str:
+    """The maintenance text in Base64, on one line: HAProxy would percent-encode a line break."""
+    own = served.auth.maintenance if served.auth else None
+    text = served.route.maintenance if own is None else own
+    return base64.b64encode(re.sub(r"[\t-\r]+", " ", text).encode(errors="replace")).decode()
 
 
 def _question(uri: str, auth: ForwardAuth) -> str:

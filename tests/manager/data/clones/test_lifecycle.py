@@ -292,7 +292,7 @@ async def test_a_replace_that_fails_to_install_stays_confined_and_can_be_repeate
     )
 
 
-async def test_a_clone_lasts_while_it_has_volumes_also_without_its_source(shop):
+async def test_a_clone_lasts_while_anything_copied_is_left_also_without_its_source(shop):
     await cloned(shop)
     for stack in ("shop", "staging"):
         await shop.call("DELETE", f"/swarmd/stacks/{stack}")
@@ -303,7 +303,17 @@ async def test_a_clone_lasts_while_it_has_volumes_also_without_its_source(shop):
     for node_id in shop.state.nodes:
         shop.world.disks.remove(node_id, "staging_data")
     await shop.wait(200)
-    assert (dict(shop.state.clones), shop.parts("staging")) == ({}, {"default", "conf"})
+    assert not shop.state.volumes.named("staging_data")
+    for path in ("/networks/staging_default", "/configs/staging_conf"):
+        escape = service("staging", "escape", "a:1")
+        escape["TaskTemplate"].pop("Networks")
+        with pytest.raises(RefusedError, match="joins the network bridge"):
+            await shop.call("POST", "/services/create", escape)
+        await shop.call("DELETE", path)
+        await shop.wait(1)
+    assert shop.state.clone_named("staging") is None
+    await shop.wait(200)
+    assert (dict(shop.state.clones), shop.parts("staging")) == ({}, set())
 
 
 async def test_a_rollback_of_a_clone_finds_no_release_of_an_earlier_stack_of_its_name(shop):
@@ -533,3 +543,13 @@ async def _step_of_client(shop, clone, image):
             and not record.rehearsal.release_id
         ):
             await shop.deploy(R, migrate(R, image), web(R, "v2"))
+
+
+async def test_the_logs_of_a_clone_keep_their_owner_when_it_is_replaced(shop):
+    first = await cloned(shop)
+    await cloned(shop, Replace=True)
+    assert shop.state.clone_named("staging").id != first["ID"]
+    owners = {
+        (task.service_labels[STACK_LABEL], task.log_owner) for task in shop.state.tasks.values()
+    }
+    assert owners == {("shop", ""), ("staging", first["ID"])}

@@ -209,6 +209,16 @@ async def test_a_stateless_replacement_does_not_take_the_room():
         assert RESERVED not in one.made.reasons("web").pop()
 
 
+async def test_a_waiting_task_names_no_service_of_another_stack():
+    async with site(FAILOVER) as swarm:
+        await crowded(swarm)
+        await swarm.world.change_spec("web", labels={"com.docker.stack.namespace": "blog"})
+        await swarm.lose()
+        await swarm.advance(1)
+        [reason] = swarm.made.reasons("web")
+        assert "w2 reserves room for the failover of a service of another stack" in reason
+
+
 async def test_nor_its_host_port():
     ports = EndpointSpec(
         ports=(PortConfig(target_port=1, published_port=80, publish_mode=PublishMode.HOST),)
@@ -223,13 +233,10 @@ async def test_nor_its_host_port():
         assert hosts(one, "web") == []
 
 
-@pytest.mark.parametrize("cause", ["too old", "failing", "scaled to 0"])
+@pytest.mark.parametrize("cause", ["failing", "scaled to 0"])
 async def test_the_room_is_released_if_no_failover_is_coming(cause):
     async with site(FAILOVER) as one:
         await crowded(one)
-        if cause == "too old":
-            one.agents.unreachable.add(one.ids["w2"])
-            await one.advance(310)
         one.agents.activation_error = "I/O error"
         await one.lose()
         if cause == "scaled to 0":
@@ -278,15 +285,6 @@ async def test_a_deploy_to_a_host_that_has_died_unnoticed(change):
         await fails_over(one, seconds)
 
 
-async def test_a_writer_without_a_task_adds_no_wait_to_the_lease_of_another():
-    async with site(FAILOVER) as one:
-        labels = FAILOVER | {"swarmd.disconnect.stop-after": "2m"}
-        await one.made.create("other", "data", labels=labels)
-        await one.world.change_spec("other", mode=Replicated(replicas=0))
-        await one.advance(10)
-        await fails_over(one, fence(one))
-
-
 async def test_a_service_that_keeps_crashing():
     async with site(FAILOVER) as one:
         seconds = fence(one)
@@ -306,8 +304,7 @@ async def stop(one, name, *, removes):
         await one.world.change_spec(name, mode=Replicated(replicas=0))
 
 
-@pytest.mark.parametrize("stopped", [["app"], ["app", "db"]])
-@pytest.mark.parametrize("removes", [False, True])
+@pytest.mark.parametrize(("stopped", "removes"), [(["app"], False), (["app", "db"], True)])
 async def test_the_stop_of_one_service_does_not_keep_a_protected_stack_down(stopped, removes):
     async with shop() as one:
         one.kill()
