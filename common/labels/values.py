@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from common.text.numbers import digits, seconds
@@ -166,6 +167,7 @@ def _bounds(text: str) -> tuple[int, int]:
     return least, most
 
 
+@lru_cache(maxsize=256)  # each plan of DNS records reads those of all routers
 def _host_addresses(text: str) -> tuple[str, ...]:
     from ipaddress import ip_address  # noqa: PLC0415 - slow to load
 

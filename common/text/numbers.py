@@ -6,6 +6,7 @@ Patterns are compiled at their first use: swarmctl starts sooner.
 
 import re
 from contextlib import suppress
+from functools import lru_cache
 from typing import Final
 
 _WHOLE: Final = r"[+-]?\d[\dA-Fa-fXxOo_]*"
@@ -57,6 +58,7 @@ def size_bytes(text: str, *, base: int = 1024, ascii_only: bool = True) -> int |
     return int(number * (1024 if match[3] else base) ** " kmgtp".index(match[2] or " "))
 
 
+@lru_cache(maxsize=128)  # control loops read the same labels for each decision
 def nanoseconds(text: str) -> int:
     """A duration, such as "1h30m" or "1.5s", in nanoseconds.
 
