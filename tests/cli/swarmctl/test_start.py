@@ -65,6 +65,8 @@ STANDARD = {
     "json", "keyword", "math", "operator", "re", "reprlib", "textwrap", "types", "typing", "warnings",
 }  # fmt: skip
 """The modules of Python that they may load: none of these takes long."""
+if sys.version_info >= (3, 14):  # Python's start no longer loads io; NamedTuple needs the other two
+    STANDARD |= {"annotationlib", "ast", "io"}
 
 
 @pytest.mark.parametrize("command", COMMANDS)

@@ -3,6 +3,7 @@
 import os
 import socket
 import stat
+from contextlib import closing
 
 import pytest
 from xxhash import xxh3_128_digest
@@ -74,8 +75,9 @@ def test_a_hostile_source_changes_nothing_outside(tmp_path, case):
     before = describe(tmp_path / "outside")
     root = os.open(tmp_path / "staging", os.O_RDONLY)
     operations = iter([wire.Enter(wire.ROOT), *sent, wire.End(b""), wire.Confirm()])
-    with pytest.raises(SwarmdError, match=message):
-        Receiver(root, operations, lambda _: None).run_pass()
+    receiver = Receiver(root, operations, lambda _: None)
+    with closing(receiver._index), pytest.raises(SwarmdError, match=message):
+        receiver.run_pass()
     assert describe(tmp_path / "outside") == before
     assert (tmp_path / "outside/file").stat().st_nlink == 1
 
@@ -112,3 +114,4 @@ def test_a_directory_too_large_for_memory_is_sorted_on_disk(tmp_path, monkeypatc
         directory = os.open(tmp_path, os.O_RDONLY)
         assert list(sorter.sorted_names(1, directory)) == sorted(names)
         os.close(directory)
+    sorter.close()

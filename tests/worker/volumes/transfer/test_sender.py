@@ -46,5 +46,7 @@ def test_skipping_settled_files_misses_no_change(tmp_path, monkeypatch, seed):
     sending.run_pass(is_final=True)
     receiving.run_pass()
     assert describe(target, with_atime=True) == describe(source, with_atime=True)
+    sending._index.close()
+    receiving._index.close()
     for root in roots:
         os.close(root)
