@@ -14,8 +14,8 @@ unset PYTHONUNBUFFERED # it would hide a missing flush
 
 usage() {
     cat <<END
-usage: ./test.sh                                  lint, the unit tests with a sample of their seeds, and each main job on one cluster
-       ./test.sh all                              the same with all seeds and all integration tests: what CI checks
+usage: ./test.sh                                  lint, the unit tests with a sample of their slow variants, and each main job on one cluster
+       ./test.sh all                              the same with all unit and integration tests: what CI checks
        ./test.sh lint | unit [PYTEST ARGS…] | integration [PYTEST ARGS…]
        ./test.sh bench [NAME…] [--quick] [--json FILE]
                                                   benchmarks; the results never fail the run
@@ -169,7 +169,8 @@ case $what in
         begin_report
         set_up lint unit clusters
         together lint main_jobs # each uses about one core
-        echo "four fifths of the unit tests' seeds, slow variants and property examples, and the other integration tests" >"$report/only-in-all"
+        printf '%s\n' "the longest unit tests, and 9 of 10 seeds, slow variants and property examples (tests/support/sampling.py)" \
+            "the integration tests other than the main jobs" >"$report/only-in-all"
         unit --sample
         ;;
     all)

@@ -43,8 +43,8 @@ def test_the_examples_depend_neither_on_ci_nor_on_the_loaded_modules(tmp_path):
     assert examples(tmp_path, CI="true", LOAD_MORE="1") == usual
 
 
-def test_a_sample_has_a_fifth_of_the_examples(tmp_path):
-    assert len(examples(tmp_path, "--sample")) == 6
+def test_a_sample_has_a_tenth_of_the_examples(tmp_path):
+    assert len(examples(tmp_path, "--sample")) == 3
 
 
 def test_a_seed_gives_its_own_examples_and_ten_times_as_many(tmp_path):

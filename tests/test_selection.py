@@ -7,14 +7,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.sampling import SLOW
+from tests.support.sampling import LONG, SLOW
 from tests.support.shards import SHARDS
 
 ROOT = Path(__file__).parents[1]
 VARIANTS = """
 import pytest
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(11))
 def test_seeds(seed): ...
 
 @pytest.mark.parametrize("row", "ab")
@@ -41,7 +41,7 @@ def test_each_test_runs_in_exactly_one_shard(tmp_path):
     tests = [
         test for shard in range(SHARDS) for test in selected(tmp_path, files, f"--shard={shard}")
     ]
-    assert len(tests) == len(set(tests)) == len(files) * 8
+    assert len(tests) == len(set(tests)) == len(files) * 13
 
 
 def test_the_script_starts_every_shard():
@@ -50,17 +50,19 @@ def test_the_script_starts_every_shard():
 
 def test_a_sample_has_every_test_and_whole_tables(tmp_path):
     assert selected(
-        tmp_path, ["tests/simulation/test_slow.py", "tests/test_fast.py"], "--sample"
+        tmp_path, ["tests/simulation/test_slow.py", "tests/stories/test_tables.py"], "--sample"
     ) == [
         "test_slow.py::test_seeds[0]",
-        "test_slow.py::test_seeds[5]",
+        "test_slow.py::test_seeds[10]",
         "test_slow.py::test_table[a]",
-        "test_fast.py::test_seeds[0]",
-        "test_fast.py::test_seeds[5]",
-        "test_fast.py::test_table[a]",
-        "test_fast.py::test_table[b]",
+        "test_tables.py::test_seeds[0]",
+        "test_tables.py::test_seeds[10]",
+        "test_tables.py::test_table[a]",
+        "test_tables.py::test_table[b]",
     ]
 
 
-def test_the_slow_tests_exist():
+def test_the_listed_tests_exist():
+    for path, name in (test_id.split("::") for test_id in LONG):
+        assert f"def {name.partition('[')[0]}" in (ROOT / path).read_text(), name
     assert [path for path in SLOW if not (ROOT / path).exists()] == []

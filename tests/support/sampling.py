@@ -1,23 +1,62 @@
 """A pytest plugin for ``--sample``, with which ``./test.sh`` leaves most repetitions of a test to ``./test.sh all``.
 
-Every test function still runs. A property gets a fifth of its examples. A test with the parameter ``seed``, or one in
-``SLOW``, runs a fifth of its variants.
+A property gets a tenth of its examples (tests/conftest.py). A test with the parameter ``seed``, or one in ``SLOW``,
+runs its first variant and every tenth after it. Only the tests in ``LONG`` do not run at all.
 """
 
 from collections import defaultdict
 
 import pytest
 
-STRIDE = 5
-SLOW = ("tests/simulation/",)
-"""Prefixes of test ids: scenarios whose variants take a tenth of a second or more. Tables of decisions run whole."""
+STRIDE = 10
+SLOW = (
+    "tests/cli/swarmctl/compose/test_budget.py",
+    "tests/cli/swarmctl/compose/test_check.py",
+    "tests/cli/swarmctl/compose/test_renamed_settings.py",
+    "tests/cli/swarmd/node/test_keys.py",
+    "tests/common/test_error_codes.py",
+    "tests/manager/data/backups/test_dumps.py",
+    "tests/manager/data/backups/test_runs.py",
+    "tests/manager/data/clones/",
+    "tests/manager/data/protection/",
+    "tests/manager/data/recovery/",
+    "tests/manager/data/restores/",
+    "tests/manager/data/standbys/",
+    "tests/manager/orchestrator/test_gaps.py",
+    "tests/manager/routes/dns/test_challenges.py",
+    "tests/manager/routes/dns/test_provider.py",
+    "tests/manager/routes/dns/test_record_loop.py",
+    "tests/manager/services/stacks/",
+    "tests/manager/status/problems/test_outages.py",
+    "tests/manager/status/progress/",
+    "tests/manager/status/webhook/test_notifier.py",
+    "tests/manager/store/test_kinds.py",
+    "tests/simulation/",
+    "tests/stories/",
+    "tests/worker/api/test_volume_archives.py",
+    "tests/worker/volumes/standbys/",
+)
+"""Scenarios whose variants take about 0.1 s or more. Files named ``*_tables.py`` among them run whole."""
+LONG = (
+    "tests/integration_support/test_linearizability.py::test_copes_with_a_long_history",
+    "tests/manager/api/test_field_effects.py::test_each_field_changes_what_the_swarm_does[services]",
+    "tests/manager/images/test_scale.py::test_the_catalog_of_the_largest_swarm",
+    "tests/manager/routes/dns/test_record_loop.py::test_a_dead_host_with_1000_names",
+    "tests/manager/routes/dns/test_record_loop.py::test_a_zone_that_is_gone_is_given_up_a_week",
+    "tests/manager/services/stacks/test_releases.py::test_the_last_good_release_outlives_the_limits",
+    "tests/simulation/test_recovery.py::test_the_model_notices_a_retention",
+    "tests/simulation/test_schedules.py::test_no_run_is_doubled_or_lost",
+    "tests/stories/test_stories.py::test_story[migration_cases]",
+    "tests/test_examples_repeat.py::test_a_seed_gives_its_own_examples",
+)
+"""Prefixes of test ids. Each takes several seconds, and its file has shorter tests of the same code."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--sample",
         action="store_true",
-        help="run a fifth of the seeds, slow variants and property examples of each unit test",
+        help="run a tenth of the seeds, slow variants and property examples of each unit test",
     )
 
 
@@ -26,10 +65,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
     if not config.getoption("sample"):
         return
     by_test = defaultdict(list)
-    for item in items:
-        if "seed" in item.fixturenames or item.nodeid.startswith(SLOW):
-            by_test[item.parent, item.originalname].append(item)
     dropped = set()
+    for item in items:
+        is_slow = item.nodeid.startswith(SLOW) and not item.path.stem.endswith("_tables")
+        if item.nodeid.startswith(LONG):
+            dropped.add(item)
+        elif is_slow or "seed" in item.fixturenames:
+            by_test[item.parent, item.originalname].append(item)
     for variants in by_test.values():
         dropped.update(set(variants) - set(variants[::STRIDE]))
     config.hook.pytest_deselected(items=[item for item in items if item in dropped])
