@@ -8,6 +8,8 @@ import struct
 from contextlib import suppress
 from pathlib import Path
 
+from xxhash import xxh3_128
+
 from tests.support.privileges import IS_ROOT
 
 _ANY = 0xFFFFFFFF
@@ -36,7 +38,7 @@ def describe(root, *, with_atime=False):
             content = os.readlink(path)
         elif stat.S_ISREG(status.st_mode):
             with open(os.open(path, os.O_RDONLY | os.O_NOATIME), "rb") as file:
-                content = hashlib.file_digest(file, "sha1").hexdigest()
+                content = hashlib.file_digest(file, xxh3_128).hexdigest()
         found[name] = {
             "mode": oct(status.st_mode),
             "owner": (status.st_uid, status.st_gid),
