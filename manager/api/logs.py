@@ -89,9 +89,10 @@ class Logs:
         if task.id not in state.tasks and not options.since_ns:
             options = replace(options, since_ns=_SINCE_THE_EPOCH_NS)
         output = await self._begin(request, options, manager, task.spec)
-        is_slot = task in state.tasks_of_slot(reference)
-        whose = {"slot": reference} if is_slot else {"task_id": task.id, "node_id": task.node_id}
-        wanted = _Wanted(service_id=task.service_id, run=None, **whose)
+        if task in state.tasks_of_slot(reference):
+            wanted = _Wanted(service_id=task.service_id, slot=reference)
+        else:
+            wanted = _Wanted(service_id=task.service_id, task_id=task.id, node_id=task.node_id)
         return await self._answer(request, manager, output, wanted)
 
     async def _find_task(self, request: web.Request, manager: RunningManager, state: State) -> Task:
