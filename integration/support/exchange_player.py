@@ -103,6 +103,9 @@ class Play:
             request.is_complete = True
             return False
         is_delimited = response.is_chunked or response.get(b"content-length") is not None
+        if exchange.interim and not is_delimited:
+            # HAProxy 3.0 resets the HTTP/2 stream if the close then arrives together with the headers: see limits.md.
+            await self._until(self._response)
         is_closed = b"close" in (request.get(b"connection"), response.get(b"connection"))
         return (is_delimited or not response.has_body(request.method)) and not is_closed
 
