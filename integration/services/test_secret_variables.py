@@ -114,10 +114,12 @@ def test_from_the_compose_file_to_every_process(host: Host, tmp_path_factory) ->
     wait_for("the value after a reboot", lambda: f"PASSWORD={SECOND}" in variables(host))
 
     host.ctl("secret", "create", "db", "-", text=FIRST)
-    host.ctl(
-        "service", "create", "-d", "--name", "job", "--secret", "db", "-e", PLACEHOLDER,
-        "--mode", "replicated-job", "--restart-condition", "none", "hello:1", "sh", "-c", failing,
+    failed = host.ctl(
+        "service", "create", "--name", "job", "--secret", "db", "-e", PLACEHOLDER,
+        "--mode", "replicated-job", "--restart-condition", "none", "hello:1", "sh", "-c", failing, check=False,
     )  # fmt: skip
+    assert "  | bad <secret>" in failed.stderr
+    assert MARK not in failed.stdout + failed.stderr
     wait_for("a masked error", lambda: "(1): bad <secret>" in str(host.tasks("job")))
     assert MARK not in host.ctl("status", check=False).stdout
 

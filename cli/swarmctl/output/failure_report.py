@@ -32,9 +32,19 @@ def _log_of(client: Client, task_id: str) -> list[str]:
     asked = {"stdout": "1", "stderr": "1", "tail": str(LOG_LINES)}
     try:
         container = client.get(f"/tasks/{task_id}")["Spec"].get("ContainerSpec") or {}
+        if container.get("Secrets"):
+            return _masked_log(client, task_id)
         stream = client.stream(f"/tasks/{task_id}/logs", **asked)
         chunks = stream if container.get("TTY") else (data for _, data in frames(stream))
         text = b"".join(chunks)
     except (ApiError, CannotConnectError, StreamError):
         return []
     return text.decode(errors="replace").splitlines()[-LOG_LINES:]
+
+
+def _masked_log(client: Client, task_id: str) -> list[str]:
+    """The lines that the task's node has saved. Its log is not masked, and errors end up in the output of CI."""
+    failure = client.get(f"/tasks/{task_id}", history="1").get("SwarmdFailure") or {}
+    if (lines := failure.get("Log")) is None:
+        return [f"(the log may contain secrets: read it with `swarmctl service logs {task_id}`)"]
+    return [line["Text"] for line in lines[-LOG_LINES:]]
