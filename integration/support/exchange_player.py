@@ -103,9 +103,9 @@ class Play:
             request.is_complete = True
             return False
         is_delimited = response.is_chunked or response.get(b"content-length") is not None
-        if exchange.interim and not is_delimited:
-            # HAProxy 3.0 resets the HTTP/2 stream if the close then arrives together with the headers: see limits.md.
-            await self._until(self._response)
+        # HAProxy 3.0 resets an HTTP/2 stream if the close arrives together with the headers after an interim response.
+        must_wait = exchange.interim and not is_delimited and response.has_body(request.method)
+        await self._until(lambda: not must_wait or self._response())
         is_closed = b"close" in (request.get(b"connection"), response.get(b"connection"))
         return (is_delimited or not response.has_body(request.method)) and not is_closed
 
