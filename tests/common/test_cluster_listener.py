@@ -406,7 +406,8 @@ async def test_a_thousand_connections_are_bounded(
         for number in range(1_000):
             open_connections.append(await asyncio.open_connection("127.0.0.1", listener.port))
             if len(open_connections) > 50:
-                open_connections.pop(0)[1].transport.abort()
+                _, writer = open_connections.pop(0)
+                writer.transport.abort()
             if number % 100 == 0:
                 most = max(most, len(listener._keeper._tasks))
         assert most <= 5 + 1  # handshakes under way, and the one who accepts

@@ -11,10 +11,10 @@ from common.system.stopwatch import now
 
 _SECONDS: Final = re.compile(r"\d+(\.\d+)?", re.ASCII)
 _DATE: Final = re.compile(
-    r"(\d{4}-\d\d-\d\d)(?:[T ](\d\d(?::\d\d(?::\d\d)?)?)(?:\.(\d{1,9}))?)?(Z|[+-]\d\d:?\d\d)?",
+    r"(\d{4}-\d\d-\d\d)(?:[T ](?!24)(\d\d(?::\d\d(?::\d\d)?)?)(?:\.(\d{1,9}))?)?(Z|[+-]\d\d:?\d\d)?",
     re.ASCII,
 )
-"""A day, the time without and with its fraction of a second, and the zone."""
+"""A day, the time without and with its fraction of a second, and the zone. Only Python 3.14 would accept hour 24."""
 
 
 def moment(text: str) -> str:
