@@ -102,6 +102,8 @@ def hash_fault(entry: bytes) -> str:
     user, _, hashed = entry.partition(b":")
     if len(user) > NAME_BYTES_MAX:
         return f"has a user name of more than {NAME_BYTES_MAX} bytes"
+    if re.match(b"(?:" + _HASH + b") *,", hashed):
+        return "has a comma after its hash: write one user per line"
     if (found := re.fullmatch(_HASH + b"|" + _DES, hashed)) is None:
         return (
             "has a hash that is damaged or of an unsupported kind: write it with htpasswd -B, "

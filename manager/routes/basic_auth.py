@@ -23,6 +23,11 @@ def users_of(state: State, spec: ServiceSpec, route: Route) -> tuple[str, Users]
     """
     found = _reference(spec, route)
     secret = state.secrets.get(found.secret_id) if found is not None else None
+    if secret is None and ":" in route.secret:  # not quoted, since it may be a password
+        raise InvalidInputError(
+            f"{ROUTE_BASIC_AUTH.name}: the label takes the name of a secret, not USER:HASH",
+            hint="store the users in a secret of the service, one user per line",
+        )
     if secret is None:
         raise InvalidInputError(
             f"{ROUTE_BASIC_AUTH.name}: the service has no secret {route.secret[:100]}",

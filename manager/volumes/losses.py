@@ -124,7 +124,7 @@ def awaited_text(state: State, copy: VolumeCopy) -> str:
         )
     return (
         f"volume {copy.name} is on node {host_of(state, copy)}, which {fate}: run "
-        f"`{recovery_command(state, copy)}`, with --empty {copy.name} to start without the data"
+        f"`{recovery_command(state, copy)}` to restore it; add --empty {copy.name} only to give up its data"
     )
 
 

@@ -49,6 +49,7 @@ from manager.volumes.empty_starts import empty_starts
 from manager.volumes.groups import suits_all
 from manager.volumes.histories import records_histories
 from manager.volumes.inventory import Inventory
+from manager.volumes.locks import is_being_recovered
 from manager.volumes.losses import loss_of, recovery_advice, waiting_users
 from manager.volumes.standby_settings import inherited_standby_warnings
 from manager.volumes.standbys import has_lost_source, needs_recovery, unprepared_writer
@@ -107,11 +108,14 @@ def _about_anonymous(state: State, service: Service) -> list[str]:
     return [f"service {service.spec.name} leaves {and_more(left)}: {loss}"] if left else []
 
 
-def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
+def abandonment_warnings(
+    state: State, node: Node, now: float, *, removes: bool = False
+) -> list[str]:
     """What the services lose whose volumes are on a node that is given up."""
     found, inventory, empty = [], Inventory(state), empty_starts(state, node.id)
     for copy in state.volumes.on_node(node.id):
-        services = sorted({user.service.spec.name for user in waiting_users(state, copy)})
+        users = waiting_users(state, copy)
+        services = sorted({user.service.spec.name for user in users})
         if same_directory(state, copy) is not None or is_of_rehearsal(state, copy):
             continue
         loss = loss_of(state, inventory, copy) if records_histories(state) else None
@@ -123,6 +127,9 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
             found.append(f"{_loss(state, copy)} {start}{advice}")
         elif services and copy.is_created:
             verb = "wait" if services[1:] else "waits"
+            fails_over = any(accepted_loss_of(user.service) for user in users)
+            if removes and fails_over and not is_being_recovered(state, copy):
+                advice = f", because removing the node prevents the automatic failover{advice}"
             found.append(f"{and_more(services)} {verb} for volume {copy.name}{advice}")
         elif loss is not None:
             found.append(f"the data of volume {copy.name} stays on {node_name(node)}{advice}")

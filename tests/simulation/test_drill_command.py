@@ -53,6 +53,8 @@ def test_stack_protect_fails_where_a_drill_would_and_for_a_misspelling(tmp_path,
         site.wait(5)
         code, text = site.swarmctl("stack", "protect", "blog")
         assert (code, "service web might not survive the loss of w1" in text) == (1, True), text
+        assert "run `stack protect` again" in text
+        assert "node drill" not in text.partition("are complete, but")[2]
         # A manager of release 0.4.0 ignores the parameter.
         monkeypatch.setattr(protections, "KIND", replace(protections.KIND, can_drill=False))
         assert site.swarmctl("stack", "protect", "blog") == (code, text)
@@ -64,3 +66,12 @@ def test_stack_protect_fails_where_a_drill_would_and_for_a_misspelling(tmp_path,
         for result in ("is no longer protected. That ends its failover", "is not protected."):
             code, text = site.swarmctl("stack", "protect", "--off", "blog")
             assert (code, result in text) == (0, True), text
+
+
+def test_the_routers_share_one_note(tmp_path):
+    web = ("--name", "web", "--label", "swarmd.route=a.test:80", "ok:1")
+    with operated_swarm(0, tmp_path) as site:
+        assert site.swarmctl("service", "create", "-d", *web)[0] == 0
+        site.wait(5)
+        _, text = site.swarmctl("node", "drill")
+        assert text.count(": requests to a lost router's address would fail") == 1, text

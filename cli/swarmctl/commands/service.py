@@ -195,6 +195,8 @@ def _log_source(name: str, *, with_removed: bool) -> tuple[str, dict[str, Any]]:
         return "tasks", {"ID": name, "Spec": {}}
     may_be_task = is_id or slot.isdecimal()
     hint = ". `swarmctl service logs --since 168h SERVICE` includes removed tasks"
+    if with_removed:
+        hint = ". For the logs of an earlier service, use the service's name" if is_id else ""
     raise failure(f"no such task or service: {name}{hint if may_be_task else ''}")
 
 

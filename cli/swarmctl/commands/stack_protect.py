@@ -87,7 +87,7 @@ def _await_protection(client: Client, stack: str, screen: StatusScreen) -> None:
         status = _with_own_drill(client, status, screen)
     if status.state is OperationState.FAILED:
         lines = [f"the standbys of stack {stack} are complete, but", *status.reason.splitlines()]
-        raise failure("\n  ".join(lines) + "\nCorrect that, and check with `swarmctl node drill`.")
+        raise failure("\n  ".join(lines) + "\nCorrect that, and run `stack protect` again.")
     echo(f"Stack {stack} is protected. {status.reason}.")
 
 

@@ -500,8 +500,8 @@ def loose_text(value: Value, at: Spot) -> str:
         hint = "put the value in quotes"
         if isinstance(value, Items) and str(at.way[-1]).startswith("swarmd."):
             hint = "separate the items with commas, without brackets or dashes"
-            if str(at.way[-1]).startswith("swarmd.route.headers"):
-                hint = "write | and then a line for each header, without dashes"
+        if at.way and str(at.way[-1]).startswith("swarmd.route.headers"):
+            hint = "write | and then a line for each header, without dashes"
         at.fault("must be a string", hint)
         return ""
     is_boolean = value.is_plain and value in ("True", "TRUE", "False", "FALSE")

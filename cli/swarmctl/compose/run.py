@@ -49,6 +49,10 @@ LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""
 _VOLUMES_FEATURE, _JOBS_FEATURE = "volumes", "jobs"
 """As in ``common.features``; that module is slow to load."""
+_STILL_CLONE: Final = (
+    "stack {0} has no services, but is still an isolated clone of {1}: "
+    "for an ordinary stack, first run `swarmctl stack rm {0}` and delete any volumes that it keeps"
+)
 _STILL_MIGRATION: Final = (
     "remains a migration, although no service waits for it",
     f"to confirm that, set {MIGRATION.name} to true in deploy.labels; for a long-running service, set restart: always",
@@ -307,6 +311,8 @@ class Planner:
         """
         stack, found = self.plan()
         show_warnings([*stack.warnings, *found.warnings, *self._tags.warnings])
+        if self._clone and self._clone.get("Phase") == "ready" and not self._present.services:
+            show_warnings([_STILL_CLONE.format(stack.name, self._clone["Source"])])
         of_secrets = partial(generated.plan_warnings, self._client, stack, self._present, found)
         show_warnings(self.failover.call(lambda: list(of_secrets())))
         stale = partial(bind_reports.changed_sources, self._client, self._project, found)

@@ -77,8 +77,8 @@ def check_not_awaited(state: State, copies: Iterable[VolumeCopy]) -> None:
             raise ConflictError(
                 f"service {and_more(loss.services)} waits for volume {copy.name} of node "
                 f"{host_of(state, copy)}",
-                hint=f"run `{recovery_command(state, copy)}`, with --empty {copy.name} to continue "
-                "without the data",
+                hint=f"run `{recovery_command(state, copy)}` to restore it; add --empty {copy.name} "
+                "only to give up its data",
             )
 
 

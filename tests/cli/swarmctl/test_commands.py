@@ -442,6 +442,8 @@ def test_logs_of_a_task_and_of_nothing(api: UnixApi, run: Run) -> None:
     )
     assert run("service", "logs", "nope") == (1, "", "Error: no such task or service: nope\n")
     assert "--since 168h SERVICE` includes removed" in run("service", "logs", "a1" * 6)[2]
+    _, _, err = run("service", "logs", "--since", "10m", "a1" * 6)
+    assert ("use the service's name" in err, "--since" in err) == (True, False)
 
 
 # ------------------------------------------------------------------------------ nodes and swarm

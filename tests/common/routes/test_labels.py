@@ -126,6 +126,8 @@ def test_users_as_people_save_them():
         (b"ann:x\nhunter2", "line 2 is not USER:PASSWORD$"),
         (b"ann:$apr1$salt$hash", "line 1 has a hash"),
         (b"ann:$2y$05$hash", "line 1 has a hash"),
+        (b"cy:$$apr1$$s$$%b,di:$$apr1$$s$$%b" % (b"a" * 22, b"b" * 22), "one user per line"),
+        (b"cy:$2y$05$%b, di:$2y$05$%b" % (b"a" * 53, b"b" * 53), "one user per line"),
         ("ann:x".encode("utf-16"), "UTF-16"),
     ],
 )

@@ -39,6 +39,7 @@ REFUSED = {
     "a job cannot have a route": {"Labels": labels("a.test:80"), "Mode": {"ReplicatedJob": {}}},
     "the network host cannot have a route": {"Labels": labels("a.test:80"), "Networks": [{"Target": "host"}]},
     "the service has no secret users": {"Labels": labels("a.test:80", **{"swarmd.route.basic-auth": "users"})},
+    "takes the name of a secret": {"Labels": labels("a.test:80", **{"swarmd.route.basic-auth": "ann:$apr1$s$h"})},
     "did you mean swarmd.route.basic-auth?": {"Labels": labels("a.test:80", **{"swarmd.route.basicauth": "u"})},
 }  # fmt: skip
 

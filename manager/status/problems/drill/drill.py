@@ -163,7 +163,7 @@ class Drill:
         elif self._leads(node):
             yield "it is the leader, so the other managers first elect a new one"
         if other_routers:
-            yield f"it is one of {other_routers + 1} routers: requests to its address would fail"
+            yield f"requests to a lost router's address would fail; the swarm has {other_routers + 1} routers"
 
 
 class _UnsettledError(Exception):

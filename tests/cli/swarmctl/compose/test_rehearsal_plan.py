@@ -16,6 +16,7 @@ from cli.swarmctl.compose.selection import planner_for
 from cli.swarmctl.errors import FailureError
 from cli.swarmctl.service_images import with_tag
 from common.images.reference import is_rehearsal_tag
+from common.model.clone import Clone, ClonePhase
 from common.model.service import Outcome
 from common.services.revisions import current_revision
 from tests.cli.swarmctl.compose.conftest import SERVICE
@@ -244,3 +245,12 @@ async def test_files_for_a_clone_build_and_mount_only_its_own_names(shop, folder
     assert set(images_of(stack).values()) == {f"copy-web:latest@{NEW}"}
     [mount] = stack.services["copy_web"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
     assert (mount["Source"], stack.networks["copy_default"]["Internal"]) == ("copy_rows", True)
+
+
+async def test_a_plan_and_a_deploy_warn_of_a_clone_without_services(shop):
+    assert "clone" not in (await shop.plan())[1]
+    await shop.swarm.add(Clone(id="c", name="shop", source="live", phase=ClonePhase.READY))
+    for _, warnings in (await shop.plan(), await shop.deploy()):
+        assert warnings.count("still an isolated clone of live") == 1
+        assert "`swarmctl stack rm shop`" in warnings
+    assert "isolated clone" not in (await shop.plan())[1]

@@ -46,3 +46,9 @@ def test_a_yaml_list_gets_the_advice_for_its_label(folder):
     assert "separate the items with commas" in routes
     assert "a line for each header" in headers
     assert "put the value in quotes" in other
+
+
+def test_headers_as_a_yaml_mapping_get_the_same_advice(folder):
+    web = "{image: web:1, deploy: {labels: {swarmd.route.headers: {A: b}}}}"
+    (fault,) = folder.faults(f"services: {{web: {web}}}")
+    assert "a line for each header" in fault

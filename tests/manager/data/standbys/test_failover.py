@@ -85,7 +85,9 @@ async def test_a_service_with_a_standby_does_not_start_empty(cause):
             await one.world.remove_node(one.ids["w1"])
         await one.advance(300)
         assert one.rows() == {}
-        assert "swarmctl node recover w1" in one.made.reasons("db").pop()
+        reason = one.made.reasons("db").pop()
+        advice = "if it is lost" if cause == "lease" else "to restore it; add --empty data only to"
+        assert f"`swarmctl node recover w1` {advice}" in reason
         assert (await one.recover(), one.rows()) == ("", {"1@w2": OLD})
 
 
@@ -400,3 +402,16 @@ async def test_status_names_a_node_that_is_avoided_after_failed_syncs():
         await one.advance(300)
         await one.lose("w3")
         assert "syncs to w2 have failed" in one.reasons()["standby-missing"]
+
+
+@pytest.mark.parametrize(
+    ("labels", "removes", "warns"),
+    [(FAILOVER, True, True), (FAILOVER, False, False), (STANDBY, True, False)],
+)
+async def test_a_removal_warns_that_it_prevents_the_failover(labels, removes, warns):
+    async with site(labels) as swarm:
+        await swarm.lose()
+        node = swarm.state.find_node("w1")
+        warning = abandonment_warnings(swarm.state, node, 0.0, removes=removes)[0]
+        assert ("removing the node prevents the automatic failover" in warning) == warns
+        assert "`swarmctl node recover w1` restores it from the standby" in warning
