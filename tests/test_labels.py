@@ -257,5 +257,6 @@ def test_compose_sets_no_label_for_which_the_table_has_no_key():
         table.MIGRATION,
         table.SCHEDULE,
         table.ROUTE,  # only read
+        table.ROUTE_HEADERS,  # only for a hint
         table.ARCHIVE,  # of the configs for x-swarmd.ship-files
     }
