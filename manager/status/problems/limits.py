@@ -66,8 +66,8 @@ def _full_lists(state: State) -> Iterator[str]:
     if stacks := [stack for stack in state.stacks.values() if stack.removed]:
         from manager.services.stacks.removals import is_full  # noqa: PLC0415 - only with stacks
 
-        if full := {stack.id: len(stack.removed) for stack in stacks if is_full(stack.removed)}:
-            count, names = min(full.values()), and_more([*full])
+        if counts := {stack.id: len(stack.removed) for stack in stacks if is_full(stack.removed)}:
+            count, names = min(counts.values()), and_more([*counts])
             yield f"only the last {count} services and routes removed from {names} keep their settings"
 
 
