@@ -129,6 +129,8 @@ def _warnings(state: State, wanted: _Settings) -> Iterator[str]:
         yield "no node that is up satisfies the constraints, so no route is served"
     if wanted.acme not in (None, _Acme(email="")) and not routing.acme.email:
         yield "ACME is off until you set --acme-email"
+    if wanted.acme is not None and routing.acme.email:
+        yield from _contact_warnings(routing.acme)
     proxies, peers = _subnets(wanted.add_trusted_proxies), _subnets(wanted.add_proxy_protocol_peers)
     if any(one.endswith("/0") for one in proxies):
         yield "every client is now a trusted proxy, and can forge its address"
@@ -239,22 +241,20 @@ def _acme(old: AcmeSettings, wanted: _Acme) -> AcmeSettings:
                 hint="use one address of your own, as NAME@DOMAIN",
             )
         new = replace(new, email=wanted.email)
-    if new.email and (new.email, new.directory) != (old.email, old.directory):
-        _check_contact(new)
     if new.email and not new.account_key:
         key = new_key()
         new = replace(new, account_key=pem_of(key), thumbprint=thumbprint_of(key))
     return old if new == old else replace(new, revision=old.revision + 1)
 
 
-def _check_contact(settings: AcmeSettings) -> None:
-    """Let's Encrypt, also its staging CA, would refuse the account, and so every order."""
+def _contact_warnings(settings: AcmeSettings) -> Iterator[str]:
+    """Let's Encrypt, also its staging CA, would refuse the account. But the next command may name another CA."""
     domain = settings.email.rpartition("@")[2].lower()
     is_lets_encrypt = (URL(settings.directory).host or "").endswith(".letsencrypt.org")
     if is_lets_encrypt and not is_orderable(settings, domain):
-        raise InvalidInputError(
-            f"Let's Encrypt refuses contacts at {domain}, which is a reserved name",
-            hint="give --acme-email an address of your own, or name your CA with --acme-directory",
+        yield (
+            f"Let's Encrypt refuses contacts at {domain}, which is a reserved name, so every order will fail: "
+            "give --acme-email an address of your own, or name your CA with --acme-directory"
         )
 
 

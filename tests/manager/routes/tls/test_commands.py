@@ -70,12 +70,22 @@ async def test_acme_is_set_shown_and_turned_off(swarm, swarmctl, update, file):
     )
 
 
-async def test_a_reserved_contact_is_checked_only_when_it_or_the_ca_changes(swarm, update):
-    await swarm.add(Routing(id=ROUTING_ID, acme=AcmeSettings(email="ops@example.com")))
-    assert (await update("--acme-email", "ops@example.com", "--route-access-log"))[0] == 0
-    assert (await update("--acme-directory", PRIVATE.directory))[0] == 0
-    assert "refuses contacts" in (await update("--acme-directory", "default"))[2]
-    assert (await update("--acme-email", "ops@myexample.com", "--acme-directory", STAGING))[0] == 0
+@pytest.mark.parametrize(
+    ("flags", "domain"),
+    [
+        (["--acme-email", "ops@Example.COM"], "example.com"),
+        (["--acme-email", "ops@mail.example.org"], "mail.example.org"),
+        (["--acme-email", "ops@shop.test", "--acme-directory", STAGING], "shop.test"),
+        (["--acme-directory", "default"], "example.net"),
+        (["--acme-directory", PRIVATE.directory], ""),
+        (["--acme-email", "ops@myexample.com", "--acme-directory", STAGING], ""),
+        (["--route-access-log"], ""),
+    ],
+)
+async def test_a_contact_that_lets_encrypt_refuses_gets_a_warning(swarm, update, flags, domain):
+    await swarm.add(Routing(id=ROUTING_ID, acme=AcmeSettings(email="ops@example.net")))
+    code, _, warning = await update(*flags)
+    assert (code, f"refuses contacts at {domain}" in warning) == (0, bool(domain))
 
 
 async def test_the_lists_of_routers_are_edited_in_canonical_form(swarm, update):
@@ -97,9 +107,6 @@ async def test_the_lists_of_routers_are_edited_in_canonical_form(swarm, update):
     [
         (["--acme-email", ""], "use none to reset it"),
         (["--acme-email", "a@b.test,c@d.test"], "invalid email address"),
-        (["--acme-email", "ops@Example.COM"], "refuses contacts at example.com"),
-        (["--acme-email", "ops@mail.example.org"], "refuses contacts"),
-        (["--acme-email", "ops@shop.test", "--acme-directory", STAGING], "refuses contacts"),
         (["--acme-directory", "http://ca.test/dir"], "invalid ACME directory"),
         (["--acme-directory", "https://me:pass@ca.test/"], "invalid ACME directory"),
         (["--acme-directory", "https://[ca.test/"], "invalid ACME directory"),
