@@ -1,7 +1,6 @@
 """``/swarmd/stacks`` and ``/swarmd/releases``: deploys, rollbacks and the history of stacks."""
 
 import random  # noqa: TID251 - only named as a type
-import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,7 +11,7 @@ from aiohttp import web
 from common.access.permissions import caller_of
 from common.engine_api.http import flag, integer, json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.ids import id_source
+from common.ids import id_source, is_client_id
 from common.model.engine_json import parse, rfc3339
 from common.model.service import Outcome
 from common.model.stack import Release, check_stack_name
@@ -40,7 +39,6 @@ else:
 RELEASE_HEADER: Final = "X-Swarmd-Release"
 ATTEMPTS_MAX: Final = 200
 """Each write of a deploy that is being superseded can cost one attempt."""
-_ID: Final = re.compile(r"[a-zA-Z0-9]{16,64}")
 Json = dict[str, Any]
 
 
@@ -68,7 +66,7 @@ async def _protected_routes(request: web.Request) -> tuple[str, ...]:
 
 def check_id(key: str, noun: str) -> None:
     """Refuses an id that a client has chosen with ``InvalidInputError``, unless it is valid."""
-    if not _ID.fullmatch(key):
+    if not is_client_id(key):
         raise InvalidInputError(f"a {noun} ID must be 16 to 64 letters and digits")
 
 

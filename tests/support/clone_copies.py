@@ -1,5 +1,6 @@
 """Plays the leader's part in copying the volumes of the stack ``shop`` for its clone ``copy``."""
 
+from common.ids import id_from_number
 from common.model.clone import CLONE_LABEL
 from common.model.restore import (
     AssignedRestore,
@@ -12,7 +13,8 @@ from common.model.stack import STACK_LABEL
 from tests.support.volume_nodes import eventually
 
 NAMES = ("shop_a", "shop_b")
-LABELS = {STACK_LABEL: "copy", CLONE_LABEL: "c1", "team": "x"}
+EARLIER_ID, CLONE_ID, LATER_ID = map(id_from_number, range(3))
+LABELS = {STACK_LABEL: "copy", CLONE_LABEL: CLONE_ID, "team": "x"}
 """Of the clone's volumes."""
 
 
@@ -21,7 +23,7 @@ async def create_sources(node) -> dict[str, float]:
     return {one: (await node.volumes.create(one, labels=labels)).created_at for one in NAMES}
 
 
-def restores(created, *, clone="c1", replaced=(), standby="") -> list[AssignedRestore]:
+def restores(created, *, clone=CLONE_ID, replaced=(), standby="") -> list[AssignedRestore]:
     return [
         AssignedRestore(
             id=f"{clone}-{name}.1",

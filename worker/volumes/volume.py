@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 from posixpath import normpath
 
 from common.errors import ForbiddenError, InvalidInputError
+from common.ids import is_client_id
 from common.model.clone import CLONE_LABEL
 from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeGuard
@@ -46,7 +47,7 @@ class Volume:
     @property
     def clone_id(self) -> str:
         """The clone that it was copied for; "" for any other volume."""
-        return self.labels.get(CLONE_LABEL, "")
+        return _clone_id(self.labels)
 
     @property
     def shown_labels(self) -> Mapping[str, str]:
@@ -94,9 +95,18 @@ def check_name(name: str) -> None:
 
 def check_labels(labels: Mapping[str, str]) -> Mapping[str, str]:
     """Returns the labels that a client has asked for, or raises ``InvalidInputError``."""
-    if CLONE_LABEL in labels:
-        raise InvalidInputError(f"the volume label {CLONE_LABEL} is reserved for clones of stacks")
+    if _clone_id(labels):
+        raise InvalidInputError(
+            f"an ID in the volume label {CLONE_LABEL} is reserved for clones of stacks",
+            hint="use another label, or a value that is not 16 to 64 letters and digits",
+        )
     return labels
+
+
+def _clone_id(labels: Mapping[str, str]) -> str:
+    """Any value other than an id is the user's: the label had no meaning before 0.4.0."""
+    value = labels.get(CLONE_LABEL, "")
+    return value if is_client_id(value) else ""
 
 
 def check_guard(guard: VolumeGuard, existing: Volume, options: Mapping[str, str]) -> None:

@@ -11,6 +11,7 @@ from common.access.grants import SAFE_ULIMITS, Grant, is_bind_granted, is_port_g
 from common.access.needed_grants import MissingGrantError
 from common.access.refusals import collected, raise_combined
 from common.errors import ForbiddenError, InvalidInputError
+from common.ids import is_client_id
 from common.labels.table import ROUTE_AUTH, RUN_PUBLISH
 from common.model.clone import CLONE_LABEL
 from common.model.container_spec import (
@@ -190,7 +191,11 @@ def identity_labels(subject: Subject, labels: Mapping[str, str], field: str) -> 
     """Labels that would make a container or a volume pass as another service's."""
     for key, value in labels.items():
         is_of_other_stack = key == STACK_LABEL and value != subject.stack
-        if key.startswith(_SWARM_LABELS) or key == CLONE_LABEL or is_of_other_stack:
+        if (
+            key.startswith(_SWARM_LABELS)
+            or (key == CLONE_LABEL and is_client_id(value))
+            or is_of_other_stack
+        ):
             raise subject.forbidden(f"the label {key}={value} ({field})")
 
 

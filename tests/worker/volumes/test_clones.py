@@ -21,7 +21,10 @@ from common.protocol.volume_messages import (
     AssignedVolume,
 )
 from tests.support.clone_copies import (
+    CLONE_ID,
+    EARLIER_ID,
     LABELS,
+    LATER_ID,
     NAMES,
     clone,
     create_sources,
@@ -73,7 +76,7 @@ async def test_a_group_is_copied_under_one_freeze_and_gets_the_labels_of_the_clo
         assert trees(a, ["shop_b"]) == frozen[1:]
         assert Path(a.volumes.path("copy_a"), "sparse").stat().st_blocks < 100
         assert [a.volumes.get(name).labels for name in COPIES] == [LABELS, LABELS]
-        assert a.inventory()["copy_a"].clone_id == "c1"
+        assert a.inventory()["copy_a"].clone_id == CLONE_ID
         first, second = (a.restore(one.id) for one in assigned)
         assert first.data_at == second.data_at > 0
         assert first.bytes_done == first.bytes_total > 700_000
@@ -236,14 +239,14 @@ async def test_it_replaces_the_volumes_of_an_earlier_clone_even_with_empty_ones(
         assert await clone(a, restores(created)) == set()
         a.write("shop_a", "second")
         Path(a.volumes.path("shop_b"), "file").unlink()
-        assert await clone(a, restores(created, clone="c2", replaced=("c1",))) == set()
+        assert await clone(a, restores(created, clone=LATER_ID, replaced=(CLONE_ID,))) == set()
         assert (trees(a, COPIES), a.on_disk()) == (trees(a, NAMES), [*COPIES, *NAMES])
-        assert a.volumes.get("copy_a").clone_id == "c2"
+        assert a.volumes.get("copy_a").clone_id == LATER_ID
 
 
 @pytest.mark.parametrize(
     ("stack", "replaced", "content"),
-    [("copy", ("c0",), "first"), ("copy", (), "own"), ("other", ("c0",), "own")],
+    [("copy", (EARLIER_ID,), "first"), ("copy", (), "own"), ("other", (EARLIER_ID,), "own")],
 )
 async def test_it_replaces_a_volume_that_a_task_of_the_clone_has_created(
     tmp_path, stack, replaced, content
@@ -274,10 +277,10 @@ async def test_a_removal_deletes_only_volumes_with_the_id_once_their_containers_
         assert await clone(a, restores(await sources(a))) == set()
         await a.create_container("t", "copy_b", is_task=True)
         orders = [
-            AssignedVolume(name="shop_a", removed_clone_id="c1"),
-            AssignedVolume(name="shop_b", removed_clone_id="c1", stale="old", is_expired=True),
-            AssignedVolume(name="copy_a", removed_clone_id="c0"),
-            AssignedVolume(name="copy_b", removed_clone_id="c1"),
+            AssignedVolume(name="shop_a", removed_clone_id=CLONE_ID),
+            AssignedVolume(name="shop_b", removed_clone_id=CLONE_ID, stale="old", is_expired=True),
+            AssignedVolume(name="copy_a", removed_clone_id=EARLIER_ID),
+            AssignedVolume(name="copy_b", removed_clone_id=CLONE_ID),
         ]
         a.assign(*orders)
         await eventually(lambda: a.volumes.assigned.removed_clone("copy_b"))
@@ -299,6 +302,16 @@ async def test_no_client_sets_the_label(tmp_path):
         assert a.on_disk() == []
 
 
+@pytest.mark.parametrize("value", ["", "nightly", "a" * 15, "a" * 65, "a" * 12 + "-" + "a" * 12])
+async def test_a_label_without_an_id_is_the_users(tmp_path, value):
+    async with volume_nodes(tmp_path) as (a, *_):
+        await a.volumes.create("db", labels={CLONE_LABEL: value})
+        assert (a.volumes.get("db").labels[CLONE_LABEL], a.volumes.get("db").clone_id) == (
+            value,
+            "",
+        )
+
+
 async def test_the_label_stays_behind_when_data_gets_another_name(tmp_path):
     async with volume_nodes(tmp_path) as (a, *_):
         source = replace(test_restores.SOURCE, labels=LABELS)
@@ -310,4 +323,4 @@ async def test_the_label_stays_behind_when_data_gets_another_name(tmp_path):
         ):
             assert await test_restores.restore(a.volumes, assigned) == ""
         found = {one.name: one.labels.get(CLONE_LABEL) for one in a.volumes.all()}
-        assert found == {"db": "c1", "db-old": None, "other": None}
+        assert found == {"db": CLONE_ID, "db-old": None, "other": None}

@@ -148,8 +148,9 @@ async def test_the_names_of_a_future_rehearsal_cannot_be_taken(swarm, name):
     assert own_stack_of(deployer(), f"{name}_data") == ""
 
 
-async def test_a_volume_cannot_pass_as_a_clones(swarm):
-    labelled = volume("shop_new", Labels={CLONE_LABEL: "r"})
+@pytest.mark.parametrize("length", [16, 64])
+async def test_a_volume_cannot_pass_as_a_clones(swarm, length):
+    labelled = volume("shop_new", Labels={CLONE_LABEL: "r" * length})
     assert (await swarm.create(spec(container=labelled)))[0] in (400, 403)
 
 
