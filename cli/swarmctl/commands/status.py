@@ -48,6 +48,8 @@ def status(services: tuple[str, ...], format_: str | None) -> None:
         if not any(row["Severity"] for row in rows):  # a manager before 0.3.0
             del columns["Severity"]
         show_list(rows, columns, format_=format_, key="Name")
+        if any("IsNote" in row for row in shown):
+            echo("A lost host is one row; --format json lists each of its problems.", err=True)
         for one in detailed:
             _show_incident(one)
         if is_for_people:

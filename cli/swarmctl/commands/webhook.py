@@ -75,6 +75,13 @@ def set_(
     after = formatting.go_duration(stored["Delay"])
     chosen = "" if stored.get("Format", "json") == "json" else f" in the format {stored['Format']}"
     echo(f"Problems are reported to {stored['Receiver']}{chosen} after {after}.{also}{tested}")
+    if (
+        url and not format_ and stored.get("Format") == "mattermost"
+    ):  # any program may have such a path
+        echo(
+            "WARNING: if this URL is not Mattermost's, add --format json to get each problem of a lost host",
+            err=True,
+        )
     if stored.get("Heartbeat"):
         echo(f"The leader calls {stored['Heartbeat']} every minute.")
 

@@ -1,4 +1,4 @@
-"""Go templates for ``--format``: the subset of text/template that docker's users need. Pure.
+"""Go templates for ``--format``: the subset of text/template that docker's users need.
 
 Text with actions ``{{.Field.Sub}}``, pipelines (``{{json .Spec | upper}}``), methods (``{{.Label "key"}}``), variables,
 ``{{range}}``, ``{{if}}`` and ``{{with}}`` with ``{{else}}`` and ``{{end}}``, comments, and ``-`` for trimming space.
@@ -10,7 +10,8 @@ from collections import ChainMap, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from cli.swarmctl.output.template_functions import FUNCTIONS, is_nil, text_of
+from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.template_functions import FUNCTIONS, MISSING_TEXT, is_nil, text_of
 
 _ACTION: Final = re.compile(
     r'\{\{(- )?\s*(/\*.*?\*/|(?:"(?:[^"\\]|\\.)*"|`[^`]*`|[^"`])*?)\s*( -)?\}\}', re.DOTALL
@@ -288,6 +289,8 @@ def _write(nodes: Sequence[_Node], scope: _Scope) -> Iterator[str]:
         if not node.keyword:
             _set(scope, node, value)
             if not node.names:
+                if value is MISSING_TEXT:
+                    _warn_of_missing_key()
                 yield text_of(value)
         elif not value:
             yield from _write(node.other, _inner(scope, scope.dot))
@@ -300,6 +303,16 @@ def _write(nodes: Sequence[_Node], scope: _Scope) -> Iterator[str]:
             inner = _inner(scope, value if node.keyword == "with" else scope.dot)
             _set(inner, node, value)
             yield from _write(node.body, inner)
+
+
+@functools.cache
+def _warn_of_missing_key() -> None:
+    """Once for each command. No output suits the scripts of both 0.2.0 and 0.3.0."""
+    echo(
+        "WARNING: index of a missing key prints <no value>; for an empty string, as in swarmctl 0.3.0, "
+        'use {{or (index MAP "KEY") ""}}',
+        err=True,
+    )
 
 
 def _items(value: Any) -> Iterable[tuple[Any, Any]]:  # noqa: ANN401

@@ -39,6 +39,8 @@ def test_people_see_the_incident_and_programs_its_problems(api, run):
         1,
         ["node|w1|warning|down|db failed over", "service|web|warning|pending|no room"],
     )
+    advice, _, err = err.partition("\n")
+    assert "--format json lists each" in advice
     assert err.startswith("\nNode w1 (down):\n  - db failed over\n  - x Next: y\n\nNext:\n")
     assert (err.endswith(" node ps w1\n"), "history" in err) == (True, False)
     rows = map(json.loads, run("status", "--format", "json")[1].splitlines())

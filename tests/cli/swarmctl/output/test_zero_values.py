@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cli.swarmctl.output.template import render
+from cli.swarmctl.output.template import _warn_of_missing_key, render
 from cli.swarmctl.output.zero_values import with_zero_values
 from integration.support.engine_types import Types
 from tests.support.unix_api import UnixApi
@@ -38,7 +38,11 @@ TEMPLATES = {
 def test_templates(api: UnixApi, run: Callable[..., Any], template: str) -> None:
     api.answer("GET /services/web", SERVICE)
     text = "{{$c := .Spec.TaskTemplate.ContainerSpec}}" + template
-    assert run("service", "inspect", "-f", text, "web") == (0, f"{TEMPLATES[template]}\n", "")
+    _warn_of_missing_key.cache_clear()
+    code, out, err = run("service", "inspect", "-f", text, "web", "web")
+    assert (code, out) == (0, f"{TEMPLATES[template]}\n" * 2)
+    prints_missing_key = "{{index" in template and "<no value>" in out
+    assert len(err.splitlines()) == err.count("use {{or (index") == int(prints_missing_key)
 
 
 def test_the_json_has_the_empty_fields_of_the_first_release(
