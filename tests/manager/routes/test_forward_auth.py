@@ -1,5 +1,6 @@
 """Which service decides about a route's requests, who may name it, and what routers get."""
 
+import base64
 from dataclasses import replace
 
 import pytest
@@ -19,6 +20,7 @@ from manager.store.watch import Changed
 from tests.support.builders import NOW, secret, state_of, template_with
 from tests.support.routes import host, routed, router, swarm_of
 from tests.support.two_stacks import deployer, spec, two_stacks
+from worker.router import maps
 
 AUTH, BASIC = "swarmd.route.auth", "swarmd.route.basic-auth"
 SHA = b"ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="
@@ -113,6 +115,27 @@ def test_a_router_of_0_3_0_admits_no_user():
     assert all(one.salt and not one.users for one in served(RecordTable(plain)))
 
 
+@pytest.mark.parametrize(
+    ("page", "shown"), [("false", ""), ("Moving.\r\nBack at 9.", "Moving. Back at 9.")]
+)
+def test_listed_identity_headers_close_all_routes_only_on_older_routers(page, shown):
+    labels = {"swarmd.route.identity-headers.shop.test": "X_User", "swarmd.route.maintenance": page}
+    guarded = web("auth:4180", labels=labels)
+    state = swarm_of(router(features=("routes", "protection")), host(stack="shop"), guarded)
+    record = RecordTable(state).of(ROUTERS)["host/shop.test"]
+    assert ["newer release" in entry.route.maintenance for entry in record.routes] == [True, True]
+    entries = maps.entries_of(record, lambda _: maps.Destination("b1"))
+    for path in ("shop.test/", "shop.test/open/"):
+        options = maps.Options(*entries[maps.PATHS, path].split("|")[1:])
+        assert (options.names, base64.b64decode(options.maintenance).decode()) == ("x-user", shown)
+    for service, effect in (
+        (guarded, "refuse every request"),
+        (web("auth:4180"), "let clients send"),
+    ):
+        (warning,) = old_router_warnings(state, service.spec)
+        assert f"routers of release 0.4.0 {effect}" in warning
+
+
 def with_users(users):
     return routed("web", "shop.test:80", labels={BASIC: "users"}, spec=template_with(users))
 
@@ -122,6 +145,23 @@ def test_hashes_wait_for_the_feature():
     check_routes(swarm_of(users), with_users(users).spec, None, ())
     with pytest.raises(ConflictError, match="feature protection"):
         check_routes(state_of([Cluster(id="c"), users]), with_users(users).spec, None, ())
+
+
+@pytest.mark.parametrize(
+    ("line", "fault"),
+    [(b"bob:$P$" + b"x" * 31, "line 2 has a hash"), (SHA, "line 2 repeats a user")],
+)
+def test_an_unusable_hash_is_refused_but_a_stored_one_locks_no_other_user_out(line, fault):
+    users = secret("users", data=SHA + b"\n" + line)
+    stored = with_users(users)
+    with pytest.raises(InvalidInputError, match=fault):
+        check_routes(swarm_of(users), stored.spec, None, ())
+    state = swarm_of(router(), host(), users, stored)
+    check_routes(state, stored.spec, stored, ())
+    (route,) = served(RecordTable(state))
+    (note,) = RouteCheck(state, NOW).service_problems(stored)
+    assert (route.users, route.hashes) == ((), (SHA,))
+    assert (note.is_note, fault in note.reasons[0]) == (True, True)
 
 
 def test_a_placeholder_is_no_password():
