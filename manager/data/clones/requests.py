@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.features import GUARDS, is_enabled
 from common.model.clone import Clone, ClonePhase
 from common.model.service import Outcome, Service
 from common.model.stack import Member, Release, check_stack_name
@@ -12,6 +13,7 @@ from common.services.clones import Naming
 from common.services.jobs import stack_of
 from common.services.revisions import current_revision
 from common.specs.annotations import NAME_MAX_CHARACTERS
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.data.clones import objects, transitions, volumes
 from manager.services.stacks.history import history_of, services_of
@@ -67,6 +69,7 @@ def started(
         _check_limits(state, clone)
     capture, warnings = objects.captured(state, clone, members, new_id)
     data = volumes.start(state, clone, backup, now, new_id)
+    warnings = (*data.warnings, *_age_warnings(state, clone, data.data_at), *warnings)
     history = history_of(state, clone.source)
     clone = replace(
         clone,
@@ -77,9 +80,7 @@ def started(
         data_at=data.data_at,
         copied_from=data.copied_from,
         backup_id=backup.backup.id if backup else "",
-        warnings=(*data.warnings, *_age_warnings(state, clone, data.data_at), *warnings)[
-            :WARNINGS_MAX
-        ],
+        warnings=tuple(first_warnings(warnings, WARNINGS_MAX)),
     )
     # No index keeps names unique, so the cluster's version orders concurrent requests.
     order = [Update(object=one) for one in state.clusters.values()]
@@ -172,6 +173,8 @@ def _named(state: State, draft: Clone, replaces: bool) -> Clone:  # noqa: FBT001
         )
     if transitions.pending_release(state, name) not in (None, state.releases.get(old.release_id)):
         _check_no_release(state, name)
+    if is_enabled(state.cluster(), GUARDS):
+        draft = replace(draft, first_id=old.log_owner)
     return replace(draft, replaces_id=old.id, replaced_ids=_ids_of_volumes(state, old))
 
 
