@@ -49,6 +49,16 @@ class Swarm:
     ) -> CompletedProcess[str]:
         return self.manager.ctl(*shlex.split(line), check=check, text=text)
 
+    def pipeline(self, stack: str, grants: str = "") -> Callable[[str], CompletedProcess[str]]:
+        """Creates a ``deploy`` credential, and returns a function that runs swarmctl with it."""
+        bundle, release = self.cluster.directory / f"{stack}.tar", self.release
+        self.ctl("swarm update --api-port 2376")
+        self.ctl(f"access create {stack} --role deploy --stack {stack} {grants} -o {bundle}")
+        return lambda line: run(
+            *inside(self.manager.name), release.python, "-m", "cli.swarmctl.main", *shlex.split(line),
+            check=False, cwd=release.source, env=release.environment | {"SWARM_ACCESS": str(bundle)},
+        )  # fmt: skip
+
     def get(self, path: str, **query: str) -> Any:
         return self.manager.engine.get(path, **query)
 

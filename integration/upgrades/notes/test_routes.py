@@ -1,12 +1,13 @@
 """Upgrade notes about routes and their settings, on one host."""
 
+from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from integration.support.cluster import NETWORK
 from integration.support.host import wait_for
-from integration.support.links import inside, run
+from integration.support.links import inside
 from integration.support.routes.application import IMAGE
 from integration.upgrades.notes.scenarios import results
 from integration.upgrades.notes.swarm import service, swarm_of
@@ -125,6 +126,32 @@ def test_a_proxy_on_a_node_is_not_the_client(swarm):
     )
 
 
+@results(v0_4_0=200, today=401)
+def test_an_escaped_hash_is_no_password(swarm):
+    """Anyone who had seen the hash, as in a compose file, could log in with its text."""
+    line = f"ann:$$apr1$$saltsalt$${'a' * 21}."
+    swarm.ctl("secret create hashes -", text=line)
+    swarm.create(
+        "hashed", "--route hashed.test:80 --secret hashes --label swarmd.route.basic-auth=hashes"
+    )
+    return swarm.status_of(
+        "hashed.test", f"Authorization: Basic {b64encode(line.encode()).decode()}"
+    )
+
+
+@results(v0_4_0=202, today=200)
+def test_a_client_cannot_send_an_identity_header(swarm):
+    """An application that trusts ``X-WebAuth-User`` took any user for the one that the client named."""
+    respond = (
+        'status=200; while read -r name value && [ -n "$value" ]; do '
+        '[ "$name" != x-webauth-user: ] || status=202; done; '
+        r'printf "HTTP/1.0 $status OK\r\nContent-Length: 0\r\n\r\n"'
+    )
+    flags = "--route identity.test:80 --label swarmd.route.auth=web:80"
+    swarm.create("identity", flags, f"nc -ll -p 80 -e sh -c '{respond}'")
+    return swarm.status_of("identity.test", "X-WebAuth-User: admin")
+
+
 @results(v0_3_0=10, today=512)
 def test_a_router_lengthens_datagram_queues(swarm):
     """With the kernel's default, a burst of requests loses lines of HAProxy's log."""
@@ -144,19 +171,11 @@ def test_the_acme_challenge_of_an_application_is_routed(swarm):
 @results(v0_3_0=(0, 1), today=(0, 0))
 def test_a_wildcard_grant_permits_the_wildcard_route(swarm):
     """0.3.0 had no wildcard routes. The grant already let its stack take each free name below it."""
-    bundle = swarm.cluster.directory / "preview.tar"
-    swarm.ctl("swarm update --api-port 2376")
-    swarm.ctl(
-        f"access create ci --role deploy --stack preview --allow-host *.preview.test --allow-image {IMAGE} -o {bundle}"
-    )
+    ctl = swarm.pipeline("preview", "--allow-host *.preview.test --allow-image site")
 
     def exit_code(host):
         file = swarm.write_stack("preview", {"web": service({"swarmd.route": f"{host}:80"})})
-        return run(
-            *inside(swarm.manager.name), swarm.release.python, "-m", "cli.swarmctl.main",
-            "stack", "deploy", "--detach", "-c", file, "preview", check=False, cwd=swarm.release.source,
-            env=swarm.release.environment | {"SWARM_ACCESS": str(bundle)},
-        ).returncode  # fmt: skip
+        return ctl(f"stack deploy --detach -c {file} preview").returncode
 
     return exit_code("a.preview.test"), exit_code("*.preview.test")
 

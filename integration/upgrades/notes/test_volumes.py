@@ -54,7 +54,8 @@ def test_a_standby_outlasts_its_service(swarm):
 def test_down_with_volumes_leaves_no_copy(swarm):
     """0.4.0 kept data that the user had asked to delete, in one more volume for each run."""
     project = database(swarm, "down")
-    swarm.ctl(f"compose {project} up")
+    swarm.ctl(f"compose {project} up -d")
+    wait_for("its task", lambda: swarm.containers("m1", "down_db"))
     yield
     swarm.wait_for_standby("down_data")
     swarm.ctl(f"compose {project} down -v")
@@ -87,7 +88,8 @@ def test_the_constraint_of_a_reader_does_not_restrict_the_standby(swarm):
 @results(v0_3_0=None, today="shop")
 def test_a_volume_that_is_set_aside_keeps_its_stack(swarm):
     """Without the label only its name said whose it was, so the credential of another stack could export it."""
-    swarm.ctl(f"compose {database(swarm, 'shop')} up")
+    swarm.ctl(f"compose {database(swarm, 'shop')} up -d")
+    wait_for("its task", lambda: swarm.containers("m1", "shop_db"))
     yield
     swarm.wait_for_standby("shop_data")
     yield from until_w1_has_left()
