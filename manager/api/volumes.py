@@ -20,6 +20,7 @@ from common.model.standby import Standby
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from common.specs.raw import body_object
 from common.system.clock import Clock
+from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
@@ -151,8 +152,6 @@ class Volumes:
         body = parse(_StandbyDeletion, body_object(await read_json(request)), "the request")
         if not (body.node and body.volumes):
             raise InvalidInputError("Node and Volumes are required")
-        if (trail := trail_of(request)) is not None:
-            trail.set_object(and_more(body.volumes))
         state = store.state
         standbys: Sequence[Standby] = ()
 
@@ -164,6 +163,8 @@ class Volumes:
             return changes
 
         await update_in_sequence(store, decide)
+        if (trail := trail_of(request)) is not None:  # the commit has named a standby by its id
+            trail.set_object(and_more(body.volumes))
         shown = [
             _render_standby(state, standby, name) for standby in standbys for name in standby.names
         ]
@@ -243,7 +244,7 @@ def removal_response(
         if any(removed_writers(state, name.__eq__)):
             body["SwarmdRemoval"] = name
     if warnings:
-        body["Warnings"] = warnings[:WARNINGS_MAX]
+        body["Warnings"] = first_warnings(warnings, WARNINGS_MAX)
     return json_response(body) if body else web.Response()
 
 
