@@ -29,10 +29,12 @@ def until_w1_has_left():
         yield
 
 
-def database(swarm, name):
-    """The arguments of ``compose`` for a project with a standby."""
+def deploy_database(swarm, name):
+    """Deploys a stack with a standby, and returns its file."""
     db = service({"swarmd.volume.standby": "1h"}, volumes=["data:/data"], command=WRITER)
-    return f"-p {name} -f {swarm.write_stack(name, {'db': db}, volumes={'data': {}})}"
+    file = swarm.write_stack(name, {"db": db}, volumes={"data": {}})
+    swarm.ctl(f"stack deploy -c {file} {name}")
+    return file
 
 
 @results(v0_3_0=False, today=True)
@@ -53,12 +55,10 @@ def test_a_standby_outlasts_its_service(swarm):
 @results(v0_3_0=0, v0_4_0=1, today=0)
 def test_down_with_volumes_leaves_no_copy(swarm):
     """0.4.0 kept data that the user had asked to delete, in one more volume for each run."""
-    project = database(swarm, "down")
-    swarm.ctl(f"compose {project} up -d")
-    wait_for("its task", lambda: swarm.containers("m1", "down_db"))
+    file = deploy_database(swarm, "down")
     yield
     swarm.wait_for_standby("down_data")
-    swarm.ctl(f"compose {project} down -v")
+    swarm.ctl(f"compose -p down -f {file} down -v")
     wait_until_gone("the standby", lambda: swarm.standbys("down_data"))
     yield from until_w1_has_left()
     return len(swarm.volumes("m1", "down_") + swarm.volumes("w1", "down_"))
@@ -88,8 +88,7 @@ def test_the_constraint_of_a_reader_does_not_restrict_the_standby(swarm):
 @results(v0_3_0=None, today="shop")
 def test_a_volume_that_is_set_aside_keeps_its_stack(swarm):
     """Without the label only its name said whose it was, so the credential of another stack could export it."""
-    swarm.ctl(f"compose {database(swarm, 'shop')} up -d")
-    wait_for("its task", lambda: swarm.containers("m1", "shop_db"))
+    deploy_database(swarm, "shop")
     yield
     swarm.wait_for_standby("shop_data")
     yield from until_w1_has_left()
