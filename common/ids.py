@@ -9,7 +9,6 @@ ID_LENGTH = 25
 CONTAINER_ID_LENGTH = 64
 _ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
 _BITS = 128
-_CLIENT_ID_LENGTHS = range(16, 65)
 
 
 def id_source(rng: random.Random) -> IdSource:
@@ -24,11 +23,6 @@ def id_from_number(number: int) -> str:
         number, pair = divmod(number, 36 * 36)
         digits.append(_ALPHABET[pair // 36] + _ALPHABET[pair % 36])
     return "".join(reversed(digits))[-ID_LENGTH:]
-
-
-def is_client_id(text: str) -> bool:
-    """Whether a client may choose it as the id of a release or a clone."""
-    return len(text) in _CLIENT_ID_LENGTHS and text.isascii() and text.isalnum()
 
 
 def container_id_source(rng: random.Random) -> IdSource:

@@ -14,3 +14,8 @@ class Stored:
     """Raft index of the last write; 0 for an object not stored yet."""
     created_at: Timestamp = 0.0
     updated_at: Timestamp = 0.0
+
+
+def is_client_id(text: str) -> bool:
+    """Whether a client may choose it as the id of a release or a clone."""
+    return len(text) in range(16, 65) and text.isascii() and text.isalnum()

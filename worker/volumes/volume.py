@@ -8,8 +8,8 @@ from fnmatch import fnmatchcase
 from posixpath import normpath
 
 from common.errors import ForbiddenError, InvalidInputError
-from common.ids import is_client_id
 from common.model.clone import CLONE_LABEL
+from common.model.meta import is_client_id
 from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeGuard
 

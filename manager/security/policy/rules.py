@@ -11,7 +11,6 @@ from common.access.grants import SAFE_ULIMITS, Grant, is_bind_granted, is_port_g
 from common.access.needed_grants import MissingGrantError
 from common.access.refusals import collected, raise_combined
 from common.errors import ForbiddenError, InvalidInputError
-from common.ids import is_client_id
 from common.labels.table import ROUTE_AUTH, RUN_PUBLISH
 from common.model.clone import CLONE_LABEL
 from common.model.container_spec import (
@@ -23,6 +22,7 @@ from common.model.container_spec import (
     Ulimit,
 )
 from common.model.endpoint import PortConfig, PublishMode
+from common.model.meta import is_client_id
 from common.model.network import CHECKSUM_OPTION, ENCRYPTED_OPTION, MTU_OPTION, OVERLAY
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
