@@ -11,8 +11,9 @@ from aiohttp import web
 from common.access.permissions import caller_of
 from common.engine_api.http import flag, integer, json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.ids import id_source, is_client_id
+from common.ids import id_source
 from common.model.engine_json import parse, rfc3339
+from common.model.meta import is_client_id
 from common.model.service import Outcome
 from common.model.stack import Release, check_stack_name
 from common.routes.labels import PROTECTED_NAMES_MAX, parse_name
