@@ -22,6 +22,7 @@ from common.model.container_spec import (
     Ulimit,
 )
 from common.model.endpoint import PortConfig, PublishMode
+from common.model.meta import is_client_id
 from common.model.network import CHECKSUM_OPTION, ENCRYPTED_OPTION, MTU_OPTION, OVERLAY
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
@@ -190,7 +191,11 @@ def identity_labels(subject: Subject, labels: Mapping[str, str], field: str) -> 
     """Labels that would make a container or a volume pass as another service's."""
     for key, value in labels.items():
         is_of_other_stack = key == STACK_LABEL and value != subject.stack
-        if key.startswith(_SWARM_LABELS) or key == CLONE_LABEL or is_of_other_stack:
+        if (
+            key.startswith(_SWARM_LABELS)
+            or (key == CLONE_LABEL and is_client_id(value))
+            or is_of_other_stack
+        ):
             raise subject.forbidden(f"the label {key}={value} ({field})")
 
 
