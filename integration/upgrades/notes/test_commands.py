@@ -3,6 +3,7 @@
 import pytest
 
 from integration.support.host import wait_for, wait_until_gone
+from integration.support.routes.application import IMAGE
 from integration.upgrades.notes.scenarios import results
 from integration.upgrades.notes.swarm import JOB, service, swarm_of
 
@@ -94,6 +95,36 @@ def test_a_healthcheck_has_its_own_hosts_file(swarm):
     )
     swarm.deploy("probe", {"web": service(healthcheck={"test": probe, "interval": "2s"})})
     return swarm.ctl("exec probe_web.1 cat /seen").stdout.split()
+
+
+@results(v0_4_0=(True, False), today=(False, True))
+def test_the_error_of_a_failed_task_shows_no_secret(swarm):
+    """A password that a failing program had printed ended up in the output of CI."""
+    password = "correct-horse-battery"
+    swarm.ctl("secret create printed -", text=password)
+    done = swarm.ctl(
+        f"service create --name printing --no-resolve-image --secret printed {JOB} {IMAGE} "
+        "sh -c 'cat /run/secrets/printed; exit 1'",
+        check=False,
+    )
+    return password in done.stderr, "  | <secret>" in done.stderr
+
+
+@results(v0_4_0=False, today=True)
+def test_a_clone_outlasts_its_services(swarm):
+    """The next service of that stack was not isolated, and could send the copied secrets anywhere."""
+
+    def clones():
+        return {clone["Name"] for clone in swarm.get("/swarmd/clones") if clone["Phase"] == "ready"}
+
+    swarm.deploy("source", {"web": service()})
+    for name in ("emptied", "ended"):
+        swarm.ctl(f"stack clone source {name}")
+    swarm.ctl("service rm emptied_web")
+    wait_until_gone("its container", lambda: swarm.containers("m1", "emptied_web"))
+    swarm.ctl("stack rm ended")
+    wait_for("the end of the later clone", lambda: "ended" not in clones())
+    return "emptied" in clones()
 
 
 def run_and_remove(swarm, name, output):
