@@ -26,6 +26,8 @@ _DUMPED_DIRECTORY = b"D"
 """Of "tar --listed-incremental": its content is the list of what was there."""
 _VOLUME_LABEL = b"V"
 """Of "tar --label"."""
+_EXTENDED_HEADERS = b"xXLK"
+"""The types of pax records and long names. Newer releases of tarfile read them in pieces, which hides their size."""
 _DAMAGED: tuple[type[Exception], ...] = (tarfile.TarError, *DECOMPRESSION_ERRORS)
 
 
@@ -119,6 +121,11 @@ def content_of(member: tarfile.TarInfo, *, sparse_bytes_max: int) -> Content:
     return Content(size=member.size, extents=extents)
 
 
+def _check_header_size(size: int) -> None:
+    if not 0 <= size <= HEADER_BYTES_MAX:
+        raise BadArchiveError(f"invalid archive: invalid header size ({size} bytes)")
+
+
 class Meter:
     """The source of a tar reader: limits the size of reads, counts the bytes and, on request, hashes them."""
 
@@ -137,8 +144,7 @@ class Meter:
     def read(self, size: int) -> bytes:
         """Exactly ``size`` bytes of an entry's headers, or fewer at the end."""
         self._header_bytes += size
-        if not 0 <= size <= HEADER_BYTES_MAX:
-            raise BadArchiveError(f"invalid archive: invalid header size ({size} bytes)")
+        _check_header_size(size)
         if self._header_bytes > ENTRY_HEADERS_BYTES_MAX:
             raise BadArchiveError(
                 f"invalid archive: an entry with more than {ENTRY_HEADERS_BYTES_MAX} bytes of headers"
@@ -251,6 +257,8 @@ class _Header(tarfile.TarInfo):
 
     def corrected(self, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
         """Corrects the name and type that tarfile has parsed from ``buf``."""
+        if self.type in _EXTENDED_HEADERS:
+            _check_header_size(self.size)
         if buf[257:265] == _GNU_MAGIC and buf[345]:
             times = bytes(buf[345:500]).partition(b"\0")[0].decode(encoding, errors)
             self.name = self.name.removeprefix(f"{times}/")
