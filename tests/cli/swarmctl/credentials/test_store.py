@@ -115,8 +115,8 @@ DAMAGED = {
     "too much": (b" " * (CONFIG_BYTES_MAX + 1), "it is larger than"),
     "a section of another kind": (b'{"auths": [1]}', "auths is not a JSON object"),
     "helpers of another kind": (b'{"credHelpers": "x"}', "credHelpers is not a JSON object"),
-    "credentials that are none": (b'{"auths": {"reg.example:5000": {"auth": "%"}}}', "damaged"),
-    "credentials of another kind": (b'{"auths": {"reg.example:5000": 7}}', "damaged"),
+    "credentials that are none": (b'{"auths": {"reg.example:5000": {"auth": "%"}}}', "are invalid"),
+    "credentials of another kind": (b'{"auths": {"reg.example:5000": 7}}', "are invalid"),
 }
 
 
