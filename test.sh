@@ -75,10 +75,15 @@ check_code() {
 lint() { counted lint check_code; }
 
 # With a fixed order of sets (PYTHONHASHSEED), a seed gives the same examples and simulations in every run.
+in_shards() {
+    seq 0 $(($1 - 1)) | PYTHONHASHSEED=0 xargs -n 1 -P 0 "$venv/bin/pytest" -q --durations 5 --shards "$@" --shard || return 1
+}
+
 unit() {
     say "unit tests"
     case $* in
-        "" | --sample) seq 0 1 | PYTHONHASHSEED=0 xargs -n 1 -P 0 "$venv/bin/pytest" -q --durations 5 "$@" --shard || return 1 ;;
+        "") in_shards 2 ;;
+        --sample) in_shards 3 --sample ;; # no cluster runs beside it, so a third process fills the waits of the others
         *)
             # Starting the workers takes longer than a few files do.
             [ $# -le 10 ] || set -- --numprocesses 2 --durations 5 "$@"

@@ -8,7 +8,6 @@ import sys
 from pathlib import Path
 
 from tests.support.sampling import LONG, SLOW
-from tests.support.shards import SHARDS
 
 ROOT = Path(__file__).parents[1]
 VARIANTS = """
@@ -39,13 +38,22 @@ def selected(directory: Path, files: list[str], *options: str) -> list[str]:
 def test_each_test_runs_in_exactly_one_shard(tmp_path):
     files = [f"area/test_{number}.py" for number in range(8)]
     tests = [
-        test for shard in range(SHARDS) for test in selected(tmp_path, files, f"--shard={shard}")
+        test
+        for shard in range(3)
+        for test in selected(tmp_path, files, "--shards=3", f"--shard={shard}")
     ]
     assert len(tests) == len(set(tests)) == len(files) * 13
 
 
-def test_the_script_starts_every_shard():
-    assert re.search(rf"seq 0 {SHARDS - 1} \| .* --shard ", (ROOT / "test.sh").read_text())
+def test_the_script_starts_every_shard_and_fails_with_any(tmp_path):
+    function = re.search(r"(?ms)^in_shards\(\).*?^}$", (ROOT / "test.sh").read_text())[0]
+    (program := tmp_path / "bin/pytest").parent.mkdir()
+    program.write_text('#!/bin/sh\necho "$*"\ncase $* in *"--shard 1") exit 1; esac\n')
+    program.chmod(0o755)
+    script = f"venv={tmp_path}\n{function}\nin_shards 3 --sample"
+    done = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
+    started = re.findall(r"--shards 3 --sample --shard (\d)", done.stdout)
+    assert (done.returncode, sorted(started)) == (1, ["0", "1", "2"])
 
 
 def test_a_sample_has_every_test_and_whole_tables(tmp_path):

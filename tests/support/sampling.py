@@ -12,9 +12,12 @@ STRIDE = 10
 SLOW = (
     "tests/cli/swarmctl/compose/test_budget.py",
     "tests/cli/swarmctl/compose/test_check.py",
+    "tests/cli/swarmctl/compose/test_recreated_settings.py",
     "tests/cli/swarmctl/compose/test_renamed_settings.py",
+    "tests/cli/swarmctl/compose/test_shipped_history.py",
     "tests/cli/swarmd/node/test_keys.py",
     "tests/common/test_error_codes.py",
+    "tests/manager/api/test_field_effects.py",
     "tests/manager/data/backups/test_dumps.py",
     "tests/manager/data/backups/test_runs.py",
     "tests/manager/data/clones/",
@@ -23,7 +26,9 @@ SLOW = (
     "tests/manager/data/restores/",
     "tests/manager/data/standbys/",
     "tests/manager/orchestrator/test_gaps.py",
+    "tests/manager/raft/test_full_disk.py",
     "tests/manager/routes/dns/test_challenges.py",
+    "tests/manager/routes/dns/test_copies_with_records.py",
     "tests/manager/routes/dns/test_provider.py",
     "tests/manager/routes/dns/test_record_loop.py",
     "tests/manager/services/stacks/",
@@ -31,10 +36,13 @@ SLOW = (
     "tests/manager/status/progress/",
     "tests/manager/status/webhook/test_notifier.py",
     "tests/manager/store/test_kinds.py",
+    "tests/manager/volumes/test_cloned_standbys.py",
     "tests/simulation/",
     "tests/stories/",
     "tests/worker/api/test_volume_archives.py",
+    "tests/worker/images/sharing/test_between_nodes.py",
     "tests/worker/volumes/standbys/",
+    "tests/worker/volumes/test_restores.py",
 )
 """Scenarios whose variants take about 0.1 s or more. Files named ``*_tables.py`` among them run whole."""
 LONG = (
@@ -44,12 +52,17 @@ LONG = (
     "tests/manager/routes/dns/test_record_loop.py::test_a_dead_host_with_1000_names",
     "tests/manager/routes/dns/test_record_loop.py::test_a_zone_that_is_gone_is_given_up_a_week",
     "tests/manager/services/stacks/test_releases.py::test_the_last_good_release_outlives_the_limits",
+    "tests/simulation/raft/test_determinism.py::test_a_seed_repeats_its_run_whatever",
+    "tests/simulation/test_dispatch.py::test_no_node_is_wrongly_down",
     "tests/simulation/test_recovery.py::test_the_model_notices_a_retention",
     "tests/simulation/test_schedules.py::test_no_run_is_doubled_or_lost",
+    "tests/simulation/test_standby.py::test_the_model_notices_a_failover",
     "tests/stories/test_stories.py::test_story[migration_cases]",
     "tests/test_examples_repeat.py::test_a_seed_gives_its_own_examples",
+    "tests/worker/agent/test_volume_sync.py::test_a_truncated_inventory_has",
+    "tests/worker/volumes/standbys/test_instant.py::test_parallel_reads_find",
 )
-"""Prefixes of test ids. Each takes several seconds, and its file has shorter tests of the same code."""
+"""Prefixes of test ids. Each takes several seconds, and shorter tests cover the same code."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

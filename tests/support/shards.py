@@ -5,16 +5,14 @@ from pathlib import Path
 
 import pytest
 
-SHARDS = 2
-
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--shard",
         type=int,
-        choices=range(SHARDS),
-        help="run only this share of the test files in the given directories",
+        help="run only this share of the test files in the given directories, counted from 0",
     )
+    parser.addoption("--shards", type=int, default=2, help="the number of shares")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -23,4 +21,5 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if shard is None or not collection_path.match("test_*.py"):
         return None
     name = bytes(collection_path.relative_to(config.rootpath))
-    return zlib.crc32(name) % SHARDS != shard or None  # False would override --ignore
+    share = zlib.crc32(name) % config.getoption("shards")
+    return share != shard or None  # False would override --ignore
