@@ -13,8 +13,9 @@ from manager.api.client_store import state_of
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, takes_stale
 from manager.api.render.problems import render_incident, render_problems
+from manager.cluster.reasons import swarmctl
 from manager.raft.log import LogPausedError
-from manager.status.problems.problem import Problem, swarmctl
+from manager.status.problems.problem import Problem
 from manager.status.problems.survey import Survey
 
 STEPS_PER_TURN: Final = 500

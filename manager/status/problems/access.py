@@ -7,8 +7,9 @@ from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.engine_json import rfc3339
 from common.model.node import Node, Role
+from manager.cluster.reasons import swarmctl
 from manager.security.access.credentials import DAY_SECONDS, issuer_digest, lifetime_of
-from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem
 
 WARNING_SECONDS: Final = 14 * DAY_SECONDS
 WARNING_FRACTION: Final = 0.2

@@ -10,6 +10,7 @@ from typing import Final
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
 from common.model.node import OVERLAY_PEERS_MAX, Node, NodeState, Role, is_down, node_name
 from common.network.addresses import ip_address
+from manager.cluster.reasons import swarmctl
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import (
     ObjectType,
@@ -18,7 +19,6 @@ from manager.status.problems.problem import (
     listed,
     natural,
     node_problem,
-    swarmctl,
 )
 
 SET_ADDRESS: Final = "swarmctl swarm set-address"

@@ -8,9 +8,10 @@ from common.model.backup import Backup, BackupConfig, BackupOutcome
 from common.model.engine_json import rfc3339
 from common.model.node import Node, NodeState, Role
 from common.restic.node_support import restic_advice, why_no_restic
+from manager.cluster.reasons import swarmctl
 from manager.data.backups.records import failures_of, newest_first
 from manager.data.backups.schedule import next_run
-from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem
 from manager.store.state import State
 
 OVERDUE_SECONDS: Final = 3600.0

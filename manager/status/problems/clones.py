@@ -6,8 +6,9 @@ from typing import Final
 
 from common.model.clone import Clone, ClonePhase
 from common.services.jobs import stack_of
+from manager.cluster.reasons import swarmctl
 from manager.data.clones.volumes import kept_text
-from manager.status.problems.problem import ObjectType, Problem, Severity, listed, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity, listed
 from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.volumes.claims import host_of

@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 
 from common.model.node import Node, NodeState
-from manager.status.problems.problem import Problem, node_problem, swarmctl
+from manager.cluster.reasons import swarmctl
+from manager.status.problems.problem import Problem, node_problem
 
 
 def damage_problems(node: Node) -> Iterator[Problem]:

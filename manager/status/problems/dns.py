@@ -7,10 +7,11 @@ from common.model.dns import DnsSettings, DnsZone
 from common.model.engine_json import rfc3339
 from common.model.routes import ROUTING_ID
 from common.routes.hosts import WILDCARD
+from manager.cluster.reasons import swarmctl
 from manager.routes.dns import zone_backoff as backoff
 from manager.routes.dns.interfaces import Cause
 from manager.routes.routers import routing_of
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.state import State
 
 OUTAGE_SECONDS_MIN: Final = 60.0

@@ -7,11 +7,12 @@ from common.labels.table import PUBLIC_ADDRESS
 from common.model.dns import DnsName
 from common.model.routes import ROUTING_ID
 from common.text.wording import and_more
+from manager.cluster.reasons import swarmctl
 from manager.data.restores.dns_pause import PAUSED
 from manager.routes.dns.record_plan import NameState, Plan, foreign_addresses
 from manager.routes.dns.record_routers import public_addresses, routers_of
 from manager.routes.dns.record_view import RecordView
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.state import State
 
 NAMES_MAX: Final = 10

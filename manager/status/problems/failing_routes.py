@@ -6,10 +6,11 @@ from common.model.engine_json import rfc3339_seconds
 from common.model.routes import RouteFailure
 from common.model.service import Service
 from common.text.wording import and_more
+from manager.cluster.reasons import swarmctl
 from manager.routes.failing import REFRESH_SECONDS
 from manager.routes.failure_watch import WHOLE, open_routes
 from manager.status.problems.failure_causes import last_deploy, missing_services
-from manager.status.problems.problem import ROUTE_FAILING, ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import ROUTE_FAILING, ObjectType, Problem, Severity
 from manager.store.state import State
 
 

@@ -13,10 +13,10 @@ from common.services.revisions import current_revision, last_good_revision, revi
 from common.services.scaling import wants_no_tasks
 from common.text.spans import span
 from common.text.wording import and_more
+from manager.cluster.reasons import swarmctl
 from manager.routes.claims import stack_of
 from manager.services.stacks.history import history_of, is_restorable, numbered
 from manager.status.problems.outages import stack_services
-from manager.status.problems.problem import swarmctl
 from manager.store.state import State
 
 SUSPECT_SECONDS: Final = 24 * 3600.0

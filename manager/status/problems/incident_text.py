@@ -11,7 +11,7 @@ from common.features import PROTECTION, is_enabled
 from common.model.engine_json import rfc3339_seconds
 from common.model.volume import Failover, VolumeCopy
 from common.text.wording import and_more, named
-from manager.cluster.reasons import Code, Reason
+from manager.cluster.reasons import Code, Reason, swarmctl
 from manager.status.problems.problem import (
     FAILOVER_IMPOSSIBLE,
     Incident,
@@ -19,7 +19,6 @@ from manager.status.problems.problem import (
     Problem,
     Severity,
     natural,
-    swarmctl,
 )
 from manager.store.filtered import FilteredState
 from manager.store.state import State

@@ -17,9 +17,10 @@ from common.services.jobs import (
 )
 from common.services.revisions import revisions_of
 from common.text.wording import named
+from manager.cluster.reasons import swarmctl
 from manager.orchestrator.slots import age, has_failed, is_running, is_unschedulable, is_wanted
 from manager.status.problems.outages import is_of_settled_outage
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.state import State
 from manager.volumes.migrations import is_undone
 

@@ -8,8 +8,9 @@ from common.model.service import Service
 from common.protocol.volume_messages import INVENTORY_MAX
 from common.services.standby_labels import interval_of
 from common.text.wording import and_more
+from manager.cluster.reasons import swarmctl
 from manager.routes.routers import routing_of
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.filtered import FilteredState
 from manager.store.state import State
 from manager.volumes.claims import why_over_limit

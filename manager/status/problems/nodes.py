@@ -15,6 +15,7 @@ from common.model.node import (
 )
 from common.model.task import Task, TaskState
 from manager.cluster.features import outdated_nodes
+from manager.cluster.reasons import swarmctl
 from manager.status.problems.problem import (
     ObjectType,
     Problem,
@@ -22,7 +23,6 @@ from manager.status.problems.problem import (
     listed,
     natural,
     node_problem,
-    swarmctl,
 )
 
 Managers = Mapping[str, ManagerStatus]

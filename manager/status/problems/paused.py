@@ -3,8 +3,8 @@
 from common.model.service import Service, UpdateState
 from common.model.task import keeps_running
 from common.services.revisions import awaits_promotion, current_revision
+from manager.cluster.reasons import swarmctl
 from manager.orchestrator.slots import is_wanted
-from manager.status.problems.problem import swarmctl
 from manager.store.state import State
 
 

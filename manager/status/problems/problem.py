@@ -8,8 +8,7 @@ from typing import Final
 
 from common.model.node import Node, node_name
 from common.text.wording import abridged
-from manager.cluster.reasons import Reason
-from manager.cluster.reasons import swarmctl as swarmctl  # noqa: PLC0414 - for all checks
+from manager.cluster.reasons import Reason, swarmctl
 
 NAMED_MAX: Final = 3
 """The most tasks that a reason names."""

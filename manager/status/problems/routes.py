@@ -10,6 +10,7 @@ from common.model.node import Node, node_name
 from common.model.routes import ROUTING_ID, Certificate, RouteHost, Source, UserCertificate
 from common.model.service import Outcome, Service
 from common.routes.labels import known_routes, plain_routes
+from manager.cluster.reasons import swarmctl
 from manager.routes import acme_steps
 from manager.routes.basic_auth import users_of
 from manager.routes.certificates import (
@@ -25,7 +26,7 @@ from manager.routes.forward_auth import auth_faults
 from manager.routes.proxies import unverified_proxies
 from manager.routes.routers import is_serving, routing_of, selected_nodes
 from manager.routes.view import RouteView
-from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem
 from manager.store.state import State
 
 EXPIRY_WARNING_SECONDS: Final = 14 * 24 * 3600.0

@@ -10,20 +10,14 @@ from common.model.node import Availability, is_down_or_removed, node_name
 from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState, is_known_to_run, is_serving, may_run
 from common.services.scaling import autoscale_of, wanted_replicas
+from manager.cluster.reasons import swarmctl
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.slots import age, is_wanted
 from manager.orchestrator.tasks import satisfies_placement
 from manager.status.problems.jobs import job_problems
 from manager.status.problems.outages import RESUME_SECONDS, resumed_at
 from manager.status.problems.paused import still_serving, urgent_command
-from manager.status.problems.problem import (
-    NAMED_MAX,
-    ObjectType,
-    Problem,
-    Severity,
-    listed,
-    swarmctl,
-)
+from manager.status.problems.problem import NAMED_MAX, ObjectType, Problem, Severity, listed
 from manager.status.problems.restarts import RestartLoops, SlotKey
 from manager.status.problems.slots import SlotProblem, check_slot
 from manager.store.state import State

@@ -3,8 +3,9 @@
 from collections.abc import Iterable, Iterator
 
 from common.model.service import Service
+from manager.cluster.reasons import swarmctl
 from manager.data.moves.colocation import by_group, why_separate, why_split
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost
 from manager.volumes.groups import colocated_copies

@@ -6,9 +6,10 @@ from common.model.service import Outcome, Service
 from common.model.stack import Member, Release
 from common.services.jobs import Kind, kind_of
 from common.services.revisions import current_revision, is_unfinished, revision_numbered
+from manager.cluster.reasons import swarmctl
 from manager.orchestrator.spec_changes import does_same_work
 from manager.services.stacks.history import history_of, last_good, services_of
-from manager.status.problems.problem import ObjectType, Problem, Severity, listed, natural, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity, listed, natural
 from manager.store.state import State
 
 

@@ -11,18 +11,12 @@ from common.services.standby_labels import accepted_loss_of
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
 from manager.cluster.quorum import keeps_quorum
-from manager.cluster.reasons import Code, Reason
+from manager.cluster.reasons import Code, Reason, swarmctl
 from manager.data.standbys import failover, idle, placement, syncs, targets
 from manager.status.problems.drill import loss
 from manager.status.problems.drill.report import NodeResult
 from manager.status.problems.nodes import Managers
-from manager.status.problems.problem import (
-    FAILOVER_IMPOSSIBLE,
-    ObjectType,
-    Problem,
-    Severity,
-    swarmctl,
-)
+from manager.status.problems.problem import FAILOVER_IMPOSSIBLE, ObjectType, Problem, Severity
 from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.volumes.claims import (

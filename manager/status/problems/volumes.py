@@ -11,9 +11,10 @@ from common.model.standby import Standby
 from common.model.volume import StaleReason, VolumeCopy, copy_id
 from common.text.spans import exact_span
 from common.text.wording import named
+from manager.cluster.reasons import swarmctl
 from manager.data.restores.problems import restore_problems
 from manager.status.problems.node_names import NodeNames
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.filtered import FilteredState
 from manager.store.state import State
 from manager.volumes.claims import has_data, host_of, is_node_lost, name_of_node

@@ -15,6 +15,7 @@ from common.model.task import Task
 from common.services.depends_on import known_dependencies
 from common.services.scaling import awake_replicas, is_asleep, sleeping_slots
 from common.services.service_volumes import mounts_volumes
+from manager.cluster.reasons import swarmctl
 from manager.orchestrator.dependencies import unmet
 from manager.orchestrator.sleeping_dependencies import needed_services
 from manager.orchestrator.slots import is_unschedulable, is_wanted
@@ -24,7 +25,7 @@ from manager.scheduler.decide import decide, decide_on
 from manager.scheduler.explain import explain
 from manager.scheduler.pending import Group
 from manager.scheduler.requirements import Requirement, located, requirement_of_service
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.changes import AssignTask
 from manager.store.filtered import unfiltered
 from manager.store.state import State

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from common.model.webhook import Webhook
-from manager.status.problems.problem import ObjectType, Problem, Severity, swarmctl
+from manager.cluster.reasons import swarmctl
+from manager.status.problems.problem import ObjectType, Problem, Severity
 
 WEBHOOK_FAILING: Final = "webhook-failing"
 

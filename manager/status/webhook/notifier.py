@@ -17,8 +17,9 @@ from common.model.node import NodeState, Reachability, node_name
 from common.model.routes import RouteFailure
 from common.model.webhook import WEBHOOK_ID, Alert, Format, Notification, Webhook
 from common.system.clock import Clock
+from manager.cluster.reasons import swarmctl
 from manager.status.problems.nodes import Managers
-from manager.status.problems.problem import ObjectType, Severity, swarmctl
+from manager.status.problems.problem import ObjectType, Severity
 from manager.status.problems.survey import LISTED_PER_TYPE_MAX, Survey
 from manager.status.problems.webhook import WEBHOOK_FAILING
 from manager.status.webhook.alerts import INCIDENT, Debouncer, alerts_of, smaller, with_pending

@@ -8,7 +8,7 @@ import pytest
 
 import manager.status.problems
 from cli.swarmctl.parser import bind, split
-from manager.status.problems.problem import swarmctl
+from manager.cluster.reasons import swarmctl
 
 SOURCES = [*Path(manager.status.problems.__file__).parent.glob("*.py")]
 NAMES = ["web", "a b", "$(reboot)", "it's", "`x`; y", "--force", "-"]
