@@ -270,6 +270,9 @@ def test_the_logs_of_a_crash_loop_include_its_removed_tasks(cluster: Cluster, pa
     m1.ctl("service", "scale", "--detach", "crash=1")
     wait_for("two more failures", lambda: len(failed()) == 4)
     firsts = [f"first of {task}" for task in failed()]
+    # A line keeps the name of a task that the page still lists, and a busy manager sends its overview seconds late.
+    knows = "async (id) => (await import('./swarm.js')).swarm.tasks.has(id)"
+    wait_for("the page to list the last task", lambda: page.evaluate(knows, failed()[-1]))
     follow(page, "Services", "crash", "Logs")
     lines = page.locator(".log-line", has_text="first of")
     expect(page.get_by_role("log")).to_contain_text('removed: choose "Include removed tasks"')
