@@ -13,7 +13,7 @@ import tempfile
 import threading
 import time
 from collections import deque
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -98,9 +98,12 @@ class Transfer:
             for path in (volume, target)
         )
         output = SimpleNamespace(send=self._send, flush=lambda: None)
-        self._new_sender = partial(sender.Sender, source, output, Index())
+        self._new_sender = partial(
+            sender.Sender, source, output, cleanup.enter_context(closing(Index()))
+        )
         self.begin_next()
         self._receiver = receiver.Receiver(copy, iter(self._queue.popleft, None), lambda _: None)
+        cleanup.callback(self._receiver._index.close)
 
     def begin_next(self):
         """The next sync has only the index."""
@@ -427,4 +430,5 @@ def test_the_helper_process_may_see_the_direct_writes_of_others(volume, tmp_path
         overlap(app, copy)
         app.complete_write()
         copy()
+    receiving._index.close()
     assert (tmp_path / "table").read_bytes() == NEW
