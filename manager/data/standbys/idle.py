@@ -77,7 +77,8 @@ def delete(state: State, copies: Iterable[VolumeCopy]) -> tuple[list[Change], li
         # One that is in deletion already would be set aside once its newer data is gone.
         volumes = (*standby.volumes, *standby.joining, *standby.deleting)
         keys = [(volume.name, volume.history.id) for volume in volumes]
-        if all(key in unused for key in keys) and not is_used_by_recovery(state, standby):
+        is_named = bool(keys) and all(key in unused for key in keys)
+        if is_named and not is_used_by_recovery(state, standby):
             sources |= {unused[key].id: unused[key] for key in keys}
             standbys.append(standby)
     # These writes also make the store refuse the entry if a service has claimed a copy meanwhile.

@@ -102,7 +102,8 @@ def _deletes_own_standby(change: Change, admitted: Sequence[Change]) -> bool:
         return False
     written = (earlier.object for earlier in admitted if isinstance(earlier, Update))
     names = {copy.name for copy in written if isinstance(copy, VolumeCopy)}
-    return standby.is_deleted_by_user and all(volume.name in names for volume in standby.deleting)
+    deleted = {volume.name for volume in standby.deleting}
+    return standby.is_deleted_by_user and bool(deleted) and deleted <= names
 
 
 def _effect(

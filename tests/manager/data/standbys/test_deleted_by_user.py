@@ -77,7 +77,8 @@ async def test_a_credential_deletes_only_standbys_that_no_other_stack_needs():
             for name in names
         )
         await swarm.root.add(new_node("w1"))
-        for key, volumes in {"own": (shop,), "other": (billing,), "both": (billing, shop)}.items():
+        standbys = {"own": (shop,), "other": (billing,), "both": (billing, shop), "empty": ()}
+        for key, volumes in standbys.items():
             await swarm.root.add(
                 Standby(id=key, volumes=volumes, source_id=NODE_ID, target_id="w1")
             )
