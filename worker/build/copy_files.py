@@ -24,6 +24,7 @@ from worker.build.selection import (
     items_of,
     open_item,
 )
+from worker.containerfs.hard_links import HardLinks
 from worker.containerfs.resolve import read_text
 from worker.kernel.fs.directory_trees import remove_tree_beneath
 from worker.kernel.fs.paths import NO_LINKS, open_in_root
@@ -33,8 +34,6 @@ from worker.shim.errors import Refusal
 _DIRECTORY: Final = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _COPY_BYTES: Final = 128 * 1024
-_LINKS_MAX: Final = 100_000
-"""Files with several names that are remembered; further ones are copied once per name."""
 _SYMLINKS_MAX: Final = 40
 """On the way to one file, as the kernel has it."""
 _MODE_CHARACTERS_MAX: Final = 256
@@ -173,7 +172,7 @@ class Copier:
 
     def __init__(self, root: int, rules: CopyRules, check: Callable[[], None]) -> None:
         self._root, self._rules, self._check = root, rules, check
-        self._links: dict[tuple[int, int], bytes] = {}
+        self._links = HardLinks[bytes]()
         self._directories: dict[bytes, int] = {}
         """Those that were made, with their times, which are set at the end."""
         self._target = resolve(root, os.fsencode(rules.target))
@@ -319,11 +318,8 @@ class Copier:
 
     def _link(self, directory: int, name: bytes, found: os.stat_result, path: bytes) -> bool:
         """Makes a second name of a file that was copied already."""
-        key = (found.st_dev, found.st_ino)
-        first = self._links.get(key)
+        first = self._links.earlier_name(found, path)
         if first is None:
-            if len(self._links) < _LINKS_MAX:
-                self._links[key] = path
             return False
         above, _, first_name = first.rpartition(b"/")
         with closing_fd(open_in_root(self._root, above, _DIRECTORY)) as parent:

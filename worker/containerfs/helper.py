@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import logging
 import sys
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator
@@ -12,6 +13,7 @@ from typing import Any, Final
 from common.encoding.error_lines import error_of_text
 from common.errors import SystemFailureError
 from common.system.streams import read_up_to
+from worker.containerfs.hard_links import LIMIT_WARNING
 from worker.containerfs.messages import TreeOrder
 
 STALLED_SECONDS_MAX = 300.0
@@ -21,6 +23,7 @@ _LINE_BYTES_MAX: Final = 64 * 1024
 _PIECE_BYTES: Final = 256 * 1024
 _PROGRAM = Path(__file__).with_name("main.py")
 _FLAGS = ("-E", "-P", "-X", "utf8")
+_log = logging.getLogger(__name__)
 
 
 class Helper:
@@ -91,11 +94,19 @@ class Helper:
             code = await self._process.wait()
         if code != 0:
             await self._fail()
+        await self._read_errors()
 
     async def _fail(self) -> None:
+        raise error_of_text(await self._read_errors(), "accessing the container's file system")
+
+    async def _read_errors(self) -> bytes:
+        """Logs the helper's warning, and returns the rest of its standard error."""
         async with _patience():
-            answer = await read_up_to(self._errors, _LINE_BYTES_MAX)
-        raise error_of_text(answer, "accessing the container's file system")
+            text = await read_up_to(self._errors, _LINE_BYTES_MAX)
+        rest = text.removeprefix(f"{LIMIT_WARNING}\n".encode())
+        if rest != text:
+            _log.warning(LIMIT_WARNING)
+        return rest
 
     async def close(self) -> None:
         """Kills the helper, if it still runs."""

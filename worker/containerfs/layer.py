@@ -16,12 +16,11 @@ from typing import Final
 
 from common.errors import InvalidInputError, SystemFailureError
 from common.system.descriptors import closing_fd
+from worker.containerfs.hard_links import HardLinks
 from worker.images.limits import DEFAULT_LIMITS, Limits
 from worker.kernel.fs.directory_trees import walk
 
 READ_BYTES: Final = 512 * 1024
-HARDLINKS_MAX: Final = 100_000
-"""Files with several names that are remembered; further ones are packed once per name."""
 PATH_BYTES_MAX: Final = 4095
 _BLOCK: Final = 512
 _NAME_BYTES: Final = 100
@@ -73,7 +72,7 @@ def pack_layer(upper: int, write: Callable[[bytes], object], rules: LayerRules) 
 class _Packer:
     def __init__(self, write: Callable[[bytes], object], rules: LayerRules) -> None:
         self._write, self._rules, self._epoch = write, rules, rules.epoch
-        self._names: dict[tuple[int, int], bytes] = {}
+        self._links = HardLinks[bytes]()
         self._size = self._entries = 0
         self._archive_bytes = 2 * _BLOCK
 
@@ -148,13 +147,9 @@ class _Packer:
         self, directory: int, name: bytes, path: bytes, found: os.stat_result, held: int | None
     ) -> None:
         seconds = self._seconds(found, directory, name)
-        if found.st_nlink > 1:
-            key = (found.st_dev, found.st_ino)
-            if key in self._names:
-                self._header(path, found, seconds, _LINK, link=self._names[key])
-                return
-            if len(self._names) < HARDLINKS_MAX:
-                self._names[key] = path
+        if (first := self._links.earlier_name(found, path)) is not None:
+            self._header(path, found, seconds, _LINK, link=first)
+            return
         if held is None:
             file = os.open(name, _READ | os.O_NOFOLLOW, dir_fd=directory)
         else:

@@ -13,13 +13,12 @@ from dataclasses import dataclass
 
 from common.errors import SystemFailureError
 from common.system.descriptors import closing_fd
+from worker.containerfs.hard_links import HardLinks
 from worker.containerfs.idmap import EVERY_ID, IdRun, to_inside
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.filesystems import is_kernels_own
 
 CHUNK_BYTES = 1024 * 1024
-HARDLINKS_MAX = 100_000
-"""Files with several names that are remembered; further ones are packed once per name."""
 _BLOCK = 512
 _END = bytes(2 * _BLOCK)
 _XATTRS = ("security.capability",)
@@ -43,7 +42,7 @@ class Packer:
 
     def __init__(self, write: Write, ids: Ids | None = None) -> None:
         self._write, self._ids = write, ids or Ids()
-        self._names: dict[tuple[int, int], str] = {}
+        self._links = HardLinks[str]()
 
     def finish(self) -> None:
         """Writes the end of the archive."""
@@ -116,13 +115,10 @@ class Packer:
         return entry
 
     def _file(self, entry: tarfile.TarInfo, held: int, found: os.stat_result) -> None:
-        key = (found.st_dev, found.st_ino)
-        if found.st_nlink > 1 and key in self._names:
-            entry.type, entry.linkname = tarfile.LNKTYPE, self._names[key]
+        if (first := self._links.earlier_name(found, entry.name)) is not None:
+            entry.type, entry.linkname = tarfile.LNKTYPE, first
             self.entry(entry)
             return
-        if found.st_nlink > 1 and len(self._names) < HARDLINKS_MAX:
-            self._names[key] = entry.name
         file = os.open(f"/proc/self/fd/{held}", _READ)  # the very file that was looked at
         with closing_fd(file):
             entry.size = os.fstat(file).st_size

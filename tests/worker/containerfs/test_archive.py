@@ -1,12 +1,14 @@
 """Trees into archives and back; archives that lead out, and links in their way."""
 
+import asyncio
 import io
+import json
 import os
 import socket
 import tarfile
 import tempfile
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +16,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from common.encoding.error_lines import error_line
 from common.errors import InvalidInputError, NotImplementedHereError, SystemFailureError
 from tests.support.archives import directory, entry, file, hardlink, symlink, tar
+from worker.containerfs import hard_links
 from worker.containerfs.extract import Extraction, Extractor
+from worker.containerfs.helper import Helper
 from worker.containerfs.pack import Packer
 from worker.images.archive import Meter, entries
 
@@ -258,3 +263,27 @@ def test_no_archive_reaches_what_lies_beside(
         assert (Path(place) / "beside/f").read_text() == "as it was"
         assert (Path(place) / "beside/f").stat().st_nlink == 1
         assert sorted(one.name for one in Path(place).iterdir()) == ["beside", "root"]
+
+
+def test_hard_links_beyond_the_limit_are_copies_and_are_logged_once(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(hard_links, "FILES_MAX", 1)
+    for name in "abc":
+        (tmp_path / name).write_text(name)
+        (tmp_path / f"{name}2").hardlink_to(tmp_path / name)
+    with tarfile.open(fileobj=io.BytesIO(packed(tmp_path, with_root=False))) as archive:
+        assert sum(member.islnk() for member in archive) == 1
+        assert b"".join(archive.extractfile(member).read() for member in archive) == b"aabbcc"
+    assert caplog.messages == [hard_links.LIMIT_WARNING]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_the_warning_of_a_helper_is_logged_and_does_not_hide_its_error(fails, caplog):
+    error = json.dumps(error_line(InvalidInputError("bad path"))) * fails
+    script = f'printf %s "$0" >&2; exit {fails:d}'
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), asyncio.subprocess.PIPE)
+    text = f"{hard_links.LIMIT_WARNING}\n{error}"
+    helper = Helper(await asyncio.create_subprocess_exec("sh", "-c", script, text, **pipes))
+    with pytest.raises(InvalidInputError, match="bad path") if fails else nullcontext():
+        await helper.end()
+    await helper.close()
+    assert caplog.messages == [hard_links.LIMIT_WARNING]

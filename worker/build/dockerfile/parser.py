@@ -13,6 +13,7 @@ from typing import Any, Final
 from common.errors import InvalidInputError
 from common.model.container_spec import HealthConfig
 from common.text.numbers import digits, seconds
+from common.text.warning_lists import first_warnings
 from worker.build.dockerfile import instructions as of
 from worker.build.dockerfile.instructions import (
     Arg,
@@ -25,6 +26,7 @@ from worker.build.dockerfile.instructions import (
     Stage,
 )
 from worker.build.dockerfile.statements import (
+    EMPTY_LINES_MAX,
     DockerfileError,
     Statement,
     Statements,
@@ -157,8 +159,10 @@ def parse_dockerfile(data: bytes) -> Dockerfile:
 
 
 def _warnings(statements: Statements) -> Iterator[LintWarning]:
-    for line in statements.empty_continued_lines:
-        yield LintWarning(rule="NoEmptyContinuation", message="Empty continuation line", line=line)
+    lines = statements.empty_continued_lines
+    texts = first_warnings(("Empty continuation line" for _ in lines), EMPTY_LINES_MAX)
+    for text, line in zip(texts, lines, strict=True):
+        yield LintWarning(rule="NoEmptyContinuation", message=text, line=line)
     if "error=true" in statements.check.replace(" ", ""):
         message = "check=error=true has no effect: build checks are not run"
         yield LintWarning(rule="UnsupportedDirective", message=message, line=1)

@@ -22,7 +22,7 @@ INSTRUCTIONS_MAX: Final = 10_000
 INSTRUCTION_CHARACTERS_MAX: Final = 1024 * 1024
 """Of one instruction with its continued lines, without its here-documents."""
 EMPTY_LINES_MAX: Final = 100
-"""Empty continuation lines that get a warning."""
+"""Empty continuation lines that get a warning. One more is recorded, whose warning stands for the rest."""
 _BLANK: Final = "[\t\v\f\r ]"
 _DIRECTIVE: Final = re.compile(r"[ \t]*#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=(.+)")
 _SPACES: Final = re.compile(f"[{BLANKS}]")
@@ -175,7 +175,7 @@ class _Reader:
                 if _COMMENT.match(line):
                     line = ""
                 elif not line.strip():
-                    if len(self._empty) < EMPTY_LINES_MAX:
+                    if len(self._empty) <= EMPTY_LINES_MAX:
                         self._empty.append(self._at)
                     line = ""
         return "".join([*parts, line])

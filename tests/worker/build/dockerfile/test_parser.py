@@ -181,3 +181,8 @@ WARNINGS = {
 @pytest.mark.parametrize("text", WARNINGS)
 def test_warns_of_what_has_no_effect(text):
     assert [one.message for one in parse_dockerfile(text.encode()).warnings] == [WARNINGS[text]]
+
+
+def test_the_last_warning_about_empty_lines_says_that_there_are_more():
+    warnings = parse_dockerfile(b"FROM a\nRUN b \\" + b"\n" * 500 + b"c").warnings
+    assert (len(warnings), warnings[-1].message) == (101, "and more such warnings")
