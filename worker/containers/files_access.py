@@ -174,6 +174,8 @@ class ContainerFiles:
         live = self._registry.known(container_id)
         points = live.container.mounts
         writable = [point.name for point in points if point.name and not point.read_only]
+        async with self._volumes.writing(writable):
+            pass  # waits for a freeze before it takes a slot from other containers
         async with AsyncExitStack() as stack:
             await stack.enter_async_context(self._slots)
             await stack.enter_async_context(self._volumes.writing(writable))

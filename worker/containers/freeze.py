@@ -48,7 +48,7 @@ class Freezer:
             return "is starting or has just exited"
         if self._stopper.is_stopping(container_id):
             return "is stopping"
-        if live.freeze and not live.freeze.ended.is_set():
+        if live.current_freeze:
             return "is frozen for another backup or standby"
         is_running = live.container.state is ContainerState.RUNNING
         is_starting = is_running and live.container.health.state is Health.STARTING

@@ -111,6 +111,11 @@ class LiveContainer:
         return self.container.has_process
 
     @property
+    def current_freeze(self) -> ContainerFreeze | None:
+        """The freeze that holds it now."""
+        return self.freeze if self.freeze and not self.freeze.ended.is_set() else None
+
+    @property
     def is_active(self) -> bool:
         """Whether it runs, or will restart."""
         return self.container.is_active

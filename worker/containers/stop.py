@@ -210,8 +210,8 @@ class Stopper:
                 live.watcher.add_done_callback(lambda _: self._lifecycle.stop_healthcheck(live))
 
     async def _end_freeze(self, live: LiveContainer) -> None:
-        if live.freeze and not live.freeze.ended.is_set():
-            await live.freeze.interrupt()
+        if freeze := live.current_freeze:
+            await freeze.interrupt()
 
     async def _resume(self, live: LiveContainer) -> None:
         await self._end_freeze(live)
