@@ -25,6 +25,8 @@ _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
 _NO_OPTIONS: Final = VolumeOptions()
 _LOCAL: Final = Driver()
 _CACHED_MAX: Final = 512
+_CACHED_CHARACTERS_MAX: Final = 16 * 1024
+"""Of one spec's mounts. An entry may outlast its service."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -189,7 +191,9 @@ def _fixed_volumes(spec: TaskSpec) -> tuple[NamedVolume, ...] | None:
     known = _fixed.use(id(mounts))
     if known is None:
         varies = any(map(_has_placeholder, filter(_is_named, mounts)))
-        known = _fixed[id(mounts)] = mounts, None if varies else tuple(_volumes(spec, Facts()))
+        known = mounts, None if varies else tuple(_volumes(spec, Facts()))
+        if len(repr(mounts)) <= _CACHED_CHARACTERS_MAX:
+            _fixed[id(mounts)] = known
     return known[1]
 
 

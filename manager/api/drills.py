@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from aiohttp import web
@@ -32,6 +32,8 @@ SHARED_SECONDS: Final = 5.0
 """How long the result of a shared drill is reused."""
 SHARED_PAUSE_SECONDS: Final = 1.0
 """The shortest pause between shared drills, whatever clients ask for."""
+SHARED_IDLE_SECONDS: Final = 30.0
+"""An unfinished drill that no request advances for so long is dropped, with its copy of the state."""
 
 
 class Drills:
@@ -61,7 +63,8 @@ class SharedDrill:
     def __init__(self, node: SwarmNode, clock: Clock) -> None:
         self._node, self._clock = node, clock
         self._running, self._tunnels = asyncio.Lock(), asyncio.Semaphore(DRILLS_MAX)
-        self._steps: Iterator[None] | None = None
+        self._steps: Generator[None, None, None] | None = None
+        self._expiry: asyncio.TimerHandle | None = None
         self._results: Sequence[NodeResult] = ()
         self._began_at = self._ended_at = -math.inf
         """Of the last complete drill: the first by the wall clock, as ``Query.since``, the second monotonic."""
@@ -76,6 +79,9 @@ class SharedDrill:
         if self._steps is None and not self._answers(query) and self._age() >= SHARED_PAUSE_SECONDS:
             self._steps = self._run()
         if (steps := self._steps) is not None and not self._running.locked():
+            if self._expiry:
+                self._expiry.cancel()
+            self._expiry = asyncio.get_running_loop().call_later(SHARED_IDLE_SECONDS, steps.close)
             async with self._running:
                 for _ in range(SHARED_TURNS_MAX):
                     if not await _take_turn(steps, self._clock):
@@ -89,7 +95,7 @@ class SharedDrill:
     def _answers(self, query: Query) -> bool:
         return self._began_at >= query.since and self._age() < SHARED_SECONDS
 
-    def _run(self) -> Iterator[None]:
+    def _run(self) -> Generator[None, None, None]:
         try:
             now, state = self._clock.now(), manager_of(self._node).store.state
             steps, results = _start(self._node, state.nodes.values(), now)

@@ -100,3 +100,15 @@ async def test_requests_continue_one_drill_and_use_no_earlier_or_broken_one(monk
             await states()
         swarm.manager.known_images = images
         assert await states() == ("running", "succeeded")
+
+
+async def test_a_drill_that_no_request_continues_is_dropped(monkeypatch):
+    monkeypatch.setattr(drills, "TURN_SECONDS", 0)
+    monkeypatch.setattr(drills, "SHARED_TURNS_MAX", 1)
+    monkeypatch.setattr(drills, "SHARED_IDLE_SECONDS", 0)
+    async with api_swarm() as swarm:
+        shared = drills.SharedDrill(swarm.node, swarm.clock)
+        query = Query("shop", swarm.clock.now())
+        for _ in range(100):  # enough for one drill, but each request starts another
+            assert (await shared.judge(swarm.store.state, query, COMPLETE)).state == "running"
+            await asyncio.sleep(0)
