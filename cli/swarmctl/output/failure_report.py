@@ -1,7 +1,7 @@
 """Adds the last log lines of a task to the reason of a failure."""
 
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.output.log_stream import StreamError, frames
@@ -31,9 +31,10 @@ def why_waiting(row: Row, rows: Iterable[Row]) -> str:
 def _log_of(client: Client, task_id: str) -> list[str]:
     asked = {"stdout": "1", "stderr": "1", "tail": str(LOG_LINES)}
     try:
-        container = client.get(f"/tasks/{task_id}")["Spec"].get("ContainerSpec") or {}
+        task = client.get(f"/tasks/{task_id}", history="1")
+        container = task["Spec"].get("ContainerSpec") or {}
         if container.get("Secrets"):
-            return _masked_log(client, task_id)
+            return _masked_log(task.get("SwarmdFailure") or {}, task_id)
         stream = client.stream(f"/tasks/{task_id}/logs", **asked)
         chunks = stream if container.get("TTY") else (data for _, data in frames(stream))
         text = b"".join(chunks)
@@ -42,9 +43,8 @@ def _log_of(client: Client, task_id: str) -> list[str]:
     return text.decode(errors="replace").splitlines()[-LOG_LINES:]
 
 
-def _masked_log(client: Client, task_id: str) -> list[str]:
+def _masked_log(failure: Mapping[str, Any], task_id: str) -> list[str]:
     """The lines that the task's node has saved. Its log is not masked, and errors end up in the output of CI."""
-    failure = client.get(f"/tasks/{task_id}", history="1").get("SwarmdFailure") or {}
     if (lines := failure.get("Log")) is None:
         return [f"(the log may contain secrets: read it with `swarmctl service logs {task_id}`)"]
     return [line["Text"] for line in lines[-LOG_LINES:]]
