@@ -56,13 +56,12 @@ def test_the_script_starts_every_shard_and_fails_with_any(tmp_path):
     assert (done.returncode, sorted(started)) == (1, ["0", "1", "2"])
 
 
-def test_a_sample_has_every_test_and_whole_tables(tmp_path):
+def test_a_sample_has_every_second_slow_test_and_whole_tables(tmp_path):
     assert selected(
         tmp_path, ["tests/simulation/test_slow.py", "tests/stories/test_tables.py"], "--sample"
     ) == [
         "test_slow.py::test_seeds[0]",
         "test_slow.py::test_seeds[10]",
-        "test_slow.py::test_table[a]",
         "test_tables.py::test_seeds[0]",
         "test_tables.py::test_seeds[10]",
         "test_tables.py::test_table[a]",

@@ -1,7 +1,8 @@
 """A pytest plugin for ``--sample``, with which ``./test.sh`` leaves most repetitions of a test to ``./test.sh all``.
 
 A property gets a tenth of its examples (tests/conftest.py). A test with the parameter ``seed``, or one in ``SLOW``,
-runs its first variant and every tenth after it. Only the tests in ``LONG`` do not run at all.
+runs its first variant and every tenth after it. A file in ``SLOW`` runs every second of its tests. Tests of mutants,
+and those in ``LONG``, do not run at all.
 """
 
 from collections import defaultdict
@@ -58,11 +59,13 @@ LONG = (
     "tests/simulation/test_schedules.py::test_no_run_is_doubled_or_lost",
     "tests/simulation/test_standby.py::test_the_model_notices_a_failover",
     "tests/stories/test_stories.py::test_story[migration_cases]",
+    "tests/test_error_text.py::test_only_the_listed_functions",
     "tests/test_examples_repeat.py::test_a_seed_gives_its_own_examples",
     "tests/worker/agent/test_volume_sync.py::test_a_truncated_inventory_has",
     "tests/worker/volumes/standbys/test_instant.py::test_parallel_reads_find",
 )
-"""Prefixes of test ids. Each takes several seconds, and shorter tests cover the same code."""
+"""Prefixes of test ids. Each takes several seconds."""
+MUTANTS = "test_the_tables_kill_every_mutant"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -78,13 +81,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
     if not config.getoption("sample"):
         return
     by_test = defaultdict(list)
+    slow_tests = defaultdict(dict)
     dropped = set()
     for item in items:
         is_slow = item.nodeid.startswith(SLOW) and not item.path.stem.endswith("_tables")
-        if item.nodeid.startswith(LONG):
+        if item.nodeid.startswith(LONG) or item.originalname == MUTANTS:
             dropped.add(item)
         elif is_slow or "seed" in item.fixturenames:
             by_test[item.parent, item.originalname].append(item)
+            numbers = slow_tests[item.path]
+            if is_slow and numbers.setdefault(item.originalname, len(numbers)) % 2:
+                dropped.add(item)
     for variants in by_test.values():
         dropped.update(set(variants) - set(variants[::STRIDE]))
     config.hook.pytest_deselected(items=[item for item in items if item in dropped])
