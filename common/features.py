@@ -35,6 +35,8 @@ PROTECTION: Final = "protection"
 """Managers store read checks, planned stops, stops by the lease and standby settings; agents answer read checks."""
 GUARDS: Final = "guards"
 """Managers store the owners of retained logs, and deletions of standbys; routers pass further identity headers."""
+HOSTS: Final = "hosts"
+"""Managers keep the swarm clock, and decide by self-tests and probes; agents report those and their clocks."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -50,6 +52,7 @@ _SINCE: Final = {
     REQUESTS: (0, 3, 0),
     PROTECTION: (0, 4, 0),
     GUARDS: (0, 5, 0),
+    HOSTS: (0, 5, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

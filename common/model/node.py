@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from common.model.fields import NOT_IN_JSON, NOT_ZERO, Bytes, Timestamp, called
+from common.model.host import HostReport
 from common.model.meta import Stored
 from common.model.network import OVERLAY
 from common.model.placement import Platform
@@ -116,6 +117,9 @@ class OverlayReport:
     """IDs of the probed nodes that do not answer, including those that are down or run an older release."""
     is_isolated: bool = False
     """Whether no probed node answers."""
+    encrypted_unreachable: tuple[str, ...] = ()
+    is_encrypted_isolated: bool = False
+    """The same two for WireGuard, while the swarm has an encrypted network."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,6 +178,9 @@ class NodeDescription:
     """Why the node can run no task. The leader then refuses its session and marks it as down; this is never stored."""
     source_addresses: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """The host's addresses with which its containers' connections may leave. Routers trust none as a proxy."""
+    host: HostReport = field(default=HostReport(), metadata=NOT_IN_JSON)
+    host_routes: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """The subnets that the host has routes to, apart from swarmd's own. New networks avoid them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
