@@ -21,6 +21,8 @@ from common.protocol.upgrade import StreamTarget
 from common.system.clock import Clock
 from common.system.lag import Lag
 from manager.autoscaling.measurements import Measurements
+from manager.cluster.clock.clocks import SwarmClock, calendar_clock
+from manager.cluster.clock.keeper import TimeKeeper
 from manager.cluster.control_loop import run_together
 from manager.cluster.features import FeatureGate
 from manager.cluster.forwarding.confirmations import ClusterConfirmations
@@ -78,7 +80,9 @@ class Manager:
 
         ``new_links`` gets a function that gives the Raft status; ``dial`` opens other streams to managers.
         """
-        self._clock, self._rng = clock, rng
+        replica, self._rng = Replica(), rng
+        self.clock = clock = SwarmClock(replica.state, me.node_id, clock)
+        self._time_keeper = TimeKeeper(replica.state, self.clock)
         self.dial = dial
         self._leadership = asyncio.Event()
         self._demotion = asyncio.Event()
@@ -87,7 +91,6 @@ class Manager:
         self.on_removed: Callable[[], None] = lambda: None
         """Called once this manager has been removed from the Raft log."""
         self._lag = Lag()
-        replica = Replica()
         self.log = ReplicatedLog(
             storage,
             RaftDependencies(
@@ -103,6 +106,7 @@ class Manager:
             ),
         )
         self.store = Store(replica, self.log, clock, rng)
+        self.store.until_clock_set = self.clock.until_set
         self.roots = RootRotationLoop(self.store, clock, self.is_member, self._notify_nodes)
         self.feature_gate = FeatureGate(self.store, self.status, clock)
         self.ask_registry: AskRegistry = ask_no_registry
@@ -118,7 +122,9 @@ class Manager:
             self._manifest_of,
             allowance=self.log.allowance_seconds,
         )
-        self.log_broker = LogBroker(self.store, self.dispatcher, clock, rng)
+        self.dispatcher.take_clocks = self._time_keeper.take
+        calendar = calendar_clock(clock, replica.state)
+        self.log_broker = LogBroker(self.store, self.dispatcher, calendar, rng)
         remote = RemoteLogs(lambda: self.leader().address, self._dial_logs, id_source(rng))
         self.logs = ClusterLogs(lambda: self.leads, self.log_broker, remote)
         self.dial_backs = DialBacks(self.dispatcher, id_source(rng))
@@ -139,7 +145,7 @@ class Manager:
         """Runs the leader's loops whenever this manager leads. The log must be started before."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.logs.run())
-            group.create_task(self._lag.measure(self._clock))
+            group.create_task(self._lag.measure(self.clock))
             while True:
                 await self._leadership.wait()
                 log.info("this manager is now the leader")
@@ -237,16 +243,18 @@ class Manager:
                 log.warning(
                     "restarting the leader's control loops", extra={"reason": first_error(errors)}
                 )
-            await self._clock.sleep(next(waits))
+            await self.clock.sleep(next(waits))
 
     async def _epoch(self) -> Never:
         store = await self.store.begin_epoch()
+        await self._time_keeper.begin(store)
         async with asyncio.TaskGroup() as group:
+            group.create_task(self._time_keeper.run(store))
             group.create_task(self.dispatcher.run(store))
             group.create_task(
                 run_loops(
                     store,
-                    self._clock,
+                    self.clock,
                     self._rng,
                     self.dispatcher.confirmations,
                     self.dispatcher.seconds_since_behind,
@@ -257,12 +265,12 @@ class Manager:
             group.create_task(drive_backups(store, lambda: self._backup_work(store)))
             group.create_task(
                 drive_certificates(
-                    store, self._clock, id_source(self._rng), self.dispatcher.confirmations
+                    store, self.clock, id_source(self._rng), self.dispatcher.confirmations
                 )
             )
             group.create_task(self.roots.run(store))
             group.create_task(self.feature_gate.run(store))
-            group.create_task(keep_members(store, self.log, self._clock))
+            group.create_task(keep_members(store, self.log, self.clock))
         raise AssertionError("they run until they are cancelled")
 
     def _backup_work(self, store: Store) -> Work:
@@ -270,7 +278,7 @@ class Manager:
         from manager.data.backups.sources import LeaderSources  # noqa: PLC0415
         from manager.security.policy.dumps import with_readers  # noqa: PLC0415
 
-        clock = self._clock
+        clock = self.clock
         sources = LeaderSources(store, lambda: self.dispatcher.images, self.dial_backs, clock)
         new_id = id_source(self._rng)
         return Runner(store, sources, self.open_storage, clock, new_id, with_readers).work

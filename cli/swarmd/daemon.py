@@ -22,6 +22,7 @@ from common.engine_api.endpoints import lazily
 from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random
+from common.model.engine_json import CALENDAR
 from common.system.clock import SystemClock
 from common.system.heap import trimmed_heap
 from common.system.log import set_up_logging
@@ -114,6 +115,10 @@ class Daemon:
                 clock=self._clock,
                 rng=self._rng,
             )
+        )
+        # Before the node starts its tasks, which inherit it.
+        CALENDAR.set(
+            lambda at: node.manager.store.state.time.to_calendar(at) if node.manager else at
         )
         self._node = await stack.enter_async_context(node)
         if self._stop.is_set():

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from common.model.fields import NOT_IN_JSON, Bytes, Seconds, Timestamp, called
+from common.model.fields import NOT_IN_JSON, Bytes, CalendarTime, Seconds, called
 from common.model.meta import Stored
 
 
@@ -33,8 +33,8 @@ class Credential(Stored):
 
     name: str
     rights: Rights = field(default_factory=Rights)
-    expires_at: Timestamp = 0.0
-    revoked_at: Timestamp = 0.0
+    expires_at: CalendarTime = 0.0
+    revoked_at: CalendarTime = 0.0
     created_by: str = ""
     fingerprint: Bytes = field(default=b"", metadata=NOT_IN_JSON)
     """SHA-256 of the one certificate that is valid for it."""
@@ -44,10 +44,10 @@ class Credential(Stored):
     """The rule that admitted the identity token for which it was issued; "" for ``access create``."""
     claims: Mapping[str, str] = field(default_factory=dict)
     """The claims of that token that identify the job."""
-    keep_until: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
+    keep_until: CalendarTime = field(default=0.0, metadata=NOT_IN_JSON)
     """The record is not deleted before this time: it keeps that token from being used again."""
-    issued_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
-    """When its certificate was signed, if its grants have changed since; otherwise that is ``updated_at``."""
+    issued_at: CalendarTime = field(default=0.0, metadata=NOT_IN_JSON)
+    """When its certificate was signed; 0.0: at ``updated_at``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,7 +75,7 @@ class TrustRule(Stored):
 
     spec: TrustSpec
     created_by: str = ""
-    last_login_at: Timestamp = 0.0
+    last_login_at: CalendarTime = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

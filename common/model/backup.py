@@ -63,6 +63,8 @@ class BackupConfig(Stored):
     """It was found with ``--read-data``, so only such a check can clear it."""
     is_paused: bool = False
     """The schedule starts nothing: the swarm was restored, and the original may still use the repository."""
+    calendar_offset_seconds: float = 0.0
+    """Calendar time minus swarm time, as used for ``next_run_at``."""
 
 
 class Consistency(StrEnum):

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from common.model.access import ApiListener, ApiSettings
 from common.model.container_spec import Driver
-from common.model.fields import NOT_IN_JSON, Bytes, Seconds, Timestamp, called
+from common.model.fields import NOT_IN_JSON, Bytes, CalendarTime, Seconds, Timestamp, called
 from common.model.meta import Stored
 
 DEFAULT_TASK_HISTORY = 5
@@ -129,7 +129,7 @@ class Cluster(Stored):
     default_addr_pool: tuple[str, ...] = ("10.0.0.0/8",)
     subnet_size: int = 24
     root_ca: RootCa = field(default_factory=RootCa, metadata=NOT_IN_JSON)
-    removed_nodes: Mapping[str, Timestamp] = field(default_factory=dict, metadata=NOT_IN_JSON)
+    removed_nodes: Mapping[str, CalendarTime] = field(default_factory=dict, metadata=NOT_IN_JSON)
     """Ids of removed nodes, and when their last certificate expires."""
     unlock_key: str = field(default="", repr=False, metadata=NOT_IN_JSON)
     """The unlock key; "" without autolock."""

@@ -13,6 +13,7 @@ import math
 import types
 import typing
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from datetime import UTC, datetime
 from enum import Enum, IntEnum
 from functools import lru_cache
@@ -45,6 +46,15 @@ def json_name(field: "dataclasses.Field[Any]") -> str:
         return str(field.metadata["json"])
     name = field.name.removesuffix("_seconds")
     return "".join(_ACRONYMS.get(word, word.capitalize()) for word in name.split("_"))
+
+
+CALENDAR: ContextVar[Callable[[float], float]] = ContextVar("calendar", default=float)
+"""Converts swarm time for display. Like a time zone, the daemon sets it once."""
+
+
+def shown_time(moment: float) -> float:
+    """The calendar time of a moment in swarm time."""
+    return CALENDAR.get()(moment)
 
 
 def rfc3339(moment: float) -> str:
@@ -175,7 +185,8 @@ def _field_renderer(hint: Any) -> _Render:  # noqa: ANN401
     if origin is typing.Annotated:
         unit: _Render = {
             "nanoseconds": lambda v: round(v * NANOSECONDS),
-            "rfc3339": rfc3339,
+            "rfc3339": lambda v: rfc3339(shown_time(v)),
+            "calendar": rfc3339,
             "index": lambda v: {"Index": v},
             "base64": lambda v: base64.b64encode(v).decode(),
         }[hint.__metadata__[0]]
@@ -287,6 +298,7 @@ def _unit_parser(unit: str) -> _Parse:
     readers: dict[str, _Parse] = {
         "nanoseconds": duration,
         "rfc3339": moment,
+        "calendar": moment,
         "index": index,
         "base64": octets,
     }

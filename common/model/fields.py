@@ -16,6 +16,9 @@ Seconds = Annotated[float, "nanoseconds"]
 Timestamp = Annotated[float, "rfc3339"]
 """Seconds since the epoch; 0.0 is "never" and is written as Go's zero time, 0001-01-01T00:00:00Z."""
 
+CalendarTime = Annotated[float, "calendar"]
+"""Likewise, in a stored object whose other timestamps are in swarm time (``swarm_time``)."""
+
 Index = Annotated[int, "index"]
 """A raft index; ``{"Index": n}`` in JSON."""
 

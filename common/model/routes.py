@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import Final
 
 from common.model.dns import DnsSettings
-from common.model.fields import Timestamp
+from common.model.fields import CalendarTime, Timestamp
 from common.model.meta import Stored
 
 ROUTING_ID: Final = "default"
@@ -30,8 +30,8 @@ class Certificate:
     """PEM, the leaf first."""
     key: bytes = field(repr=False)
     """PEM. Only routers get it; it is in no response, event or log."""
-    not_before: Timestamp = 0.0
-    not_after: Timestamp = 0.0
+    not_before: CalendarTime = 0.0
+    not_after: CalendarTime = 0.0
     issuer: str = ""
     """The name of its CA."""
     origin: str = ""
@@ -73,8 +73,8 @@ class Backoff:
     """How often the name did not reach the swarm."""
     orders: int = 0
     error: str = ""
-    retry_at: Timestamp = 0.0
-    refused_until: Timestamp = 0.0
+    retry_at: CalendarTime = 0.0
+    refused_until: CalendarTime = 0.0
     """From the CA's ``Retry-After``. Only another directory ends it early."""
     skips_check: bool = False
     """A user has asked for the next order."""
@@ -123,8 +123,8 @@ class RouteHost(Stored):
     """Of the ACME account, with which routers answer HTTP-01 challenges; "": they go to the service."""
     acme_certificate: Certificate | None = None
     """The last one that was ordered, also while another is served."""
-    renew_at: Timestamp = 0.0
-    renewal_info_at: Timestamp = 0.0
+    renew_at: CalendarTime = 0.0
+    renewal_info_at: CalendarTime = 0.0
     """When the CA is next asked for its renewal window."""
     backoff: Backoff = Backoff()
     protected_paths: tuple[ProtectedPath, ...] = ()
@@ -169,7 +169,7 @@ class AcmeOrder(Stored):
     domain: str
     """The registered domain."""
     directory: str
-    started_at: Timestamp
+    started_at: CalendarTime
     is_renewal: bool = False
     outcome: OrderOutcome = OrderOutcome.UNKNOWN
 

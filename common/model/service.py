@@ -226,6 +226,8 @@ class JobStatus:
     """The end of the last successful run that is no longer in ``runs``."""
     undone_by: tuple[str, ...] = ()
     """Of a migration: the volumes whose data has gone back to a time before it. Cleared when a run succeeds."""
+    calendar_offset_seconds: float = 0.0
+    """Calendar time minus swarm time, as used for ``next_run_at``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

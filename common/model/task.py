@@ -7,7 +7,7 @@ from typing import Final
 
 from common.model.container_spec import ContainerSpec, Driver
 from common.model.endpoint import HostPort, PortConfig
-from common.model.fields import NOT_IN_JSON, Timestamp, called
+from common.model.fields import NOT_IN_JSON, CalendarTime, Timestamp, called
 from common.model.meta import Stored
 from common.model.node import Node, is_down_or_removed
 from common.model.placement import Placement
@@ -155,7 +155,7 @@ class TaskStatus:
     manager when that agent cannot).
     """
 
-    timestamp: Timestamp = 0.0
+    timestamp: CalendarTime = 0.0
     state: TaskState = TaskState.NEW
     message: str = ""
     err: str = ""

@@ -150,6 +150,8 @@ class VolumeCopy(Stored):
     """The stack whose protection last asked for its standby. The end of that protection ends the standby."""
     clone_id: str = ""
     """The clone that it belongs to, as decided at its first report. Needs ``protection``."""
+    node_offset_seconds: float = 0.0
+    """Its node's wall clock minus swarm time, when ``facts.created_at`` was first reported."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,6 +14,7 @@ from common.model.engine_json import in_nanoseconds
 from common.model.fields import Timestamp
 from common.model.node import NodeDescription, Role
 from common.model.secret import Secret
+from common.model.swarm_time import ClockReading
 from common.model.task import Task, TaskStatus
 from common.protocol.image_messages import (
     BlobFound,
@@ -79,6 +80,7 @@ class Register:
     """The ``PROTOCOL_VERSION`` of the agent; only the first one of a session counts."""
     known_records: Mapping[str, bytes] = field(default_factory=dict)
     """The sum (``record_sums``) of what it knows of each network, from an earlier session; the first one counts."""
+    clocks: ClockReading | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,6 +89,7 @@ class Heartbeat:
 
     allowance_seconds: float = 0.0
     """How much longer than usual to wait for the sender, which lags (``common.system.lag``)."""
+    clocks: ClockReading | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,6 +6,7 @@ backup exists only if its manifest does.
 
 import json
 from collections.abc import Mapping
+from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -46,6 +47,8 @@ class Manifest:
     """The password of the repository of each volume and dump, by series."""
     excluded: tuple[Excluded, ...] = ()
     dumps: tuple[DumpBackup, ...] = ()
+    calendar_offset_seconds: float = 0.0
+    """Its timestamps are in swarm time, like those of the state. This gives calendar time."""
 
     @property
     def outcome(self) -> BackupOutcome:
@@ -63,7 +66,8 @@ def backup_tag(backup_id: str) -> str:
 
 def pack_manifest(manifest: Manifest) -> bytes:
     """The bytes of the file."""
-    document = engine_json.render(manifest) | {"Outcome": manifest.outcome.value}
+    # Without the context, in which timestamps are converted for display.
+    document = Context().run(engine_json.render, manifest) | {"Outcome": manifest.outcome.value}
     return json.dumps(document, indent=2).encode() + b"\n"
 
 

@@ -177,7 +177,7 @@ class Access:
             raise ConflictError(f"credential {before.name} cannot be renewed: {reason}")
         lifetime = wanted.lifetime_seconds or credentials.lifetime_of(before)
         expires_at = now + credentials.checked_lifetime(round(lifetime))
-        draft = replace(before, expires_at=expires_at, issued_at=0.0)
+        draft = replace(before, expires_at=expires_at)
         credential, certificate = await signed(store.state, draft, wanted.csr, now)
         await store.propose([Update(object=credential)])
         return issued(manager, credential.id, certificate, now)
@@ -246,7 +246,9 @@ async def signed(state: State, draft: Credential, csr: str, now: float) -> tuple
         certificate = api_certificates.sign_credential(root, request, draft.id, cluster.id, now)
         fingerprint = api_certificates.fingerprint(certificate)
         issuer = credentials.issuer_digest(cluster.root_ca)
-        return replace(draft, fingerprint=fingerprint, issuer_digest=issuer), certificate
+        return replace(
+            draft, fingerprint=fingerprint, issuer_digest=issuer, issued_at=now
+        ), certificate
 
     return await asyncio.to_thread(sign)
 

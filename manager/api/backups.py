@@ -101,7 +101,7 @@ class Backups:
         def decide() -> Sequence[Change]:
             _require_idle(state, spec)
             old = state.backup.config()
-            new = settings.configured(old, spec, self._clock.now())
+            new = settings.configured(old, spec, self._clock.now(), store.state.time.offset_seconds)
             return [Create(object=new) if old is None else Update(object=new)]
 
         await update_in_sequence(store, decide)

@@ -17,12 +17,12 @@ from common.errors import (
     TooManyRequestsError,
 )
 from common.model.backup import Backup, DumpBackup
-from common.model.engine_json import rfc3339
 from common.restic.errors import ResticError
 from common.restic.layout import DUMP_FILE
 from common.text.wording import and_more
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
+from manager.cluster.clock.display import shown_date
 from manager.data.backups.records import LATEST, newest_first
 from manager.data.backups.schedule import require_config
 from manager.security.policy.dumps import check_reader
@@ -96,7 +96,7 @@ class Dumps:
             headers={
                 "Content-Type": "application/octet-stream",
                 "X-Swarmd-Backup": chosen.backup.id,
-                "X-Swarmd-Backup-Started": rfc3339(chosen.backup.started_at),
+                "X-Swarmd-Backup-Started": shown_date(chosen.backup.started_at),
                 "X-Swarmd-Newer-Failures": str(chosen.failures),
             }
         )

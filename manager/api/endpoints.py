@@ -23,7 +23,7 @@ from common.system.clock import Clock
 from common.system.lazy_import import LazyPackage
 from manager.api.events import Events
 from manager.api.interfaces import LocalEngine, SwarmNode
-from manager.api.manager_access import takes_stale
+from manager.api.manager_access import swarm_clock, takes_stale
 from manager.api.monitoring import Monitoring
 from manager.api.system import System
 from manager.security.audit.log import AuditLog
@@ -90,45 +90,46 @@ _ACTIONS: Final = "|".join(ACTIONS)
 _ROTATIONS: Final = ("rotateWorkerToken", "rotateManagerToken", "rotateManagerUnlockKey")
 
 
-def endpoint_table(
+def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
     node: SwarmNode,
     engine: LocalEngine,
     events: EventLog,
     audit: AuditLog,
-    clock: Clock,
+    wall: Clock,
     rng: random.Random,
 ) -> list[Endpoint]:
     """All endpoints, without a version prefix, for ``common.engine_api.application``; ``worker.api`` adds its own."""
-    system, event_stream = System(node, engine, events, audit, clock), Events(node, events, clock)
-    monitoring = Monitoring(node, engine, clock)
+    clock = swarm_clock(node, wall)
+    system, event_stream = System(node, engine, events, audit, wall), Events(node, events, wall)
+    monitoring = Monitoring(node, engine, wall)
     reports = lazily(lambda: monitoring.reports)
     metrics = lazily(lambda: monitoring.metrics)
     usage = lazily(lambda: monitoring.usage)
     route_logs = lazily(lambda: monitoring.route_logs)
-    swarm = lazily(lambda: manager.api.swarm.Swarm(node, clock))
+    swarm = lazily(lambda: manager.api.swarm.Swarm(node, wall))
     nodes = lazily(lambda: manager.api.nodes.Nodes(node, clock))
     removed_tasks = cache(lambda: manager.api.removed_tasks.RemovedTaskCache(clock))
     tasks = lazily(lambda: manager.api.tasks.Tasks(node, clock, removed_tasks()))
     services = lazily(lambda: manager.api.services.Services(node, engine, clock, rng))
-    logs = lazily(lambda: manager.api.logs.Logs(node, clock, removed_tasks()))
+    logs = lazily(lambda: manager.api.logs.Logs(node, wall, removed_tasks()))
     problems = lazily(lambda: manager.api.problems.Problems(node, clock))
     images = lazily(lambda: manager.api.images.Images(node))
-    snapshots = lazily(lambda: manager.api.snapshots.Snapshots(node, clock))
+    snapshots = lazily(lambda: manager.api.snapshots.Snapshots(node, wall))
     local_snapshots = lazily(lambda: manager.api.local_snapshots.LocalSnapshots(node))
     one_offs = lazily(lambda: manager.api.one_off.OneOffs(node, engine, clock, rng))
     rollouts = lazily(lambda: manager.api.rollouts.Rollouts(node, clock))
     jobs = lazily(lambda: manager.api.jobs.Jobs(node, clock))
-    access = lazily(lambda: manager.api.access.Access(node, clock, rng))
-    trust = lazily(lambda: manager.api.trust.Trust(node, clock, rng))
+    access = lazily(lambda: manager.api.access.Access(node, wall, rng))
+    trust = lazily(lambda: manager.api.trust.Trust(node, wall, rng))
     stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
     clones = lazily(lambda: manager.api.clones.Clones(node, clock, rng))
     stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine, clock))
     protections = lazily(lambda: manager.api.protections.Protections(node, clock, rng))
     volumes = lazily(lambda: manager.api.volumes.Volumes(node, clock, rng))
-    networks = lazily(lambda: manager.api.networks.Networks(node, engine, clock, rng))
+    networks = lazily(lambda: manager.api.networks.Networks(node, engine, wall, rng))
     network_verify = lazily(lambda: manager.api.network_verify.NetworkVerify(node, engine, clock))
     webhook = lazily(lambda: manager.api.webhook.Webhooks(node, clock, id_source(rng)))
-    audit_reader = lazily(lambda: manager.api.audit.AuditReader(node, audit, clock))
+    audit_reader = lazily(lambda: manager.api.audit.AuditReader(node, audit, wall))
     overview = lazily(lambda: manager.api.overview.handler.Overview(node, clock))
     operations = lazily(lambda: manager.api.operations.Operations(node, clock))
     dumps = lazily(lambda: manager.api.dumps.Dumps(node))
@@ -142,9 +143,9 @@ def endpoint_table(
     route_list = lazily(lambda: manager.api.routes_list.RouteList(node))
     route_dns = lazily(lambda: manager.api.routes_dns.RouteDns(node, clock))
     route_settings = lazily(lambda: manager.api.routes_settings.RouteSettings(node))
-    certificates = lazily(lambda: manager.api.routes_certificates.RouteCertificates(node, clock))
+    certificates = lazily(lambda: manager.api.routes_certificates.RouteCertificates(node, wall))
     reveal = lazily(lambda: manager.api.secret_reveal.SecretReveal(node))
-    swarm_restore = lazily(lambda: manager.api.swarm_restore.SwarmRestore(node, engine, clock, rng))
+    swarm_restore = lazily(lambda: manager.api.swarm_restore.SwarmRestore(node, engine, wall, rng))
 
     @lazily
     def secrets() -> "SecretsAndConfigs[Secret]":

@@ -18,7 +18,7 @@ from common.engine_api.streaming import while_connected
 from common.errors import InvalidInputError
 from common.events import Event, EventLog
 from common.model.config import Config
-from common.model.engine_json import NANOSECONDS, in_nanoseconds, rfc3339
+from common.model.engine_json import NANOSECONDS, in_nanoseconds
 from common.model.network import Network
 from common.model.node import Node
 from common.model.recovery import Recovery
@@ -30,6 +30,7 @@ from common.system.clock import Clock
 from common.text.spans import exact_span
 from manager.api.interfaces import SwarmNode
 from manager.api.service_uses import is_image
+from manager.cluster.clock.display import shown_date
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.store import Store
@@ -255,7 +256,9 @@ def _events_of_recovery(state: State, old: Recovery, new: Recovery) -> Iterator[
                 "node.old": new.node_name,
                 "node.new": name_of_node(state, group.target_id),
                 "source": volume.source.value,
-                "lost": f"writes after {rfc3339(volume.data_at)}" if volume.data_at else "all data",
+                "lost": f"writes after {shown_date(volume.data_at)}"
+                if volume.data_at
+                else "all data",
             }
             if (failover := group.failover) is not None:
                 attributes["maxloss"] = exact_span(failover.fenced_at - failover.data_at)

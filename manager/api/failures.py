@@ -12,11 +12,12 @@ from common.access.permissions import caller_of
 from common.engine_api.http import flag
 from common.errors import NotFoundError
 from common.model.container_spec import ContainerSpec
-from common.model.engine_json import rfc3339, rfc3339_of_ns
+from common.model.engine_json import rfc3339_of_ns
 from common.model.failure import Failure
 from common.model.service import Service
 from common.model.task import ContainerStatus, Task, TaskSpec, TaskState, TaskStatus
 from manager.api.removed_tasks import RemovedTaskCache
+from manager.cluster.clock.display import shown_date
 from manager.store.state import State
 
 _RESTARTED: Final = "exited with code 0 and was restarted"
@@ -102,7 +103,7 @@ def render_failure(failure: Failure) -> dict[str, Any]:
     return {
         "TaskID": failure.task_id,
         "Slot": None if failure.is_global else failure.slot,
-        "Time": rfc3339(failure.at),
+        "Time": shown_date(failure.at),
         "State": failure.state.name.lower(),
         "Revision": failure.revision,
         "Image": failure.image,

@@ -9,7 +9,7 @@ from common.access.audit import audit_detail
 from common.engine_api.http import json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.features import PROTECTION, RECOVERY
-from common.model.engine_json import parse, rfc3339
+from common.model.engine_json import parse
 from common.specs.raw import body_object
 from common.system.clock import Clock
 from manager.api.client_store import ClientStore, state_of
@@ -17,6 +17,7 @@ from manager.api.interfaces import SwarmNode
 from manager.api.render.recoveries import render_histories
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
+from manager.cluster.clock.display import shown_date
 from manager.data.recovery import forgetting
 from manager.data.recovery.giving_up import give_up
 from manager.store.state import State
@@ -93,7 +94,7 @@ def _render_plan(state: State, plan: forgetting.Plan) -> dict[str, Any]:
             "NodeID": one.copy.node_id,
             "Node": host_of(state, one.copy),
             "History": history_id(one.copy),
-            "DataAt": rfc3339(one.data_at) if one.data_at else "",
+            "DataAt": shown_date(one.data_at) if one.data_at else "",
             "Content": one.content,
             "Kept": one.why_kept,
             "Deferred": not is_node_ready(state, one.copy.node_id),

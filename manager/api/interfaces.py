@@ -187,6 +187,10 @@ class ReadOnlyStore(Protocol):
 class SnapshotStore(ReadOnlyStore, Protocol):
     """A store that can be saved as a whole."""
 
+    def now(self) -> float:
+        """Swarm time."""
+        ...
+
     def snapshot(self) -> Iterator[bytes]:
         """The whole state in parts; iterate in a thread."""
         ...

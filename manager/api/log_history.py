@@ -10,7 +10,7 @@ from typing import Protocol
 from common.engine_api.logs import LogOptions
 from common.errors import SwarmdError, UnavailableError
 from common.model.clone import Clone
-from common.model.engine_json import NANOSECONDS
+from common.model.engine_json import NANOSECONDS, shown_time
 from common.model.service import Service
 from common.model.task import Task
 from common.protocol.messages import LogLine, RemovedTask, RemovedTasks
@@ -49,9 +49,9 @@ class Scope:
         if removed.service_id == self.service.id:
             return 0.0
         if self.is_exact:
-            return math.inf if removed.service_id else self.service.created_at
+            return math.inf if removed.service_id else shown_time(self.service.created_at)
         if removed.log_owner is None:
-            return self.clone.created_at if self.clone and not self.is_admin else 0.0
+            return shown_time(self.clone.created_at) if self.clone and not self.is_admin else 0.0
         return (
             0.0 if removed.log_owner == (self.clone.log_owner if self.clone else "") else math.inf
         )

@@ -8,7 +8,9 @@ from common.engine_api.http import flag
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError, NotInSwarmError, UnavailableError
 from common.model.node import ManagerStatus, Reachability
+from common.system.clock import Clock
 from manager.api.interfaces import LocalState, RunningManager, SwarmNode
+from manager.cluster.clock.clocks import DerivedClock
 from manager.raft.storage.key_file import LOCKED
 
 STALE_PARAMETER = "stale"
@@ -40,6 +42,11 @@ def manager_of(node: SwarmNode) -> RunningManager:
     if state is LocalState.LOCKED:
         raise NotInSwarmError(LOCKED)
     raise NotInSwarmError(_NO_MANAGER[state], code=ErrorCode.NOT_A_MANAGER)
+
+
+def swarm_clock(node: SwarmNode, wall: Clock) -> Clock:
+    """Swarm time while this node is a manager."""
+    return DerivedClock(wall, lambda: node.manager.store.now() if node.manager else wall.now())
 
 
 def takes_stale(request: web.Request) -> bool:

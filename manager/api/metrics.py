@@ -102,7 +102,7 @@ class Metrics:
 
     async def _swarm_series(self, manager: RunningManager) -> bytes:
         async with self._surveying:
-            series = SwarmSeries(manager.store.state, manager.managers(), self._clock.now())
+            series = SwarmSeries(manager.store.state, manager.managers(), manager.store.now())
             for count, _ in enumerate(series.steps(), 1):
                 if count % STEPS_PER_TURN == 0:
                     await asyncio.sleep(0)

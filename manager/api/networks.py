@@ -30,6 +30,7 @@ from common.errors import (
     NotFoundError,
 )
 from common.ids import id_source
+from common.model.engine_json import shown_time
 from common.model.network import (
     GATEWAY_NETWORK,
     NODE_NETWORKS,
@@ -195,7 +196,7 @@ class Networks:
         except LogPausedError:  # an error would end `system prune` before it frees the disk
             store = None
         for network in [*store.state.networks.values()] if store is not None else ():
-            is_old = all(network.created_at < limit for limit in limits)
+            is_old = all(shown_time(network.created_at) < limit for limit in limits)
             if network.spec.ingress or not is_old or not wanted.accepts_labels(network.spec.labels):
                 continue
             if store is None or _users(store.state, network):

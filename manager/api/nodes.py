@@ -126,7 +126,9 @@ class Nodes:
         force = flag(request, "force")
         state, now = manager.store.state, self._clock.now()
         warnings = abandonment_warnings(state, find(state), now, removes=True)
-        await remove_node(ClientStore(self._node, request), find, now, force=force)
+        await remove_node(
+            ClientStore(self._node, request), find, state.time.to_calendar(now), force=force
+        )
         return _response(warnings)
 
 

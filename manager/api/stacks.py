@@ -12,7 +12,7 @@ from common.access.permissions import caller_of
 from common.engine_api.http import flag, integer, json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
-from common.model.engine_json import parse, rfc3339
+from common.model.engine_json import parse
 from common.model.meta import is_client_id
 from common.model.service import Outcome
 from common.model.stack import Release, check_stack_name
@@ -25,6 +25,7 @@ from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.rollouts import require_feature
 from manager.api.version_check import out_of_sequence, update_in_sequence
+from manager.cluster.clock.display import shown_date
 from manager.orchestrator.convergence import Convergence
 from manager.services.stacks import history, promotion, releases
 from manager.services.stacks.outcome import judge_member
@@ -272,7 +273,7 @@ def _rendered(state: State, release: Release) -> Json:
         "Stack": release.stack,
         "Release": release.number,
         "Current": release is others[-1],
-        "CreatedAt": rfc3339(release.created_at),
+        "CreatedAt": shown_date(release.created_at),
         "Message": release.message,
         "Author": release.author,
         "Commit": release.commit,

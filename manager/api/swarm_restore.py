@@ -52,6 +52,7 @@ from manager.api.manager_access import swarm_exists
 from manager.api.parse.cluster_spec import parse_init_request
 from manager.api.restores import parse_decisions
 from manager.api.snapshots import SAVED_BYTES_MAX, read_saved, saved_state
+from manager.cluster.clock.clocks import SwarmClock
 from manager.cluster.node_ca.removed_nodes import with_removed_node
 from manager.data.backups.interfaces import Repository
 from manager.data.backups.records import LATEST, record_of
@@ -127,7 +128,7 @@ class SwarmRestore:
         send: Send,
     ) -> None:
         (manifest, snapshot_id), (init, decisions) = found, wanted
-        started = _moment(manifest.started_at)
+        started = _moment(manifest.started_at + manifest.calendar_offset_seconds)
         await send({"Status": f"Restoring backup {manifest.id} of {started} ({manifest.outcome})"})
         file = await download_state(restic, manifest.state_snapshot_id)
         state = await asyncio.to_thread(read_saved, file)
@@ -156,7 +157,8 @@ class SwarmRestore:
         await send({"NodeID": await self._node.restore(init, saved)})
 
     def _first_state(self, state: State, source: SwarmSource, decisions: Decisions) -> SavedState:
-        objects = restored_objects(state, source, decisions, self._clock.now(), self._new_id)
+        now = max(SwarmClock(state, "", self._clock).after_all_writes(), source.manifest.ended_at)
+        objects = restored_objects(state, source, decisions, now, self._new_id)
         copies = Copies(
             index=state.index, epoch=state.epoch, objects=objects, requests=(), answers=()
         )

@@ -14,6 +14,7 @@ from common.engine_api.http import integer, json_response
 from common.errors import InvalidInputError, NotFoundError, UnavailableError
 from common.metrics.requests import LatencyQuery
 from common.metrics.series import INTERVAL_SECONDS, INTERVALS_MAX
+from common.model.engine_json import shown_time
 from common.model.node import Node, node_name
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
@@ -112,7 +113,7 @@ class Usage:
             task.node_id
             for task in tasks
             if task.status.state >= TaskState.RUNNING
-            and (task.desired_state is TaskState.RUNNING or task.updated_at >= since)
+            and (task.desired_state is TaskState.RUNNING or shown_time(task.updated_at) >= since)
         }
         async with self._locks.one(key):
             body = self._responses.get(key)
@@ -214,7 +215,10 @@ def _routers_lost_at(nodes: Iterable[Node]) -> dict[str, float]:
         )
     )
     # Of nodes with the same name, the latest counts.
-    return {node_name(one): one.updated_at for one in sorted(lost, key=lambda one: one.updated_at)}
+    return {
+        node_name(one): shown_time(one.updated_at)
+        for one in sorted(lost, key=lambda one: one.updated_at)
+    }
 
 
 def _history_of(

@@ -12,7 +12,7 @@ from aiohttp import web
 from common.engine_api.http import json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
-from common.model.engine_json import parse, rfc3339
+from common.model.engine_json import parse
 from common.model.fields import called
 from common.model.node import node_name
 from common.model.service import Service
@@ -25,6 +25,7 @@ from common.text.wording import and_more
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.version_check import update_in_sequence
+from manager.cluster.clock.display import shown_date
 from manager.data.moves import requests, transitions
 from manager.security.audit.trail import trail_of
 from manager.store.changes import Change, Delete
@@ -302,7 +303,7 @@ def _render_copy(state: State, copy: VolumeCopy) -> Json:
         "Blocked": copy.blocked,
         "Move": None if move is None else _render_move(state, move),
         "History": history_id(copy),
-        "DataAt": rfc3339(at) if (at := stale_data_at(copy)) else "",
+        "DataAt": shown_date(at) if (at := stale_data_at(copy)) else "",
     }
 
 
@@ -318,7 +319,7 @@ def _render_standby(state: State, standby: Standby, name: str) -> Json:
         "Services": services_of(state, source) if source else [],
         "Note": standby.error and f"the last sync failed: {standby.error}",
         "History": standby.volume(name).history.id,
-        "DataAt": rfc3339(standby.data_at) if standby.is_complete else "",
+        "DataAt": shown_date(standby.data_at) if standby.is_complete else "",
         "Size": standby.target.size_bytes
         if standby.is_complete and not standby.volumes[1:]
         else -1,

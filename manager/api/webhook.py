@@ -10,7 +10,7 @@ from common.engine_api.http import flag, json_response, read_json
 from common.errors import InvalidInputError, NotFoundError, UnavailableError
 from common.features import METRICS, OUTCOMES, is_enabled
 from common.ids import IdSource
-from common.model.engine_json import parse, rfc3339
+from common.model.engine_json import parse
 from common.model.fields import Seconds, called
 from common.model.webhook import WEBHOOK_ID, Format, Notification, Webhook
 from common.specs.raw import body_object
@@ -19,6 +19,7 @@ from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
+from manager.cluster.clock.display import shown_date
 from manager.status.webhook.alerts import is_incident
 from manager.status.webhook.delivery import checked_url, deliver, origin_of
 from manager.status.webhook.formats import Message, format_of, message_of
@@ -167,6 +168,6 @@ def _render(webhook: Webhook) -> dict[str, Any]:
         "HeartbeatError": webhook.heartbeat_error,
         "OpenProblems": sum(not is_incident(one) for one in webhook.announced),
         "Pending": webhook.pending is not None,
-        "DeliveredAt": rfc3339(webhook.delivered_at) if webhook.delivered_at else "",
+        "DeliveredAt": shown_date(webhook.delivered_at) if webhook.delivered_at else "",
         "Error": webhook.error,
     }

@@ -33,7 +33,7 @@ CHANGES_PER_TURN_MAX = 2000
 """The changes proposed in one turn; the key that reaches the limit is the last."""
 WEIGHT_PER_TURN_MAX = 4 * WEIGHT_MAX
 SLEEP_SECONDS_MAX = 10.0
-"""The longest sleep: the system clock may be set, and scheduled times refer to it."""
+"""The longest sleep: unlike scheduled times, it does not count a suspension of the host."""
 IDLE_SECONDS_MIN = 0.01
 """The shortest pause before a decision without changes is repeated, so that a bug cannot use up a processor."""
 BACKOFF_SECONDS = 0.05
@@ -151,6 +151,7 @@ async def _listen(
     by_kind: Mapping[type | None, Sequence[_Runner[Any]]] = {
         kind: [runner for runner in runners if kind in runner.kinds] for kind in KIND_OF
     }
+    offset = state.time.offset_seconds
     await _mark_all(runners)
     while True:
         try:
@@ -159,6 +160,9 @@ async def _listen(
             log.warning("the control loops missed changes: reconciling all objects")
             await _mark_all(runners)
             continue
+        if offset != state.time.offset_seconds:  # schedules and certificates follow the calendar
+            offset = state.time.offset_seconds
+            await _mark_all(runners)
         ends = clock.monotonic() + TURN_SECONDS
         for committed in commits:
             for changed in committed.changed:

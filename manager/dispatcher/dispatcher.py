@@ -18,6 +18,7 @@ from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node, NodeDescription
 from common.model.service import Service
+from common.model.swarm_time import ClockReading
 from common.model.task import Task, TaskState
 from common.protocol.channel import Channel, ChannelClosedError
 from common.protocol.messages import (
@@ -92,6 +93,8 @@ class Dispatcher:
         self._store, self._clock, self._rng = store, clock, rng
         self._sessions: dict[str, Session] = {}
         self.managers, self.allowance = managers, allowance
+        self.take_clocks: Callable[[str, ClockReading | None], None] = lambda *_: None
+        """Gets the clock readings of nodes; may be set before ``run``."""
         self.measurements = Measurements(clock.monotonic)
         self._failing_routes = FailingRoutes(clock)
         self.kinds: Sequence[AssignmentKind] = assignment_kinds(
@@ -386,6 +389,7 @@ class Dispatcher:
 
     async def _register(self, node_id: str, register: Register, address: str) -> None:
         """Returns once the node is registered in the store, and this manager surely leads."""
+        self.take_clocks(node_id, register.clocks)
         update = registration(node_id, register.description, address)
         written: Change | None = None
 

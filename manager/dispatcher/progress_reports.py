@@ -83,8 +83,10 @@ def restore_updates(
         return {one.attempt_id: one for one in current.restore.assigned_to(node_id)}
 
     def check(volume: VolumeRestore, reported: RestoreProgress) -> RestoreProgress:
-        is_local = volume.source is not None and volume.source.local is not None
-        return reported if is_local else changed(reported, data_at=0.0, bytes_total=0)
+        if volume.source is None or volume.source.local is None:
+            return changed(reported, data_at=0.0, bytes_total=0)
+        offset = state.time.offset_of(volume.source.local.node_id)
+        return changed(reported, data_at=reported.data_at and reported.data_at - offset)
 
     return checked_updates(state, reports, assigned, check)
 

@@ -8,6 +8,7 @@ from typing import Final, Never, Protocol
 
 from common.errors import InvalidInputError, NotLeaderError, SwarmdError, UnavailableError
 from common.model.node import NodeDescription
+from common.model.swarm_time import ClockReading
 from common.protocol.channel import Channel
 from common.protocol.image_messages import (
     PROTOCOL_OF_IMAGES,
@@ -117,6 +118,11 @@ class SessionOwner(AssignmentSource, Protocol):
     @property
     def allowance(self) -> Callable[[], float]:
         """A function that gives how much longer than usual agents should wait for the managers."""
+        ...
+
+    @property
+    def take_clocks(self) -> Callable[[str, ClockReading | None], None]:
+        """A function that notes the clock reading of a node."""
         ...
 
     def heard(self, session: "Session") -> None:
@@ -433,6 +439,7 @@ class Session:
         """Handles a message without waiting."""
         match message:
             case Heartbeat():
+                self._owner.take_clocks(self.node_id, message.clocks)
                 self._handle_heartbeat()
                 self.node_changed()  # it may depend on more than the store
             case Report():

@@ -147,6 +147,29 @@ def triggered(service: Service, now: float, *, after_run: int | None = None) -> 
     return _begun(service, now, RunCause.TRIGGER)
 
 
+def instant_after(service: Service, moment: float) -> float:
+    """The next instant of the job's schedule, in swarm time.
+
+    Raises:
+        ValueError: the schedule is invalid.
+    """
+    offset = _status(service).calendar_offset_seconds
+    return next_instant(service.spec.labels, moment + offset) - offset
+
+
+def on_calendar(service: Service, offset: float) -> Service:
+    """The job after the calendar has been set. As with cron, a small step neither repeats a run nor skips one."""
+    status = service.job_status
+    if status is None or not (step := offset - status.calendar_offset_seconds):
+        return service
+    after = _with_status(service, calendar_offset_seconds=offset)
+    if not status.next_run_at:
+        return after
+    if status.runs and abs(step) <= CLOCK_CORRECTION_SECONDS:
+        return _with_status(after, next_run_at=status.next_run_at - step)
+    return _with_status(after, next_run_at=instant_after(after, status.scheduled_from))
+
+
 def fired(service: Service, now: float) -> Service:
     """The job after the instant of its schedule, if that has come. Instants that were missed count as one."""
     status = _status(service)
@@ -311,7 +334,7 @@ def _scheduled(service: Service, now: float) -> Service:
     known = _status(service).scheduled_from
     start = now if known > now + CLOCK_CORRECTION_SECONDS else max(now, known)
     try:
-        instant = next_instant(service.spec.labels, start)
+        instant = instant_after(service, start)
     except ValueError as error:
         raise InvalidInputError(str(error)) from None
     return _with_status(service, next_run_at=instant, scheduled_from=start)

@@ -130,7 +130,8 @@ class ServiceLoop:
         if _becomes_migration(state, service):
             view = ServiceView(service=service, tasks=state.tasks_of_service(key), nodes={})
             return decided(view, partial(_adopt_as_migration, now=now))
-        if (after := _with_dependents(state, service)) is not service:
+        after = runs.on_calendar(_with_dependents(state, service), state.time.offset_seconds)
+        if after is not service:
             return Decision(changes=(Update(object=after),))
         if service.job_status is not None:
             return self._reconcile_job(state, service, now, new_id)

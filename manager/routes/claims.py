@@ -161,14 +161,14 @@ def _released(state: State, host: RouteHost, now: float) -> tuple[RouteHost, flo
 
     host = closed_paths.remembered(state, replace(host, released_at=host.released_at or now), {})
     until = closed_paths.remembered_until(state, host, now)
-    return (host, until) if now < until else (closed_paths.forgotten(host), kept_until(host))
+    return (host, until) if now < until else (closed_paths.forgotten(host), kept_until(state, host))
 
 
-def kept_until(host: RouteHost) -> float:
+def kept_until(state: State, host: RouteHost) -> float:
     """When a released name is forgotten. A loop of deploys must not order its certificate again and again."""
     own = host.acme_certificate if host.shares_certificate else host.certificate
     if own is not None and own.source is Source.ACME:
-        return max(own.not_after, host.released_at + RELEASED_SECONDS)
+        return max(own.not_after - state.time.offset_seconds, host.released_at + RELEASED_SECONDS)
     return host.released_at + (RELEASED_SECONDS if host.acme_thumbprint else 0.0)
 
 

@@ -28,6 +28,8 @@ class FilteredState(State):
         """The queries of ``State`` run over filtered tables and indexes."""
         if name == "recoveries":  # like a restore, it holds a volume against every caller
             return self._actual.recoveries
+        if name == "times":
+            return self._actual.times
         if name == "subnets":  # it has the names of their networks
             return Taken(used for network in self.networks.values() for used in in_use(network))
         return _filtered(getattr(self._actual, name), self._shows)

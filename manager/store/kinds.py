@@ -7,6 +7,7 @@ from common.encoding.codec import tagged
 from common.features import (
     ACCESS,
     BACKUPS,
+    HOSTS,
     METRICS,
     OUTCOMES,
     PROTECTION,
@@ -35,6 +36,7 @@ from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import Release, Stack
 from common.model.standby import Standby
+from common.model.swarm_time import SwarmTime
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
 from common.model.webhook import Webhook
@@ -85,6 +87,7 @@ StoredObject = (
     | DnsChallenge
     | DnsName
     | Clone
+    | SwarmTime
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -226,6 +229,8 @@ class SwarmTables(Tables):
         self.clones = declare(Clone, "clone", PROTECTION, COPY, KEEP)
         self.clones_by_name = by_keys(Clone, lambda one: one.stack_names)
         self.clones_by_source = by_key(Clone, lambda one: one.source)
+
+        self.times = declare(SwarmTime, "swarm_time", HOSTS, COPY, KEEP)
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

@@ -14,11 +14,12 @@ from common.model.network import Network
 from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Service
+from common.model.swarm_time import SWARM_TIME_ID, WALL_TIME, SwarmTime
 from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
 from common.text.matches import listed
 from manager.store.indexes import MANY_LABELS, Names, hosts_of, image_word, wildcards_over
-from manager.store.kinds import KINDS, StoredObject, SwarmTables
+from manager.store.kinds import KIND_OF, KINDS, StoredObject, SwarmTables
 from manager.store.queries import BackupQueries, RestoreQueries, VolumeQueries
 from manager.store.watch import Changed
 
@@ -58,6 +59,16 @@ class State(SwarmTables):
     def restore(self) -> RestoreQueries:
         """Queries of the volumes of restores."""
         return RestoreQueries(self)
+
+    @property
+    def time(self) -> SwarmTime:
+        """How swarm time relates to the calendar and to the nodes' clocks."""
+        return self.times.get(SWARM_TIME_ID, WALL_TIME)
+
+    def last_written_at(self) -> float:
+        """The time of the latest write that has left an object. It reads all of them."""
+        times = (item.updated_at for kind in KIND_OF for item in self.table(kind).values())
+        return max(times, default=0.0)
 
     def cluster(self) -> Cluster | None:
         """The cluster object; None before the swarm is initialized."""

@@ -2,7 +2,7 @@
 
 import asyncio
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 from common.encoding.codec import encode
 from common.errors import (
@@ -50,6 +50,12 @@ class Store:
         self._epoch = epoch
         self._session = rng.randbytes(_SESSION_BYTES)
         self._requests = 0
+        self.until_clock_set: Callable[[], Awaitable[None]] | None = None
+        """Awaited before an entry gets its time."""
+
+    def now(self) -> float:
+        """The time of an entry that is proposed now."""
+        return self._clock.now()
 
     def watch(self, *kinds: type[StoredObject]) -> Watch:
         """Watches commits from the moment when the context is entered: those that change such objects, or all."""
@@ -110,6 +116,8 @@ class Store:
             )
         self._check_kinds(changes)
         epoch = self._epoch or (self.state.epoch if only_this_epoch else 0)
+        if self.until_clock_set:
+            await self.until_clock_set()
         entry = Entry(at=self._clock.now(), changes=tuple(changes), epoch=epoch)
         return await self._propose(entry)
 

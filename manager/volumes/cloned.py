@@ -34,20 +34,21 @@ def reported_owner(state: State, copy: VolumeCopy, facts: VolumeFacts) -> str:
             one.clone_id in ids and one.facts and one.facts.created_at == facts.created_at
             for one in state.volumes.named(facts.name)
         )
-        is_own = facts.clone_id in ids or is_moved or _is_created_by(clone, copy, facts)
+        is_own = facts.clone_id in ids or is_moved or _is_created_by(state, clone, copy, facts)
         if facts.clone_id == clone.id or (is_own and clone.owns_name):
             return clone.id
     return ""
 
 
-def _is_created_by(clone: Clone, copy: VolumeCopy, facts: VolumeFacts) -> bool:
+def _is_created_by(state: State, clone: Clone, copy: VolumeCopy, facts: VolumeFacts) -> bool:
     """Whether a task of the clone has created the volume, which then has no label of its own."""
     if facts.clone_id or facts.is_imported:
         return False
+    created_at = facts.created_at - state.time.offset_of(copy.node_id)
     if clone.phase is ClonePhase.REMOVED:  # another stack may have its name by now
-        return not copy.users and clone.created_at <= facts.created_at <= clone.updated_at
+        return not copy.users and clone.created_at <= created_at <= clone.updated_at
     is_claimed = copy.facts is None and bool(copy.users) and copy.created_at >= clone.created_at
-    return is_claimed or facts.created_at >= clone.created_at - CLOCK_SKEW_SECONDS
+    return is_claimed or created_at >= clone.created_at - CLOCK_SKEW_SECONDS
 
 
 def copies_of(state: State, clone: Clone) -> list[VolumeCopy]:

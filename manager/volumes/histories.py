@@ -65,7 +65,7 @@ def history_of_saved(state: State, backup: BackupTimes, saved: VolumeBackup) -> 
 
 def _existed_at(copy: VolumeCopy, history: History, moment: float) -> bool:
     if history.origin is Origin.ADOPTED and copy.facts is not None:
-        return copy.facts.created_at <= moment
+        return copy.facts.created_at - copy.node_offset_seconds <= moment
     return history.began_at <= moment
 
 

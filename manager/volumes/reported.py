@@ -42,7 +42,10 @@ def reported_copy(
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
     if copy.facts is not None and copy.facts.created_at != stored.created_at:
         after = changed(after, stale=None, former_users=(), lost_at=0.0, clone_id="")
-    if state.clones and (copy.facts is None or copy.facts.created_at != stored.created_at):
+    is_new = copy.facts is None or copy.facts.created_at != stored.created_at
+    if is_new:
+        after = changed(after, node_offset_seconds=state.time.offset_of(node.id))
+    if is_new and state.clones:
         from manager.volumes.cloned import reported_owner  # noqa: PLC0415 - only with clones
 
         after = changed(after, clone_id=reported_owner(state, copy, facts))
@@ -86,6 +89,8 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     if earlier and earlier.facts and earlier.facts.created_at == facts.created_at:
         is_same = reason is StaleReason.RECOVERED  # a move has set a reader's copy aside
         copy = changed(copy, history=history_of(earlier)) if is_same else copy
+    is_named_by_node = reason is not StaleReason.RECOVERED
+    since -= state.time.offset_of(node.id) if is_named_by_node else 0.0
     knows_all_marks = is_enabled(state.cluster(), PROTECTION)
     if reason is StaleReason.LEFTOVER and not knows_all_marks:
         reason = StaleReason.STANDBY

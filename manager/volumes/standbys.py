@@ -184,7 +184,8 @@ def created_empty_at(copy: VolumeCopy) -> float:
     ):
         return 0.0
     # A host may have brought it along. Its clock can only make the volume count as old.
-    is_found = copy.facts.created_at < history.began_at - REPORT_SECONDS_MAX
+    created_at = copy.facts.created_at - copy.node_offset_seconds
+    is_found = created_at < history.began_at - REPORT_SECONDS_MAX
     return 0.0 if is_found else history.began_at
 
 

@@ -45,7 +45,9 @@ def decide(state: State, copy: VolumeCopy, now: float) -> Decision:
         return _confirm_or_release(state, copy)
     if copy.node_id not in state.nodes:
         forget_at = (
-            copy.updated_at + REMOVED_NODE_SECONDS if _is_worth_remembering(state, copy) else now
+            state.time.after_at_least(copy.updated_at, REMOVED_NODE_SECONDS)
+            if _is_worth_remembering(state, copy)
+            else now
         )
         if is_awaited(state, copy):  # without the record its services would start empty
             forget_at = now + RECHECK_SECONDS
@@ -134,8 +136,8 @@ def _expire(state: State, copy: VolumeCopy, now: float) -> Decision:
     stale = copy.stale
     if stale is None or stale.reason is not StaleReason.MOVED:
         return Decision()
-    if now < stale.since + STALE_SECONDS:
-        return Decision(look_again_at=stale.since + STALE_SECONDS)
+    if now < (due := state.time.after_at_least(stale.since, STALE_SECONDS)):
+        return Decision(look_again_at=due)
     # An agent that is away must not find an old order when it returns.
     others = state.volumes.named(copy.name)
     is_expired = is_node_ready(state, copy.node_id) and not any(

@@ -75,6 +75,8 @@ class FakeDisks:
         self.silent: set[str] = set()
         """Nodes that do nothing although they are Ready, as between the death of a host and its detection."""
         self._nodes: dict[str, Node] = {}
+        self.clock_errors: dict[str, float] = defaultdict(float)
+        """How far each node's wall clock is ahead."""
         self._since: dict[tuple[str, MovePhase], float] = {}
 
     def of(self, node_id: str) -> dict[str, FakeVolume]:
@@ -82,7 +84,7 @@ class FakeDisks:
 
     def mount(self, task: Task, now: float) -> list[tuple[str, FakeVolume]]:
         """The task's volumes on its node, which are created if necessary."""
-        disk = self.of(task.node_id)
+        disk, now = self.of(task.node_id), now + self.clock_errors[task.node_id]
         volumes = volumes_on_node(task, self._nodes.get(task.node_id))
         for volume in volumes:
             new = FakeVolume(created_at=now, options_digest=volume.options_digest)

@@ -20,6 +20,7 @@ from common.model.task import Task, TaskState, TaskStatus
 from common.services.revisions import current_revision, is_under_way, is_unfinished
 from manager.api.rollouts import acted, changes_of
 from manager.autoscaling.measurements import Measurements
+from manager.cluster.clock.clocks import DerivedClock
 from manager.cluster.control_loop import run_together
 from manager.data.moves.drains import with_spec
 from manager.data.restores.rolled_back_state import rolled_back_objects
@@ -48,6 +49,11 @@ class World:
     def __init__(self, store: Store, clock: FakeClock, rng: random.Random) -> None:
         self.store, self.clock, self.rng = store, clock, rng
         self._loops: asyncio.Task[None] | None = None
+        self.host_clocks = None
+        """See ``host_clocks``. Without them, all hosts have the true time."""
+        self.leader_clock = DerivedClock(
+            clock, lambda: (self.host_clocks.current if self.host_clocks else clock).now()
+        )
         self.disks = FakeDisks()
         self.measurements = Measurements(clock.monotonic)
         self._features: tuple[str, ...] = ()
@@ -75,26 +81,19 @@ class World:
                 await self._loops
 
     async def _run_loops(self) -> None:
-        if self.also_leads is None:
+        async with asyncio.TaskGroup() as group:
+            if self.host_clocks:
+                await self.host_clocks.begin(group)
+            if self.also_leads:
+                group.create_task(self.also_leads())
             await run_loops(
                 self.store,
-                self.clock,
+                self.leader_clock,
                 self.rng,
                 None,
                 self._seconds_since_behind,
                 self.measurements,
                 is_pulling=lambda _successor, old: old.node_id in self.pulling_nodes,
-            )
-            return
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self.also_leads())
-            await run_loops(
-                self.store,
-                self.clock,
-                self.rng,
-                None,
-                self._seconds_since_behind,
-                self.measurements,
             )
 
     def _seconds_since_behind(self) -> float:
@@ -106,7 +105,7 @@ class World:
 
     async def create(self, name: str, spec: ServiceSpec) -> Service:
         """A user's create, as the API writes it; the name is its id."""
-        new = transitions.created(name, spec, self.clock.now(), self._image(spec))
+        new = transitions.created(name, spec, self.store.now(), self._image(spec))
         await self.store.propose([Create(object=new)])
         return new
 
@@ -116,14 +115,14 @@ class World:
         def update(old: Service) -> Service:
             spec, tasks = replace(old.spec, **fields), self.state.tasks_of_service(name)
             image = self._image(spec) if transitions.resolves_image(old, spec) else None
-            return transitions.updated(old, spec, tasks, self.clock.now(), image=image)
+            return transitions.updated(old, spec, tasks, self.store.now(), image=image)
 
         return await self._write(name, update)
 
     async def act(self, name: str, action: str) -> Service:
         """A user's "pause", "promote", "rollback:3", …, as the API writes it."""
         return await self._write(
-            name, lambda old: acted(self.state, old, parse_action(action), self.clock.now())[0]
+            name, lambda old: acted(self.state, old, parse_action(action), self.store.now())[0]
         )
 
     async def _write(self, name: str, transition: Callable[[Service], Service]) -> Service:
@@ -132,7 +131,7 @@ class World:
             old = self.state.services[name]
             new = transition(old)
             with suppress(StaleVersionError):
-                await self.store.propose(changes_of(self.state, old, new, self.clock.now()))
+                await self.store.propose(changes_of(self.state, old, new, self.store.now()))
                 return new
         raise AssertionError(f"{name} is never at rest")
 
@@ -176,7 +175,7 @@ class World:
         if state is NodeState.READY:
             new = replace(new, has_abandoned_volumes=False)
         if spec != old.spec:
-            new = with_spec(new, spec, self.clock.now())
+            new = with_spec(new, spec, self.store.now())
         await self.store.propose([Update(object=new)])
 
     async def remove_node(self, name: str) -> None:
@@ -218,12 +217,14 @@ async def world(
     """Runs all loops of a leader, and agents on every node that is ready."""
     rng = random.Random(seed)
     clock = FakeClock()
-    store = memory_store(clock, rng)
+    store = memory_store(DerivedClock(clock, lambda: made.leader_clock.now()), rng)  # noqa: PLW0108 - defined below
     made = World(store, clock, rng)
     await store.propose([Create(object=Cluster(id="cluster"))])
     async with asyncio.TaskGroup() as group:
         agents = Agents(behaviour or steady, made.disks.silent)
-        pretending = group.create_task(run_together([agents], store, clock, id_source(rng)))
+        pretending = group.create_task(
+            run_together([agents], store, made.leader_clock, id_source(rng))
+        )
         disks = group.create_task(run_together([made.disks], store, clock, id_source(rng)))
         watching = group.create_task(watch_for_steps_back(store))
         await made.lead()

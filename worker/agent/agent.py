@@ -15,6 +15,7 @@ from common.aio.write_retry import WriteRetry
 from common.errors import SwarmdError
 from common.ids import id_source
 from common.model.node import NodeDescription
+from common.model.swarm_time import ClockReading
 from common.model.task import Task, TaskState, TaskStatus
 from common.protocol.network_records import EndpointRecord, Record, endpoint_key
 from common.routes.labels import routed_ports
@@ -153,6 +154,11 @@ class Agent:
             directories_of=deps.directories_of,
         )
         self._session_deps = SessionDependencies(
+            read_clocks=lambda: ClockReading(
+                boot_id=deps.boot_clock.boot_id(),
+                boot_seconds=deps.boot_clock.seconds(),
+                wall_seconds=deps.clock.now(),
+            ),
             node_id=node_id,
             connect=connect,
             describe=deps.describe,

@@ -13,6 +13,7 @@ from common.aio.isolated_task import run_isolated
 from common.errors import SwarmdError, UnavailableError
 from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS
 from common.model.node import NodeDescription
+from common.model.swarm_time import ClockReading
 from common.model.task import TaskStatus
 from common.protocol.channel import Channel, ChannelClosedError
 from common.protocol.image_messages import (
@@ -127,6 +128,7 @@ class SessionDependencies:
     lag: Lag
     handlers: Sequence[AssignmentHandler] = ()
     task_logs: TaskLogs | None = None
+    read_clocks: Callable[[], ClockReading | None] = lambda: None
 
 
 class SessionLoop:
@@ -369,7 +371,8 @@ class _Session:
             self._heartbeat_answered.clear()
             self._heartbeat_sent_at = self._deps.lease.now()
             alarm = group.create_task(self._end_unless_answered())
-            await self._channel.send(Heartbeat(allowance_seconds=self._deps.lag.allowance_seconds))
+            allowance, clocks = self._deps.lag.allowance_seconds, self._deps.read_clocks()
+            await self._channel.send(Heartbeat(allowance_seconds=allowance, clocks=clocks))
             await self._heartbeat_answered.wait()  # the answer sets the pace of the next one
             alarm.cancel()
 
@@ -404,6 +407,7 @@ class _Session:
             node_id=self._deps.node_id,
             description=self._description,
             protocol=PROTOCOL_VERSION,
+            clocks=self._deps.read_clocks(),
         )
 
     async def _end_when_silent(self) -> None:

@@ -193,7 +193,7 @@ async def restore(lifecycle: Lifecycle, request: InitRequest, saved: SavedState)
 
     def first_entries(manager: Manager) -> Sequence[Sequence[Change]]:
         node = first_node(membership, request.availability, lifecycle.describe())
-        return _continued_alone(manager.store.state, node, lifecycle.deps.clock.now())
+        return _continued_alone(manager.store.state, node, manager.clock.after_all_writes())
 
     lifetime = DEFAULT_CERT_EXPIRY_SECONDS
     await lifecycle.forget()  # an earlier removal may have failed
@@ -278,7 +278,7 @@ async def _force_new_cluster(lifecycle: Lifecycle, before: Membership, request: 
 
     def first_entries(manager: Manager) -> Sequence[Sequence[Change]]:
         node = first_node(after, request.availability, lifecycle.describe())
-        return _continued_alone(manager.store.state, node, lifecycle.deps.clock.now())
+        return _continued_alone(manager.store.state, node, manager.clock.after_all_writes())
 
     await _write_first_entries(lifecycle, running, first_entries)
     lifecycle.set_running(running)

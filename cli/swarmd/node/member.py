@@ -244,7 +244,7 @@ class Member:
             ),
             group.create_task(follow_api_port(manager, self.membership, deps.api, deps.clock)),
             group.create_task(
-                follow_webhook(manager, self.membership.node_id, deps.clock, deps.rng)
+                follow_webhook(manager, self.membership.node_id, manager.clock, deps.rng)
             ),
             group.create_task(manager.run()),
             group.create_task(

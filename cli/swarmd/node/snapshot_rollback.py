@@ -15,6 +15,7 @@ from common.errors import ConflictError, InvalidInputError
 from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster
 from common.model.node import Availability
 from common.pki.lock import Lock
+from manager.cluster.clock.clocks import SwarmClock
 from manager.cluster.features import downgrade_refusal
 from manager.data.restores.rolled_back_state import rolled_back_objects
 from manager.raft.replicated_log import ReplicatedLog
@@ -48,8 +49,10 @@ async def roll_back(lifecycle: Lifecycle, snapshot_id: str, key: str, *, force: 
     await lifecycle.stop()
     lifecycle.failure, lifecycle.locked = INTERRUPTED, None
     paths.membership.write(replace(before, removed=INTERRUPTED))  # the member may have rewritten it
-    objects = await asyncio.to_thread(rolled_back_objects, saved, present, deps.clock.now())
-    objects["cluster"] = [rolled_back(cluster, deps.clock.now())]
+    latest = present if present and present.cluster() else saved
+    now = SwarmClock(latest, before.node_id, deps.clock).after_all_writes()
+    objects = await asyncio.to_thread(rolled_back_objects, saved, present, now)
+    objects["cluster"] = [rolled_back(cluster, now)]
     copies = Copies(index=saved.index, epoch=saved.epoch, objects=objects, requests=(), answers=())
     await asyncio.to_thread(paths.forget_all_but_snapshots)
     if lock is not None:

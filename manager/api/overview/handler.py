@@ -12,6 +12,7 @@ from common.access.permissions import caller_of, redacted_json
 from common.engine_api.http import flag
 from common.engine_api.streaming import while_connected
 from common.errors import NotInSwarmError
+from common.model.engine_json import shown_time
 from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
@@ -109,7 +110,7 @@ class Overview:
                 sent_at = self._clock.monotonic()
 
     def _line(self, members: list[str]) -> bytes:
-        time = f'"Time":{self._clock.now():.3f}'
+        time = f'"Time":{shown_time(self._clock.now()):.3f}'
         return f"{{{','.join([time, *members])}}}\n".encode()
 
     @contextmanager

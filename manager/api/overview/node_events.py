@@ -4,6 +4,7 @@ import heapq
 from collections.abc import Iterator
 from typing import Final
 
+from common.model.engine_json import shown_time
 from common.model.node import Node, is_down, node_name
 from common.model.recovery import RecoveredGroup, Recovery
 from common.text.spans import exact_span
@@ -68,4 +69,4 @@ def _detail(state: State, group: RecoveredGroup) -> str:
 
 
 def _event(node_id: str, name: str, kind: str, at: float, detail: str = "") -> Json:
-    return {"Node": node_id, "Name": name, "Kind": kind, "At": at, "Detail": detail}
+    return {"Node": node_id, "Name": name, "Kind": kind, "At": shown_time(at), "Detail": detail}

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from common.labels.table import SCHEDULE
 from common.model.clone import Clone
-from common.model.engine_json import render
+from common.model.engine_json import render, shown_time
 from common.model.node import (
     Availability,
     ManagerStatus,
@@ -51,7 +51,7 @@ def node_record(node: Node, manager: ManagerStatus | None) -> Json:
         "Role": "leader" if manager is not None and manager.leader else node.spec.role.value,
         "State": node.status.state.value,
         "Availability": node.spec.availability.value,
-        "DrainedAt": node.drained_at,
+        "DrainedAt": shown_time(node.drained_at),
         "Address": node.status.addr,
         "Version": description.engine.engine_version,
         "CPUs": description.resources.nano_cpus / 1e9,
@@ -82,7 +82,7 @@ def task_record(task: Task, node: Node | None, waits_for: str) -> Json:
         "Node": task.node_id,
         "Revision": task.revision,
         "Condition": task_condition(task, node),
-        "Since": int(task.status.applied_at or task.created_at),
+        "Since": int(shown_time(task.status.applied_at or task.created_at)),
     }
     if task.slot:
         record["Slot"] = shown_slot(task)
@@ -157,7 +157,7 @@ def service_record(
     elif service.update_status is not None and revisions.is_unfinished(service):
         record["Rollout"] = {
             "Message": service.update_status.message,
-            "StartedAt": service.update_status.started_at,
+            "StartedAt": shown_time(service.update_status.started_at),
             "WaitsFor": service.rollout.waits_for,
             "Canaries": service.rollout.canaries if revisions.awaits_promotion(service) else 0,
         }
@@ -169,7 +169,7 @@ def clone_record(clone: Clone) -> Json:
     return {
         "Name": clone.name,
         "Source": clone.source,
-        "DataAt": clone.data_at,
+        "DataAt": shown_time(clone.data_at),
         "IsRehearsal": clone.rehearsal is not None,
     }
 
@@ -179,7 +179,7 @@ def release_record(release: ReleaseSummary) -> Json:
     return {
         "Name": release.name,
         "Revision": release.number,
-        "At": release.started_at,
+        "At": shown_time(release.started_at),
         "Outcome": release.outcome,
         "Message": release.message,
         "Reason": release.reason,

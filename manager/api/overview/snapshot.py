@@ -9,6 +9,7 @@ from itertools import chain
 from json.encoder import encode_basestring_ascii as _quote
 from typing import Final
 
+from common.model.engine_json import shown_time
 from common.model.node import is_down
 from common.model.task import Task, is_serving, shown_slot
 from common.services.jobs import stack_of
@@ -174,7 +175,7 @@ def _serving_text(task: Task) -> str:
     return (
         f'{{"ID":{_quote(task.id)},"Service":{_quote(task.service_id)},"Node":{_quote(task.node_id)},'
         f'"Revision":{task.revision},"Condition":"running",'
-        f'"Since":{int(task.status.applied_at or task.created_at)},"Slot":{shown_slot(task)}}}'
+        f'"Since":{int(shown_time(task.status.applied_at or task.created_at))},"Slot":{shown_slot(task)}}}'
     )
 
 

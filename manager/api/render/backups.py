@@ -10,8 +10,9 @@ from common.model.backup import (
     BackupPhase,
     VolumeBackup,
 )
-from common.model.engine_json import render, rfc3339
+from common.model.engine_json import render
 from common.restic.storage import public_location
+from manager.cluster.clock.display import shown_date
 from manager.data.backups.dump_parts import dump_results
 from manager.data.backups.dumps import planned_dumps
 from manager.data.backups.exclusions import excluded_mounts
@@ -35,9 +36,9 @@ def config(state: State, found: BackupConfig) -> Json:
         "Schedule": spec.schedule,
         "Timezone": spec.timezone,
         "Retention": render(spec.retention),
-        "NextRunAt": rfc3339(0.0 if found.is_paused else found.next_run_at),
+        "NextRunAt": shown_date(0.0 if found.is_paused else found.next_run_at),
         "Paused": found.is_paused,
-        "CheckedAt": rfc3339(found.checked_at),
+        "CheckedAt": shown_date(found.checked_at),
         "CheckError": found.check_error,
         "Excluded": render(excluded_mounts(state)),
     }
@@ -47,8 +48,8 @@ def summary(backup: Backup) -> Json:
     """An item of the list."""
     return {
         "ID": backup.id,
-        "StartedAt": rfc3339(backup.started_at),
-        "EndedAt": rfc3339(backup.ended_at),
+        "StartedAt": shown_date(backup.started_at),
+        "EndedAt": shown_date(backup.ended_at),
         "Scheduled": backup.is_scheduled,
         "Outcome": backup.outcome.value,
         "Phase": backup.phase.value,
@@ -93,10 +94,10 @@ def status(state: State) -> Json:
     return {
         "Enabled": True,
         "Schedule": found.spec.schedule,
-        "NextRunAt": rfc3339(0.0 if found.is_paused else found.next_run_at),
+        "NextRunAt": shown_date(0.0 if found.is_paused else found.next_run_at),
         "Running": active.id if active else "",
         "LastOutcome": next(outcomes, ""),
-        "LastGoodAt": rfc3339(good.swarm_at),
+        "LastGoodAt": shown_date(good.swarm_at),
         "LastGoodID": good.backup_id,
         "Volumes": [{"BackupID": "", "Error": ""} | render(volume) for volume in good.volumes],
         "Dumps": _last_dumps(state),
@@ -105,10 +106,10 @@ def status(state: State) -> Json:
 
 def _last_dumps(state: State) -> list[Json]:
     """The newest dump of each replica that has or should have one, and why a later backup lacks it."""
-    never = {"BackupID": "", "BackedUpAt": rfc3339(0.0), "NodeName": "", "Error": ""}
+    never = {"BackupID": "", "BackedUpAt": shown_date(0.0), "NodeName": "", "Error": ""}
     found = {(one.service, one.slot): never for one in planned_dumps(state)}
     for backup in reversed(newest_first(state)):
-        saved = never | {"BackupID": backup.id, "BackedUpAt": rfc3339(backup.started_at)}
+        saved = never | {"BackupID": backup.id, "BackedUpAt": shown_date(backup.started_at)}
         for dump in backup.dumps if backup.is_restorable else ():
             key = dump.service, dump.slot
             if dump.error:
@@ -122,7 +123,7 @@ def _volume(backup: Backup, volume: VolumeBackup) -> Json:
     return {
         **render(volume),
         "History": volume.history.id if volume.history else "",
-        "DataAt": rfc3339(volume.data_at or backup.started_at) if volume.snapshot_id else "",
+        "DataAt": shown_date(volume.data_at or backup.started_at) if volume.snapshot_id else "",
     }
 
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from common.model.clone import Clone, ClonePhase, Rehearsal
-from common.model.engine_json import rfc3339
+from manager.cluster.clock.display import shown_date
 from manager.data.clones import transitions, volumes
 from manager.store.filtered import unfiltered
 from manager.store.state import State
@@ -31,7 +31,7 @@ def render_clone(state: State, clone: Clone) -> Json:
         "BytesDone": progress.bytes_done,
         "BytesTotal": progress.bytes_total,
         "ReleaseID": clone.release_id,
-        "CreatedAt": rfc3339(clone.created_at),
+        "CreatedAt": shown_date(clone.created_at),
         "Author": clone.author,
         "Commit": clone.commit,
         "Rehearsal": clone.rehearsal and _rehearsal(clone, clone.rehearsal),
@@ -64,4 +64,4 @@ def _rehearsal(clone: Clone, rehearsal: Rehearsal) -> Json:
 
 
 def _time(moment: float) -> str | None:
-    return rfc3339(moment) if moment else None
+    return shown_date(moment) if moment else None

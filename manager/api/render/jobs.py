@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from common.model.engine_json import rfc3339
 from common.model.service import JobStatus, Outcome, Run, Service, UpdateState, UpdateStatus
 from common.services.jobs import Kind, is_job_mode, kind_of, last_run
 from common.services.revisions import current_revision
+from manager.cluster.clock.display import shown_date
 
 Json = dict[str, Any]
 
@@ -14,7 +14,7 @@ def render_job(service: Service, status: JobStatus) -> Json:
     """The fields that a job adds to Engine API ``Service``."""
     job: Json = {"Kind": kind_of(service).value}
     optional = {
-        "NextRunAt": status.next_run_at and rfc3339(status.next_run_at),
+        "NextRunAt": status.next_run_at and shown_date(status.next_run_at),
         "SkippedRuns": status.skipped_runs,
         "OneOffOf": status.one_off and status.one_off.service_id,
         "LastRun": status.runs and render_run(status.runs[-1]),
@@ -23,7 +23,7 @@ def render_job(service: Service, status: JobStatus) -> Json:
     if not is_job_mode(service.spec.mode):
         return {"SwarmdJob": job}
     iteration = {"Index": status.job_iteration}
-    docker = {"JobIteration": iteration, "LastExecution": rfc3339(status.last_execution)}
+    docker = {"JobIteration": iteration, "LastExecution": shown_date(status.last_execution)}
     return {"JobStatus": docker, "SwarmdJob": job}
 
 
@@ -33,12 +33,12 @@ def render_run(run: Run) -> Json:
         "Run": run.number,
         "Revision": run.revision,
         "Cause": run.cause.value,
-        "StartedAt": rfc3339(run.started_at),
+        "StartedAt": shown_date(run.started_at),
         "Outcome": run.outcome.value,
     }
     optional = {
-        "ScheduledAt": run.scheduled_at and rfc3339(run.scheduled_at),
-        "EndedAt": run.ended_at and rfc3339(run.ended_at),
+        "ScheduledAt": run.scheduled_at and shown_date(run.scheduled_at),
+        "EndedAt": run.ended_at and shown_date(run.ended_at),
         "Reason": run.reason,
         "TaskID": run.task_id,
     }

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from common.model.engine_json import rfc3339
 from common.model.meta import Stored
+from manager.cluster.clock.display import shown_date
 
 
 def head(item: Stored) -> dict[str, Any]:
@@ -11,6 +11,6 @@ def head(item: Stored) -> dict[str, Any]:
     return {
         "ID": item.id,
         "Version": {"Index": item.version},
-        "CreatedAt": rfc3339(item.created_at),
-        "UpdatedAt": rfc3339(item.updated_at),
+        "CreatedAt": shown_date(item.created_at),
+        "UpdatedAt": shown_date(item.updated_at),
     }

@@ -8,7 +8,7 @@ from common.model.config import Config
 from common.model.container_spec import Driver
 from common.model.copy import changed
 from common.model.endpoint import PublishMode
-from common.model.engine_json import render, rfc3339
+from common.model.engine_json import render
 from common.model.network import Network
 from common.model.node import ManagerStatus, Node, NodeState
 from common.model.secret import Secret
@@ -33,12 +33,14 @@ from manager.api.filters import desired_state_of
 from manager.api.render.jobs import render_job, update_status_of_job
 from manager.api.render.meta import head
 from manager.api.render.scaling import render_scaling
+from manager.cluster.clock.display import shown_date
 from manager.orchestrator.history import rolled_back_digest
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.status.problems.slots import why_unreachable
 from manager.store.state import State
 
 Json = dict[str, Any]
+_COMMIT_SECONDS = 2.0
 
 
 def render_network(network: Network) -> Json:
@@ -50,7 +52,7 @@ def render_network(network: Network) -> Json:
     return {
         "Name": spec.name,
         "Id": network.id,
-        "Created": rfc3339(network.created_at),
+        "Created": shown_date(network.created_at),
         "Scope": "swarm",
         "Driver": spec.driver.name,
         "EnableIPv4": spec.ipv4_enabled,
@@ -213,7 +215,7 @@ def render_service(service: Service, status: ServiceStatus | None = None) -> Jso
     if update is not None:
         result["UpdateStatus"] = _update_status(update)
     result["SwarmdRollout"] = _rollout(service)
-    if scaling := render_scaling(service, rfc3339):
+    if scaling := render_scaling(service, shown_date):
         result["SwarmdScaling"] = scaling
     if service.protection is not None:
         result["SwarmdProtection"] = {"Stack": service.protection.stack, **_protection(service)}
@@ -305,6 +307,8 @@ class TaskRenderer:
 
     def _status(self, task: Task) -> Json:
         result: Json = render(task.status)
+        if abs(task.status.timestamp - task.status.applied_at) < _COMMIT_SECONDS:  # in swarm time
+            result["Timestamp"] = shown_date(task.status.timestamp)
         result.pop("AppliedAt")  # internal: the time at which a manager applied the status
         result.setdefault("PortStatus", {})
         if task.status.port_status and (at_addresses := task.status.port_status.at_addresses):

@@ -3,8 +3,8 @@
 import math
 from typing import Any
 
-from common.model.engine_json import rfc3339
 from common.model.recovery import RecoveredGroup, RecoveredVolume, SourceKind
+from manager.cluster.clock.display import shown_date
 from manager.data.recovery.plan import Plan, migrations_to_repeat
 from manager.store.state import State
 from manager.volumes.claims import host_of, name_of_node
@@ -94,4 +94,4 @@ def _copy(state: State, found: OnNode) -> Json:
 
 
 def _time(moment: float) -> str:
-    return rfc3339(moment) if 0 < moment < math.inf else ""
+    return shown_date(moment) if 0 < moment < math.inf else ""

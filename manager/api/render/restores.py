@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from common.model.engine_json import rfc3339
 from common.model.restore import Restore, VolumeRestore
 from common.restic.storage import public_location
+from manager.cluster.clock.display import shown_date
 from manager.data.restores.missing_images import missing_images
 from manager.data.restores.queries import may_have_changed, restarted_services, shown_phase
 from manager.store.state import State
@@ -25,8 +25,8 @@ def render_restore(state: State, restore: Restore) -> dict[str, Any]:
         "Swarm": restore.is_swarm,
         "State": "running" if restore.is_active else "failed" if restore.error else "complete",
         "Error": restore.error,
-        "StartedAt": rfc3339(restore.created_at),
-        "EndedAt": rfc3339(restore.ended_at),
+        "StartedAt": shown_date(restore.created_at),
+        "EndedAt": shown_date(restore.ended_at),
         "NodeWaitSeconds": restore.node_wait_seconds,
         "MissingImages": [image.shown_name for image in missing_images(state, restore)],
         "LostNodes": [

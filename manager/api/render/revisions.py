@@ -4,11 +4,12 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
-from common.model.engine_json import render, rfc3339
+from common.model.engine_json import render
 from common.model.service import Outcome, Revision, Service
 from common.model.task import Task
 from common.services.revisions import revision_of_task, revisions_of, spec_of
 from manager.api.render.objects import service_spec
+from manager.cluster.clock.display import shown_date
 from manager.orchestrator.history import digest_of
 from manager.orchestrator.slots import is_running
 from manager.orchestrator.spec_changes import image_of
@@ -34,7 +35,7 @@ def _revision(service: Service, revision: Revision) -> Json:
     return {
         "Revision": revision.number,
         "Current": revision.spec is None,
-        "CreatedAt": rfc3339(revision.created_at),
+        "CreatedAt": shown_date(revision.created_at),
         "Image": image_of(spec),
         "Digest": digest_of(spec, revision.image),
         "Platforms": [render(platform) for platform in revision.image.platforms],

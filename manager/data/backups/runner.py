@@ -288,6 +288,7 @@ class Runner:
             swarm_id=cluster.id if cluster else "",
             started_at=backup.started_at,
             ended_at=self._clock.now(),
+            calendar_offset_seconds=self._state.time.offset_seconds,
             is_scheduled=backup.is_scheduled,
             state_snapshot_id=backup.state_snapshot_id,
             state_bytes=backup.state_bytes,

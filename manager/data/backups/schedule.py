@@ -15,13 +15,15 @@ from manager.store.state import State
 _NAMES: Final = ("--schedule", "--timezone")
 
 
-def next_run(spec: BackupSpec, after: float) -> float:
-    """The next instant of the schedule; 0.0 without one.
+def next_run(spec: BackupSpec, after: float, offset: float = 0.0) -> float:
+    """The next instant of the schedule, with the calendar ahead by ``offset``; 0.0 without one.
 
     Raises:
         ValueError: the expression or the time zone is invalid.
     """
-    return next_cron_instant(spec.schedule, spec.timezone, after, _NAMES) if spec.schedule else 0.0
+    if not spec.schedule:
+        return 0.0
+    return next_cron_instant(spec.schedule, spec.timezone, after + offset, _NAMES) - offset
 
 
 def require_config(state: State) -> BackupConfig:
@@ -70,9 +72,15 @@ def start_when_due(state: State, now: float, new_id: NewId) -> Decision:
     config = state.backup.config()
     if config is None or config.is_paused or not config.next_run_at:
         return Decision()
+    offset = state.time.offset_seconds
+    if step := offset - config.calendar_offset_seconds:
+        # One backup too many is better than one too few.
+        due = min(config.next_run_at - step, next_run(config.spec, now, offset))
+        config = replace(config, next_run_at=max(due, now), calendar_offset_seconds=offset)
+        return Decision(changes=(Update(object=config),))
     if now < config.next_run_at:
         return Decision(look_again_at=config.next_run_at)
     if start_conflict(state):
         return Decision(look_again_at=now + 60)
-    config = replace(config, next_run_at=next_run(config.spec, now))
+    config = replace(config, next_run_at=next_run(config.spec, now, offset))
     return Decision(changes=start(config, new_id(), now, is_scheduled=True))

@@ -66,7 +66,9 @@ def requested_spec(state: State, request: SettingsRequest, now: float) -> Backup
     return spec
 
 
-def configured(old: BackupConfig | None, spec: BackupSpec, now: float) -> BackupConfig:
+def configured(
+    old: BackupConfig | None, spec: BackupSpec, now: float, offset: float = 0.0
+) -> BackupConfig:
     """The stored settings. Repeating them does not reset the schedule, or hide that a backup is overdue."""
     config = old or BackupConfig(id=CONFIG_ID, spec=BackupSpec())
     before = config.spec
@@ -78,7 +80,8 @@ def configured(old: BackupConfig | None, spec: BackupSpec, now: float) -> Backup
         spec.timezone,
     )
     if config.is_paused or not is_same:
-        config = replace(config, configured_at=now, next_run_at=next_run(spec, now))
+        due = next_run(spec, now, offset)
+        config = replace(config, configured_at=now, next_run_at=due, calendar_offset_seconds=offset)
     return replace(config, spec=spec, is_paused=False)
 
 

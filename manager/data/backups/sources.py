@@ -50,7 +50,7 @@ class LeaderSources:
         head = SavedHead(
             cluster_id=cluster.id if cluster else "",
             index=state.index,
-            saved_at=self._clock.now(),
+            saved_at=state.time.to_calendar(self._clock.now()),
             objects=state.counts(),
         )
         return _in_thread(pack_saved(head, self._store.snapshot()))

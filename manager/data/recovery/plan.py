@@ -6,13 +6,13 @@ from typing import Final
 
 from common.errors import ConflictError, InvalidInputError
 from common.model.backup import Backup
-from common.model.engine_json import rfc3339_seconds
 from common.model.node import Node, is_down, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
 from common.model.volume import VolumeCopy
 from common.services.jobs import pending_run
 from common.text.wording import and_more, named
+from manager.cluster.clock.display import shown_date_seconds
 from manager.data.recovery.activation import is_installed
 from manager.data.recovery.sources import (
     Sources,
@@ -388,7 +388,7 @@ def _other_histories(state: State, node_id: str, volume: RecoveredVolume) -> Ite
         if stale_data_at(copy) > volume.data_at:
             yield (
                 f"node {host} has newer data from another history of volume {copy.name} "
-                f"(as of {rfc3339_seconds(stale_data_at(copy))}): "
+                f"(as of {shown_date_seconds(stale_data_at(copy))}): "
                 f"`swarmctl volume use {copy.name} {host}` chooses that instead"
             )
 

@@ -9,6 +9,7 @@ from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.features import BACKUPS, supports
 from common.model.backup import Backup, BackupTimes, VolumeBackup
 from common.model.clone import CLONE_LABEL
+from common.model.engine_json import shown_time
 from common.model.node import Node, is_down, node_name
 from common.model.restore import (
     LostNode,
@@ -208,7 +209,9 @@ def _saved_volume(state: State, backup: Backup, reference: str) -> VolumeBackup:
 def _target_name(saved: VolumeBackup, backup: Backup, wanted: Wanted) -> str:
     if wanted.replaces:
         return saved.name
-    return f"{saved.name}-{datetime.fromtimestamp(backup.started_at, UTC):%Y%m%d-%H%M%S}"
+    return (
+        f"{saved.name}-{datetime.fromtimestamp(shown_time(backup.started_at), UTC):%Y%m%d-%H%M%S}"
+    )
 
 
 def _join_active(

@@ -17,10 +17,10 @@ from common.model.task import Task, TaskState, TaskStatus
 from common.restic.manifest import Manifest
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, is_one_off, is_per_node, kind_of
-from common.services.schedule import next_instant
 from manager.data.restores.awaited_volumes import awaited_volumes
 from manager.data.restores.dns_pause import PAUSED, RESUME, paused
 from manager.data.restores.requests import Decisions, decided
+from manager.orchestrator.runs import instant_after
 from manager.orchestrator.slots import (
     by_number,
     has_ended,
@@ -159,7 +159,7 @@ def rescheduled(service: Service, now: float) -> Service:
     status = service.job_status
     if status is None or not 0.0 < status.next_run_at <= now:
         return service
-    instant = next_instant(service.spec.labels, now)
+    instant = instant_after(service, now)
     return replace(service, job_status=replace(status, next_run_at=instant, scheduled_from=now))
 
 

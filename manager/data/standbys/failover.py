@@ -22,8 +22,8 @@ Why that is safe. ``failover_plan`` returns a ``Reason`` unless steps 1 to 6 hol
    If it returns later, the recovery's lock stops the users there, and the switch waits for them. The old copy is kept
    as a stale one.
 
-Only step 2's fence is independent of wall clocks. Two leaders may have written the times of steps 4 and 6, so the
-loss is only as exact as their clocks agree. Containers that are not tasks are not fenced.
+Two leaders may have written the times of steps 4 and 6. Both are in swarm time, so no wall clock can shorten the
+loss. Containers that are not tasks are not fenced.
 """
 
 from collections.abc import Iterable, Iterator
@@ -214,7 +214,7 @@ def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan |
     names = {volume.name for one in opened for volume in one.volumes}
     if not names or not needed_names(group) <= names <= set(group.names):
         return Reason(Code.OTHER_VOLUMES)
-    failover = Failover(data_at=standby.data_at, fenced_at=_written_until(standby))
+    failover = Failover(data_at=standby.data_at, fenced_at=_written_until(state, standby))
     groups = (replace(one, failover=failover) if one.is_open else one for one in planned.groups)
     return replace(planned, groups=tuple(groups))
 
@@ -236,9 +236,10 @@ def _unsynced_stop(state: State, standby: Standby) -> Reason | None:
     return Reason(Code.UNSYNCED_STOP, services=tuple(names), node=host, arguments=(host,))
 
 
-def _written_until(standby: Standby) -> float:
+def _written_until(state: State, standby: Standby) -> float:
     """The end of the time whose writes a failover gives up."""
-    return standby.data_at if standby.has_last_writes else standby.fenced_at
+    uncounted = state.time.uncounted_seconds(standby.data_at, standby.fenced_at)
+    return standby.data_at if standby.has_last_writes else standby.fenced_at + uncounted
 
 
 def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> Reason | None:
@@ -256,7 +257,7 @@ def _why_unusable(state: State, group: VolumeGroup, standby: Standby) -> Reason 
         return Reason(Code.CLOCK_SET_BACK)
     if not is_available(state, standby):
         return Reason(Code.STANDBY_DOWN, node=name_of_node(state, standby.target_id))
-    return _excessive_loss(group, _written_until(standby) - standby.data_at)
+    return _excessive_loss(group, _written_until(state, standby) - standby.data_at)
 
 
 def _silent_seconds(state: State, group: VolumeGroup, now: float) -> float:

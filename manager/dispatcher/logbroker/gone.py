@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from common.model.engine_json import NANOSECONDS, in_nanoseconds
+from common.model.engine_json import NANOSECONDS, in_nanoseconds, shown_time
 from common.model.failure import Failure
 from common.model.task import Task
 from common.protocol.messages import LogLine
@@ -32,8 +32,12 @@ def in_place_of_log(
 ) -> list[LogLine]:
     """Nothing if the selection could have had no line of this task."""
     since_ns, until_ns = selection.since_ns, selection.until_ns or float("inf")
-    ended_ns = in_nanoseconds(task.status.applied_at or task.status.timestamp)
-    if not selection.tail or ended_ns < since_ns or in_nanoseconds(task.created_at) > until_ns:
+    ended_ns = in_nanoseconds(shown_time(task.status.applied_at) or task.status.timestamp)
+    if (
+        not selection.tail
+        or ended_ns < since_ns
+        or in_nanoseconds(shown_time(task.created_at)) > until_ns
+    ):
         return []
     saved = [
         line

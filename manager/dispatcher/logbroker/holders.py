@@ -48,7 +48,7 @@ def holders_of(state: State, key: str, since: float, now: float, node_id: str = 
         (state.nodes[holder.id], removal)
         for holder in state.log_holders.values()
         if (removal := holder.removals.get(key) if key else _latest(holder)) is not None
-        and removal.at >= earliest
+        and state.time.to_calendar(removal.at) >= earliest
         and holder.id in state.nodes
         and node_id in ("", holder.id)
     ]

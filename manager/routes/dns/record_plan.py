@@ -7,9 +7,9 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from common.model.dns import DnsName
-from common.model.engine_json import rfc3339_seconds
 from common.routes.hosts import WILDCARD, patterns_of
 from common.text.wording import and_more
+from manager.cluster.clock.display import shown_date_seconds
 from manager.routes.dns.record_routers import Targets, public_addresses, routers_of, targets_of
 from manager.routes.dns.zone_backoff import domains_of
 from manager.store.state import State
@@ -257,7 +257,7 @@ class Planner:
         if not (name.owned or self.is_routed(name.id) or self._is_hidden_in_its_zone(name)):
             return Plan(NameState.UNROUTED, "it needs no record")
         if not self.is_needed(name.id):
-            until = rfc3339_seconds((name.unrouted_at or self._now) + GRACE_SECONDS)
+            until = shown_date_seconds((name.unrouted_at or self._now) + GRACE_SECONDS)
             fate = "stay, and are updated" if name.is_adopted else "are kept"
             reason = f"its route is gone; its records {fate} until {until}"
             return Plan(NameState.UNROUTED, reason, add if own else (), remove)

@@ -7,6 +7,7 @@ from typing import Any, Final, Never
 
 from common.model.routes import AcmeOrder, RouteHost, Routing, UserCertificate
 from common.system.clock import Clock
+from manager.cluster.clock.clocks import calendar_clock
 from manager.cluster.control_loop import Loop, run_together
 from manager.routes.acme_limits import kept_until
 from manager.routes.certificates import plan, usable_ca
@@ -39,10 +40,11 @@ async def run_certificates(
     http = HttpChallenges(store, confirmations)
     network = network or Network()
     dns = LazyDns(store, clock, new_id, network)
-    jobs = Jobs(store, clock, new_id, network, http, dns)
+    calendar = calendar_clock(clock, store.state)
+    jobs = Jobs(store, calendar, new_id, network, http, dns)
     loops: Iterable[Loop[Any]] = (CertificateLoop(jobs.queue), OrderExpiryLoop(), http)
     async with asyncio.TaskGroup() as group:
-        group.create_task(run_together(loops, store, clock, new_id))
+        group.create_task(run_together(loops, store, calendar, new_id))
         group.create_task(jobs.run())
         group.create_task(dns.run())
     raise AssertionError("they run until they are cancelled")

@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Final
 
 from common.features import OUTCOMES, is_enabled
+from common.model.engine_json import shown_time
 from common.model.node import NodeState, Reachability, node_name
 from common.model.service import JobStatus, Service
 from common.model.stack import STACK_LABEL
@@ -104,12 +105,15 @@ class SwarmSeries:
         if good is None:
             return 0
         name = "swarmd_backup_last_success_timestamp_seconds"
-        self._gauge(name, "Start of the last complete backup; 0: none.", good.swarm_at)
+        self._gauge(name, "Start of the last complete backup; 0: none.", shown_time(good.swarm_at))
         name = "swarmd_volume_backup_last_success_timestamp_seconds"
         for volume in good.volumes[:OBJECTS_MAX]:
             labels = {"volume": volume.name, "node_name": volume.node_name}
             self._gauge(
-                name, "Start of the volume's last backup; 0: none.", volume.backed_up_at, labels
+                name,
+                "Start of the volume's last backup; 0: none.",
+                shown_time(volume.backed_up_at),
+                labels,
             )
         return len(good.volumes)
 
@@ -183,10 +187,11 @@ class SwarmSeries:
 
     def _add_job(self, service: Service, status: JobStatus, labels: Labels) -> None:
         for name, text, value in (
-            ("last_success_timestamp_seconds", "End of the last successful run; 0: none.", last_success_at(status)),
+            ("last_success_timestamp_seconds", "End of the last successful run; 0: none.",
+             shown_time(last_success_at(status))),
             ("last_run_failed", "Whether the last finished run failed.", bool(failed_run(service, status))),
             ("running", "Whether a run is in progress.", pending_run(service) is not None),
-            ("next_run_timestamp_seconds", "Next scheduled run; 0: none.", status.next_run_at),
+            ("next_run_timestamp_seconds", "Next scheduled run; 0: none.", shown_time(status.next_run_at)),
         ):  # fmt: skip
             self._gauge(f"swarmd_job_{name}", text, value, labels)
 

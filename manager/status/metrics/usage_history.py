@@ -20,6 +20,7 @@ from common.metrics.series import (
     Series,
     plausible,
 )
+from common.model.engine_json import shown_time
 from common.model.node import Node, node_name
 from common.model.task import Task, shown_slot
 from manager.status.metrics.request_history import RequestSum
@@ -97,7 +98,7 @@ class MergedHistory:
             total = _unpack(report.total, length)
             listed = list(self._listed(node, report, tasks))
             if node.id in (self.routers or ()):
-                joined_at = self._points_until(node.created_at)
+                joined_at = self._points_until(shown_time(node.created_at))
                 self._requests.add(
                     node_name(node), report.requests, joined_at, report.requests_waiting
                 )

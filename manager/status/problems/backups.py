@@ -5,7 +5,7 @@ from typing import Final
 
 from common.features import BACKUPS, supports
 from common.model.backup import Backup, BackupConfig, BackupOutcome
-from common.model.engine_json import rfc3339
+from common.model.engine_json import rfc3339, shown_time
 from common.model.node import Node, NodeState, Role
 from common.restic.node_support import restic_advice, why_no_restic
 from manager.cluster.reasons import swarmctl
@@ -81,13 +81,14 @@ def restic_problems(state: State, node: Node) -> Iterator[Problem]:
 
 
 def _missed_instant(config: BackupConfig, good: Backup | None, now: float) -> float | None:
-    due = next_run(config.spec, max(config.configured_at, good.started_at if good else 0.0))
+    last = max(config.configured_at, good.started_at if good else 0.0)
+    due = next_run(config.spec, last, config.calendar_offset_seconds)
     usual = good.ended_at - good.started_at if good else 0.0
     return due if due and now > due + OVERDUE_SECONDS + 2 * usual else None
 
 
 def _time(moment: float) -> str:
-    return rfc3339(int(moment)).replace(".000000000", "")
+    return rfc3339(int(shown_time(moment))).replace(".000000000", "")
 
 
 def _problem(

@@ -4,9 +4,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from common.model.dns import DnsSettings, DnsZone
-from common.model.engine_json import rfc3339
 from common.model.routes import ROUTING_ID
 from common.routes.hosts import WILDCARD
+from manager.cluster.clock.display import shown_date
 from manager.cluster.reasons import swarmctl
 from manager.routes.dns import zone_backoff as backoff
 from manager.routes.dns.interfaces import Cause
@@ -61,7 +61,7 @@ def _failing_zones(state: State, settings: DnsSettings, now: float) -> list[DnsZ
 
 def _reason(state: State, zone: DnsZone, settings: DnsSettings, now: float) -> str:
     waiting = backoff.blocker(zone, state.dns_zones.values(), settings, now)
-    attempt = f"at {rfc3339(waiting.retry_at)[:16].replace('T', ' ')} UTC" if waiting else "now"
+    attempt = f"at {shown_date(waiting.retry_at)[:16].replace('T', ' ')} UTC" if waiting else "now"
     return f"zone {zone.id} at {settings.provider}: {zone.error}; next attempt {attempt}"
 
 

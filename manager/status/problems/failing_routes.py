@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from common.model.engine_json import rfc3339_seconds
 from common.model.routes import RouteFailure
 from common.model.service import Service
 from common.text.wording import and_more
+from manager.cluster.clock.display import shown_date_seconds
 from manager.cluster.reasons import swarmctl
 from manager.routes.failing import REFRESH_SECONDS
 from manager.routes.failure_watch import WHOLE, open_routes
@@ -27,13 +27,13 @@ def failing_problems(
     host = routes.get(named[0], named[0])
     statuses = f" ({', '.join(failure.statuses)})" if failure.statuses else ""
     counted = (
-        f"the last {failure.requests} requests before {rfc3339_seconds(failure.last_failed_at)}"
+        f"the last {failure.requests} requests before {shown_date_seconds(failure.last_failed_at)}"
     )
     share = f"{failure.failed} of {counted} failed"
     summary = f"{share}{statuses} at {and_more(named)}"
     if failure.succeeding_since:
         reasons = [
-            f"requests have been succeeding since {rfc3339_seconds(failure.succeeding_since)}",
+            f"requests have been succeeding since {shown_date_seconds(failure.succeeding_since)}",
             "no rollback is needed while they do; this clears after more successes",
             f"earlier, {summary}",
         ]
@@ -60,13 +60,13 @@ def _reasons(
     missing = missing_services(state, service, now)
     reasons = [
         missing,
-        f"{summary}; failing since {rfc3339_seconds(failure.since)}",
+        f"{summary}; failing since {shown_date_seconds(failure.since)}",
         f"paths: {', '.join(failure.paths)}" if failure.paths else "",
         last_deploy(state, service, failure.since, now, may_be_cause=not missing),
     ]
     if now - failure.last_failed_at > 2 * REFRESH_SECONDS:
         reasons.append(
-            f"too few requests to judge since {rfc3339_seconds(failure.last_failed_at)}: "
+            f"too few requests to judge since {shown_date_seconds(failure.last_failed_at)}: "
             "this clears once requests succeed"
         )
     return reasons

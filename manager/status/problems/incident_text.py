@@ -8,9 +8,9 @@ from functools import partial
 from typing import Final
 
 from common.features import PROTECTION, is_enabled
-from common.model.engine_json import rfc3339_seconds
 from common.model.volume import Failover, VolumeCopy
 from common.text.wording import and_more, named
+from manager.cluster.clock.display import shown_date_seconds
 from manager.cluster.reasons import Code, Reason, swarmctl
 from manager.status.problems.problem import (
     FAILOVER_IMPOSSIBLE,
@@ -143,7 +143,7 @@ def _switches(state: State, host: str, old: Sequence[VolumeCopy]) -> Iterator[Re
         if failover is None:
             yield reason(Code.RECOVERED)
         elif seconds := failover.fenced_at - failover.data_at:
-            since = rfc3339_seconds(failover.data_at)
+            since = shown_date_seconds(failover.data_at)
             yield reason(Code.FAILED_OVER_WITH_LOSS, seconds=seconds, detail=since)
         else:
             yield reason(Code.FAILED_OVER)

@@ -57,6 +57,7 @@ class Survey:
     ) -> None:
         """If a drill takes more than ``drill_steps_max``, the survey uses the results of the previous one."""
         self._state, self._managers, self._now = state, managers, now
+        self._calendar_now = now + state.time.offset_seconds
         self._has_quorum, self._drill_steps_max = has_quorum, drill_steps_max
         self.unknown_kinds: set[str] = set()
         """It could not check for these."""
@@ -147,7 +148,7 @@ class Survey:
             if (node := state.nodes.get(node_id)) is not None:
                 self._add(api_port_problems(node, cluster))
         for credential in list(state.credentials.values()):
-            self._add(credential_problems(credential, cluster, self._now))
+            self._add(credential_problems(credential, cluster, self._calendar_now))
             yield
 
     def _check_backups(self) -> Iterator[None]:
@@ -190,7 +191,7 @@ class Survey:
             return
         from manager.status.problems.routes import RouteCheck  # noqa: PLC0415 - only with routes
 
-        check = RouteCheck(self._state, self._now)
+        check = RouteCheck(self._state, self._calendar_now)
         self._add(check.router_problems())
         for service in routed:
             self._add(check.service_problems(service))
@@ -254,6 +255,10 @@ class Survey:
         if services is None:
             self._add(last_copy_problems(self._state, self._now))
             self._add(swarm_limit_notes(self._state))
+            if self._state.time.skews:
+                from manager.status.problems.clocks import clock_problems  # noqa: PLC0415 - rarely needed
+
+                self._add(clock_problems(self._state))
 
     def _add(self, problems: Iterable[Problem]) -> None:
         if unfiltered(self._state).clones:

@@ -5,12 +5,12 @@ from functools import cache, partial
 from typing import Final
 
 from common.features import PROTECTION, is_enabled
-from common.model.engine_json import rfc3339_seconds
 from common.model.history import Origin
 from common.model.standby import Standby
 from common.model.volume import StaleReason, VolumeCopy, copy_id
 from common.text.spans import exact_span
 from common.text.wording import named
+from manager.cluster.clock.display import shown_date_seconds
 from manager.cluster.reasons import swarmctl
 from manager.data.restores.problems import restore_problems
 from manager.status.problems.node_names import NodeNames
@@ -110,7 +110,7 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             continue
         host, data_at = host_of(state, copy), stale.failover.data_at
         loss = exact_span(stale.failover.fenced_at - data_at)
-        since = rfc3339_seconds(data_at)
+        since = shown_date_seconds(data_at)
         forget = swarmctl("volume forget", copy.name, history_id(copy))
         node = names().reference(copy.node_id)
         if is_enabled(state.cluster(), PROTECTION):

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from common.errors import NotFoundError
-from common.model.engine_json import rfc3339_seconds
 from common.model.node import Node, is_down
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release
@@ -19,6 +18,7 @@ from common.operation import OperationState, Row, Status
 from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import current_revision, is_rollback
+from manager.cluster.clock.display import shown_date_seconds
 from manager.orchestrator.convergence import Goal, moved_at, tasks_of_last_run
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.error_rate_result import WAITS
@@ -194,7 +194,9 @@ class _Service:
             return f"{doing}{progress.done} of {progress.total} tasks", progress, logs
         if kind_of(service) is Kind.SCHEDULED:
             at = service.job_status.next_run_at
-            text = f"scheduled, next run at {rfc3339_seconds(at)}" if at else "scheduled, suspended"
+            text = (
+                f"scheduled, next run at {shown_date_seconds(at)}" if at else "scheduled, suspended"
+            )
             return text, services.Progress(0, 0, ()), ()
         tasks, has_succeeded = (
             tasks_of_last_run(state, service),

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final, assert_never
 from urllib.parse import parse_qs, urlsplit
 
-from common.model.engine_json import rfc3339
+from common.model.engine_json import rfc3339, shown_time
 from common.model.webhook import Alert, Format, Notification, ReleaseSummary
 from manager.status.problems.problem import ROUTE_FAILING, ObjectType, Severity
 from manager.status.webhook.alerts import (
@@ -170,7 +170,7 @@ def _adaptive_card(lines: Iterable[str]) -> dict[str, Any]:
 def _fields(notification: Notification, swarm_id: str) -> dict[str, Any]:
     return {
         "id": notification.id,
-        "time": rfc3339(int(notification.created_at)),
+        "time": rfc3339(int(shown_time(notification.created_at))),
         "swarm": swarm_id,
         "appeared": _rendered(notification.appeared),
         "cleared": _rendered(notification.cleared),

@@ -1,0 +1,1 @@
+"""Swarm time: how managers read it, and how the leader keeps it."""
