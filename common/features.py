@@ -36,7 +36,7 @@ PROTECTION: Final = "protection"
 GUARDS: Final = "guards"
 """Managers store the owners of retained logs, and deletions of standbys; routers pass further identity headers."""
 HOSTS: Final = "hosts"
-"""Managers keep the swarm clock, and decide by self-tests and probes; agents report those and their clocks."""
+"""Managers keep swarm time, and decide by self-tests and probes; agents report those and their clocks."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),

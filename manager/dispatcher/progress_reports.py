@@ -85,7 +85,7 @@ def restore_updates(
     def check(volume: VolumeRestore, reported: RestoreProgress) -> RestoreProgress:
         if volume.source is None or volume.source.local is None:
             return changed(reported, data_at=0.0, bytes_total=0)
-        offset = state.time.offset_of(volume.source.local.node_id)
+        offset = state.time.offset_of(node_id)
         return changed(reported, data_at=reported.data_at and reported.data_at - offset)
 
     return checked_updates(state, reports, assigned, check)

@@ -19,7 +19,7 @@ from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
 from common.text.matches import listed
 from manager.store.indexes import MANY_LABELS, Names, hosts_of, image_word, wildcards_over
-from manager.store.kinds import KIND_OF, KINDS, StoredObject, SwarmTables
+from manager.store.kinds import KINDS, StoredObject, SwarmTables
 from manager.store.queries import BackupQueries, RestoreQueries, VolumeQueries
 from manager.store.watch import Changed
 
@@ -67,7 +67,9 @@ class State(SwarmTables):
 
     def last_written_at(self) -> float:
         """The time of the latest write that has left an object. It reads all of them."""
-        times = (item.updated_at for kind in KIND_OF for item in self.table(kind).values())
+        times = (
+            item.updated_at for kind in self.kinds() for item in self.table(kind.model).values()
+        )
         return max(times, default=0.0)
 
     def cluster(self) -> Cluster | None:

@@ -28,6 +28,7 @@ from manager.store.changes import Create
 from tests.stories.volume_commands import mount_of
 from tests.support.builders import node
 from tests.support.fake_standbys import with_standbys
+from tests.support.host_clocks import HostClocks
 from tests.support.routes import SERVING
 from tests.support.world import steady, world
 
@@ -175,7 +176,7 @@ class Hosts:
         """What the leader's dispatcher does for heartbeats."""
         made = self.world
         writer = StatusWriter(made.store)
-        liveness = Liveness(made.store, writer, made.clock, (), lambda _: None)
+        liveness = Liveness(made.store, writer, made.leader_clock, (), lambda _: None)
         async with asyncio.TaskGroup() as group:
             group.create_task(writer.run())
             await asyncio.sleep(0)
@@ -212,7 +213,9 @@ class Hosts:
 
     async def kill(self, host):
         made, managers = self.world, self.scenario.managers
-        self.dead = host
+        self.dead, rng = host, random.Random(f"clocks {self.scenario.seed} {host}")
+        if not any(service.name.endswith("cron") for service in self.scenario.services):
+            made.host_clocks.step_some(rng, self.scenario.hosts)  # it would make a job due
         made.disks.silent.add(host)
         self.standbys.unreachable.add(host)
         self.has_quorum = 2 * len(set(managers) - {host}) > len(managers)
@@ -220,6 +223,7 @@ class Hosts:
             await made.abdicate()
             await made.clock.advance(1)
             if self.has_quorum:
+                made.host_clocks.leader = min(set(managers) - {host})
                 await made.lead()
 
 
@@ -239,8 +243,11 @@ async def drilled_swarm(scenario):
         made.disks.copy_seconds = 2.0
         await made.upgrade()
         await made.store.propose([Create(object=one) for one in _objects(scenario)])
-        made.also_leads = hosts.dispatch
+        made.also_leads, clocks = hosts.dispatch, HostClocks(made, scenario.leader)
         await made.lead()
+        await made.clock.advance(0)
+        # By whole minutes, so that the jobs stay due at the same moment.
+        clocks.step_some(random.Random(f"clocks {scenario.seed}"), scenario.hosts)
         for one in scenario.services:
             await made.create(one.name, one.spec())
             await made.clock.advance(0.25)

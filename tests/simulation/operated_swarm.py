@@ -6,6 +6,7 @@ A host that fails tells nobody. Its node stays ``Ready`` until its heartbeats ha
 import asyncio
 import contextlib
 import itertools
+import random
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 
@@ -15,6 +16,7 @@ from aiohttp import web
 from common.engine_api.application import engine_application
 from common.events import EventLog
 from common.model import task_errors
+from common.model.engine_json import CALENDAR
 from common.model.node import NodeState, Role
 from common.model.task import Task, TaskState, TaskStatus
 from common.model.volume import MoveProgress
@@ -28,6 +30,7 @@ from tests.support.api_swarm import ApiSwarm
 from tests.support.careless_operator import LEASE_SECONDS, LOSS_SECONDS, MANAGER, STACK, WEB_NAMES
 from tests.support.fake_standbys import with_standbys
 from tests.support.fake_swarm import FakeEngine, FakeManager, FakeNode
+from tests.support.host_clocks import HostClocks
 from tests.support.operator_oracle import Oracle
 from tests.support.routes import SERVING
 from tests.support.world import container_of, steady, world
@@ -224,7 +227,7 @@ class OperatedSwarm:
     def __init__(self, loop, hosts, swarmctl, directory):
         self._run, self._hosts, self._world = loop.run_until_complete, hosts, hosts.world
         self.swarmctl, self.directory, self.oracle = swarmctl, directory, hosts.oracle
-        self.now = hosts.world.clock.now
+        self.now, self.true_time = hosts.world.clock.now, hosts.world.host_clocks.true_time
         self.workers = [one for one in hosts.world.state.nodes if one != MANAGER]
         self._names = (f"w{number}" for number in itertools.count(len(self.workers) + 1))
 
@@ -318,12 +321,18 @@ async def _serve(seed, hosts, started, ended):
         )
         await made.store.propose([Update(object=manager)])
         await made.upgrade()
+        clocks = HostClocks(made, MANAGER)
+        await made.lead()
         node = FakeNode(clock)
         node.node_id, node.state, node.manager = MANAGER, LocalState.ACTIVE, FakeManager(made.store)
-        endpoints = ApiSwarm(clock, node, FakeEngine(), EventLog(clock)).endpoints(seed)
+        endpoints = ApiSwarm(clocks.wall(MANAGER), node, FakeEngine(), EventLog(clock)).endpoints(
+            seed
+        )
         runner = web.AppRunner(engine_application(endpoints, server="swarmd/test"), access_log=None)
         await runner.setup()
         running = [group.create_task(hosts.run()), group.create_task(hosts.report_requests())]
+        stepping = clocks.keep_stepping(random.Random(f"clocks {seed}"), hosts.oracle.note)
+        running.append(group.create_task(stepping))
         started.set_result(runner.server)
         await ended.wait()
         for task in running:
@@ -343,6 +352,7 @@ def operated_swarm(seed, directory, new_hosts=Hosts, new_site=OperatedSwarm):
         started = loop.create_future()
         serving = loop.create_task(_serve(seed, hosts, started, ended))
         loop.run_until_complete(asyncio.wait((started, serving), return_when="FIRST_COMPLETED"))
+        calendar = CALENDAR.set(lambda at: hosts.world.state.time.to_calendar(at))  # noqa: PLW0108 - it changes
         try:
             clock = hosts.world.clock
             monkeypatch.setattr(loop, "time", clock.now)  # for the handlers' timeouts
@@ -350,5 +360,6 @@ def operated_swarm(seed, directory, new_hosts=Hosts, new_site=OperatedSwarm):
             swarmctl = VirtualSwarmctl(loop, clock, started.result(), monkeypatch)
             yield new_site(loop, hosts, swarmctl, directory)
         finally:
+            CALENDAR.reset(calendar)
             ended.set()
             loop.run_until_complete(serving)

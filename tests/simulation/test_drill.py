@@ -87,7 +87,7 @@ async def test_the_answer_of_the_drill_is_what_happens(seed, caplog, record_prop
     for host in scenario.hosts:
         async with drilled_swarm(scenario) as hosts:
             if not results:
-                state, now = hosts.world.state, hosts.world.clock.now()
+                state, now = hosts.world.state, hosts.world.store.now()
                 drill = Drill(state, scenario.statuses(), now, scenario.catalog())
                 list(drill.steps(scenario.hosts))
                 results = {one.id: one for one in drill.results}

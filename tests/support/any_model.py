@@ -28,6 +28,7 @@ PLAIN: dict[Any, st.SearchStrategy[Any]] = {
 UNITS: dict[str, st.SearchStrategy[Any]] = {
     "nanoseconds": st.integers(0, 10**15).map(lambda nanos: nanos / NANOSECONDS),
     "rfc3339": st.just(0.0) | st.floats(EARLIEST, LATEST),
+    "calendar": st.just(0.0) | st.floats(EARLIEST, LATEST),
     "index": st.integers(0, 2**63 - 1),
     "base64": st.binary(max_size=5),
 }

@@ -130,6 +130,11 @@ class Terminal:
         self._oracle.before_request()
         return code, output
 
+    def _earliest(self, printed: Sequence[str]) -> float:
+        """A site whose clocks are wrong has ``true_time``."""
+        true_time = getattr(self._site, "true_time", float)
+        return min(true_time(datetime.fromisoformat(text).timestamp()) for text in printed)
+
     def _detach(self) -> tuple[str, ...]:
         """During an outage nothing waits, so that the next command also comes before its detection."""
         return ("--detach",) if self._lost else ()
@@ -330,7 +335,7 @@ class Operator(Terminal):
             self._deploy_again()  # a recovery is only for volumes that a service waits for
         words = ("node", "recover", self._lost)
         if times := PRINTED_TIME.findall(self._run(*words, "--dry-run")[1]):
-            self._oracle.accepted_loss(datetime.fromisoformat(min(times)).timestamp())
+            self._oracle.accepted_loss(self._earliest(times))
             self._run(*words, "--yes")
 
     def _abandon(self, *words: str) -> None:

@@ -1,4 +1,4 @@
-"""Gives each host of a ``World`` its own wall clock and boot clock. The real keeper of swarm time runs on its leader."""
+"""Gives each host of a ``World`` its own wall clock and boot clock. Its leader keeps swarm time."""
 
 import asyncio
 from collections import defaultdict
@@ -7,7 +7,7 @@ from manager.cluster.clock.clocks import DerivedClock, SwarmClock
 from manager.cluster.clock.keeper import TimeKeeper
 
 YEAR = 365 * 86400
-ERRORS = (0, 0, 45, -45, 120, -120, 600, -600, YEAR)
+ERRORS = (0, 0, 60, -60, 120, -120, 600, -600, YEAR)
 """Virtual time begins too early for a clock to be further behind."""
 HEARTBEAT_SECONDS = 5
 
@@ -49,6 +49,22 @@ class HostClocks:
         stepped = {host: rng.choice(ERRORS) for host in hosts if rng.random() < 0.5}
         self.errors.update(stepped)
         return stepped
+
+    async def keep_stepping(self, rng, note):
+        while True:
+            await self._world.clock.sleep(rng.uniform(1, 120))
+            note(f"  clocks are set: {self.step_some(rng, self._world.state.nodes)}")
+
+    def true_time(self, printed):
+        """The latest moment that a manager would print so, without the fraction."""
+        time, now = self._world.state.time, self._world.clock.now()
+        moments = (printed - period.offset_seconds for period in time.periods)
+        fitting = (
+            at
+            for at in moments
+            if at <= now and printed in (time.to_calendar(at), time.to_calendar(at + 1) - 1)
+        )
+        return max(fitting, default=printed)
 
     async def begin(self, group: asyncio.TaskGroup):
         self.current, store = self.of(self.leader), self._world.store

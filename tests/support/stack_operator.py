@@ -9,7 +9,6 @@ import json
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
 
 from tests.support.careless_operator import (
     FAILOVER_SECONDS,
@@ -232,7 +231,7 @@ class StackOperator(Terminal):
         for node in self._removed:
             words = ("node", "recover", node)
             if times := PRINTED_TIME.findall(self._run(*words, "--dry-run")[1]):
-                self._oracle.accepted_loss(node, datetime.fromisoformat(min(times)).timestamp())
+                self._oracle.accepted_loss(node, self._earliest(times))
                 self._run(*words, "--yes")
 
     # ---------------------------------------------------------------------------- operations

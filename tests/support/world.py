@@ -51,9 +51,7 @@ class World:
         self._loops: asyncio.Task[None] | None = None
         self.host_clocks = None
         """See ``host_clocks``. Without them, all hosts have the true time."""
-        self.leader_clock = DerivedClock(
-            clock, lambda: (self.host_clocks.current if self.host_clocks else clock).now()
-        )
+        self.leader_clock = DerivedClock(clock, self._leader_time)
         self.disks = FakeDisks()
         self.measurements = Measurements(clock.monotonic)
         self._features: tuple[str, ...] = ()
@@ -66,6 +64,9 @@ class World:
         """Until when the swarm is behind with its work."""
         self.pulling_nodes: set[str] = set()
         """Those that still pull the image of a successor without a node."""
+
+    def _leader_time(self) -> float:
+        return (self.host_clocks.current if self.host_clocks else self.clock).now()
 
     async def lead(self) -> None:
         """Runs the loops, instead of those that ran before: a change of leader."""

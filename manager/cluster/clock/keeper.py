@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final, Never
 
 from common.aio.doorbell import Doorbell
+from common.errors import SwarmdError
 from common.features import HOSTS, is_enabled
 from common.model.node import Role
 from common.model.swarm_time import UNRECORDED_SECONDS_MAX, ClockReading, SwarmTime
@@ -49,12 +50,18 @@ class TimeKeeper:
         """Runs after ``begin``."""
         while True:
             await self._boot_reported.wait(ROUND_SECONDS)
-            if not (time := self._state.time).version:
-                await self.begin(store)
-            elif (new := self._decide(time)) != time or self._is_timestamp_due():
-                await store.propose([Update(object=new)])
-                if step := new.offset_seconds - time.offset_seconds:
-                    _log.warning("the managers' clocks have been set by %+.0f s", step)
+            try:
+                await self._round(store)
+            except SwarmdError as error:
+                _log.warning("swarm time was not stored", extra={"reason": error})
+
+    async def _round(self, store: Store) -> None:
+        if not (time := self._state.time).version:
+            await self.begin(store)
+        elif (new := self._decide(time)) != time or self._is_timestamp_due():
+            await store.propose([Update(object=new)])
+            if step := new.offset_seconds - time.offset_seconds:
+                _log.warning("the managers' clocks have been set by %+.0f s", step)
 
     def _decide(self, time: SwarmTime) -> SwarmTime:
         nodes, own_id = self._state.nodes, self._clock.node_id
