@@ -12,8 +12,10 @@ from common.features import SUPPORTED
 from common.model.node import HOST_ADDRESSES, OVERLAYS, Engine, NodeDescription, Plugin
 from common.model.placement import Platform
 from common.model.resources import GenericResource, Resources
+from common.text.numbers import digits
 from worker.containers.log_drivers import DRIVERS, JOURNAL_SOCKET, JOURNALD
 from worker.kernel.cgroup.detect import cgroup_version
+from worker.kernel.cgroup.interface import CGROUPS
 from worker.kernel.cgroup.support import limit_support
 from worker.runtime.apparmor_profile import DEFAULT_PROFILE, AppArmor
 from worker.runtime.oci_runtimes import Runtimes
@@ -36,6 +38,7 @@ def describe(
     labels: Mapping[str, str],
     generic_resources: Sequence[GenericResource] = (),
     proc: Path = Path("/proc"),
+    cgroup_parent: str = "",
 ) -> NodeDescription:
     """Describes this machine: usable processors, memory, platform and hostname.
 
@@ -45,17 +48,31 @@ def describe(
         SystemFailureError: /proc/meminfo cannot be understood.
     """
     machine = os.uname()
+    memory_bytes = _memory_bytes((proc / "meminfo").read_text())
+    if cgroup_parent:
+        limit = shared_memory_limit(cgroup_parent, (proc / "self/cgroup").read_text())
+        memory_bytes = min(memory_bytes, limit or memory_bytes)
     return NodeDescription(
         hostname=socket.gethostname(),
         platform=Platform(architecture=machine.machine, os=machine.sysname.lower()),
         resources=Resources(
             nano_cpus=len(os.sched_getaffinity(0)) * NANO,
-            memory_bytes=_memory_bytes((proc / "meminfo").read_text()),
+            memory_bytes=memory_bytes,
             generic_resources=tuple(generic_resources),
         ),
         engine=Engine(engine_version=engine_version, labels=dict(labels), plugins=_PLUGINS),
         features=SUPPORTED,
     )
+
+
+def shared_memory_limit(parent: str, own_cgroups: str, root: Path = Path(CGROUPS)) -> int | None:
+    """The memory limit of the containers' cgroup parent, if swarmd is in it too: that cgroup is then the node."""
+    if f":{parent}/" not in own_cgroups:
+        return None
+    for path in (f"{root}{parent}/memory.max", f"{root}/memory{parent}/memory.limit_in_bytes"):
+        if Path(path).exists():
+            return digits(Path(path).read_text().strip())
+    return None
 
 
 def _memory_bytes(meminfo: str) -> int:

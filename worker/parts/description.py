@@ -43,6 +43,7 @@ class Description:
     def __init__(self, options: WorkerOptions, networks: NetworkParts, clock: Clock) -> None:
         self._version, self._networks, self._clock = options.version, networks, clock
         self._labels, self._generic_resources = options.labels, options.generic_resources
+        self._cgroup_parent = options.cgroup_parent
         self.changed = Doorbell(clock)
         networks.routes.on_report = self.changed.ring
         self.disk = Disk(options.data_root, clock, self._disk_changed)
@@ -56,7 +57,9 @@ class Description:
 
     def describe(self) -> NodeDescription:
         """The description of this node for the managers."""
-        machine = describe(self._version, self._labels, self._generic_resources)
+        machine = describe(
+            self._version, self._labels, self._generic_resources, cgroup_parent=self._cgroup_parent
+        )
         has_restic, restic = self._restic.report()
         disks = self.volume_disks
         return replace(
