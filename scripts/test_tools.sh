@@ -2,7 +2,7 @@
 # Installs what test.sh needs. Only Python is essential: a run leaves out what needs any other missing tool.
 
 cluster_needs="$requirements busybox curl"
-integration_needs="crun git haproxy iptables mkfs.ext4 mkfs.xfs pebble restic rsync runc skopeo ssh systemd-analyze wireguard-go"
+integration_needs="crun faketime git haproxy iptables mkfs.ext4 mkfs.xfs pebble restic rsync runc skopeo ssh systemd-analyze wireguard-go"
 # shellcheck disable=SC2034 # for test.sh
 extracted="docker docker-registry knotd pdns_server prometheus sshd unbound"
 # They only check the dashboard's page, which has no build step. New releases find new faults in unchanged code.

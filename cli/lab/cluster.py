@@ -16,10 +16,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from typing import Any, Generic, TypeVar
 
+from cli.lab.conditions import Conditions
 from cli.lab.host import Host, kill_programs
 from cli.lab.links import Switch
 from cli.lab.wait import wait_for
 from common.engine_client.client import ApiError, CannotConnectError
+from common.errors import SwarmdError
 
 _ENDS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 SWARM_PORT = 2377
@@ -192,6 +194,35 @@ class Cluster(Generic[H]):
                 pool.shutdown()
             raise
         pool.shutdown()
+
+    # ---------------------------------------------------------------- conditions
+
+    def set_conditions(self, wanted: Mapping[str, Conditions]) -> None:
+        """Replaces the conditions of these hosts, or of none if that fails. Restarts no swarmd.
+
+        A host that is off gets them when it boots.
+        """
+        for name, conditions in wanted.items():
+            self.hosts[name].check_conditions(conditions)
+        before = {name: self.hosts[name].conditions for name in wanted}
+        try:
+            self._apply_conditions(wanted)
+        except SwarmdError:
+            self._apply_conditions(before)
+            raise
+
+    def _apply_conditions(self, wanted: Mapping[str, Conditions]) -> None:
+        for name, conditions in wanted.items():
+            host, port = self.hosts[name], self.switch.ports[name]
+            before = host.conditions
+            host.conditions = port.conditions = conditions
+            if host.namespace.exists():
+                if conditions.nat != before.nat:
+                    port.unplug()
+                    port.plug(host.name)
+                host.apply_conditions(before)
+        if self.switch.is_there():
+            self.switch.apply_conditions(self.hosts)
 
     # -------------------------------------------------------------------- faults
 

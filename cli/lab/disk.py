@@ -35,7 +35,7 @@ class Disk:
 
     def attach(self) -> None:
         """Mounts the disk unless it is mounted; creates an empty one if there is no image."""
-        if self.image.exists() and self._mounted_device() is not None:
+        if self.image.exists() and self.mounted_device() is not None:
             return
         self.detach()
         self.mount_point.mkdir(parents=True, exist_ok=True)
@@ -49,7 +49,7 @@ class Disk:
 
     def cut_power(self) -> None:
         """Shuts the file system down without writing its log or any dirty page; all access then fails."""
-        if (device := self._mounted_device()) is None:
+        if (device := self.mounted_device()) is None:
             return
         with closing_fd(os.open(self.mount_point, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
             # On any other file system, this request would take down the machine's own disk.
@@ -66,7 +66,7 @@ class Disk:
 
     def detach(self) -> None:
         """Unmounts the disk, and waits until nothing can write to its image."""
-        if self._mounted_device() is not None:
+        if self.mounted_device() is not None:
             run("umount", "-l", self.mount_point)
             self.mount_point.rmdir()  # also detaches the mount's copies in other mount namespaces
         wait_for(
@@ -75,7 +75,7 @@ class Disk:
             seconds=RELEASE_SECONDS_MAX,
         )
 
-    def _mounted_device(self) -> int | None:
+    def mounted_device(self) -> int | None:
         """The device at the mount point, if it is a loop device of this image.
 
         Read from the mount table, because stat(2) fails on an XFS that is shut down.

@@ -17,13 +17,15 @@ from pathlib import Path
 from typing import BinaryIO
 
 from cli.lab import leftovers as traces
-from cli.lab import processes
+from cli.lab import processes, wall_clock
+from cli.lab.conditions import Conditions
 from cli.lab.disk import Disk
+from cli.lab.limits import Limits
 from cli.lab.links import Link
 from cli.lab.programs import environment, inside, run
 from cli.lab.wait import wait_for
 from common.engine_client.client import ApiError, CannotConnectError, Client
-from common.errors import SystemFailureError
+from common.errors import InvalidInputError, SystemFailureError, os_errors
 from common.system.stopwatch import Stopwatch
 
 PIECE_BYTES = 64 * 1024
@@ -148,6 +150,9 @@ class Host:
         self._link = link
         self._pid: int | None = None
         self.options: list[str] = []
+        self.conditions = Conditions()
+        self._limits = Limits(paths.cgroup_parent, name)
+        self._clock_file = paths.log.with_name("clock")
 
     @property
     def address(self) -> str:
@@ -205,6 +210,30 @@ class Host:
             run("ip", "netns", "add", self.name)
             run("ip", "-n", self.name, "link", "set", "lo", "up")
             self._link.plug(self.name)
+        self.apply_conditions(Conditions())
+
+    def check_conditions(self, conditions: Conditions) -> None:
+        """Raises ``SwarmdError`` if the host cannot have this clock, memory or disk rate."""
+        if conditions.disk_bytes_per_second and self.disk is None:
+            raise InvalidInputError(
+                "a disk rate needs a disk of the host's own", hint="create the lab with --disk SIZE"
+            )
+        if conditions.needs_cgroup:
+            self._limits.check()
+        if conditions.clock_seconds is not None:
+            wall_clock.library()
+
+    def apply_conditions(self, before: Conditions) -> None:
+        """Sets the clock, the memory and the disk rate of a host that is on."""
+        wanted = self.conditions
+        with os_errors(f"cannot set the conditions of {self.name}"):
+            if wanted.clock_seconds != before.clock_seconds:
+                wall_clock.set_offset(self._clock_file, wanted.clock_seconds or 0)
+            if wanted.needs_cgroup or before.needs_cgroup:
+                self._limits.enclose(pid for pid, _ in self.processes())
+                self._limits.set_memory(wanted.memory_bytes)
+                if self.disk is not None and (device := self.disk.mounted_device()):
+                    self._limits.set_disk_rate(device, wanted.disk_bytes_per_second)
 
     def start(self) -> None:
         """Starts swarmd and waits until its API answers; recreates the host first if it was killed."""
@@ -239,7 +268,13 @@ class Host:
         command = inside(self.name)
         if self.hostname:
             command += ["unshare", "--uts", "sh", "-c", _SETS_HOSTNAME, self.hostname]
-        command += [sys.executable, *map(str, self.program)]
+        if self.conditions.needs_cgroup:
+            command += self._limits.command_prefix()
+        program = [str(word) for word in self.program]
+        if self.conditions.clock_seconds is None:
+            command += [sys.executable, *program]
+        else:
+            command += wall_clock.python_command(self._clock_file, program)
         command += ["--data-root", str(self.data_root), "--exec-root", str(self.exec_root)]
         return [*command, "--cgroup-parent", self.cgroup_parent, *self.options]
 
@@ -347,6 +382,8 @@ class Host:
             # swarmd is stopped first, so that it does not answer with the errors of a dead disk.
             self._freeze_daemon()
             self.disk.cut_power()
+            if device := self.disk.mounted_device():
+                self._limits.release_disk(device)
         self._kill_all()
         traces.unmount((self.data_root, self.exec_root))
         shutil.rmtree(self.exec_root, ignore_errors=True)

@@ -6,6 +6,7 @@ import shutil
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -81,6 +82,12 @@ def _disk(directory: Path, size_bytes: int | None) -> disk.Disk | None:
     )
 
 
+def _advertise(host: Host) -> None:
+    """Confirms a node's address, after it has moved to or from a router."""
+    if host.engine.get("/info")["Swarm"]["NodeID"]:
+        host.engine.post("/swarmd/addresses", {"AdvertiseAddr": host.address})
+
+
 class Lab(Cluster[Host]):
     """The hosts of a plan. Creating this object has no side effects."""
 
@@ -110,6 +117,8 @@ class Lab(Cluster[Host]):
         )
         for host in self.hosts.values():
             host.options = ["--log-level", plan.log_level]
+        for name, conditions in plan.conditions.items():
+            self.hosts[name].conditions = switch.ports[name].conditions = conditions
 
     def choose(self, names: Sequence[str]) -> dict[str, Host]:
         """The hosts of these names.
@@ -139,6 +148,8 @@ class Lab(Cluster[Host]):
 
     def create_all(self, tell: ProgressCallback, spec: object = None) -> None:
         """Creates the hosts, a swarm of all of them, and the images on each; returns when all nodes are Ready."""
+        for host in self.hosts.values():
+            host.check_conditions(host.conditions)
         tell(f"creating the switch and {len(self.hosts)} hosts on {self.plan.network}")
         files = images.archive()
         self.make()
@@ -179,9 +190,11 @@ class Lab(Cluster[Host]):
     # -------------------------------------------------------------------------------- operations
 
     def recreate_switch(self) -> None:
-        """Recreates the switch after a reboot of the machine."""
+        """Recreates the switch after a reboot of the machine, and its relay if that was killed."""
         if not self.switch.is_there():
             self.switch.make()
+        if self.switch.needs_relay:
+            self.switch.apply_conditions(())
 
     def need_switch(self) -> None:
         """Requires the switch.
@@ -211,6 +224,40 @@ class Lab(Cluster[Host]):
     def to_each(self, names: Sequence[str], act: Callable[[Host], object]) -> None:
         """Runs an operation on these hosts in parallel."""
         self._in_parallel((lambda host=host: act(host)) for host in self.choose(names).values())
+
+    def change_conditions(
+        self, names: Sequence[str], changes: Mapping[str, Any], tell: ProgressCallback
+    ) -> None:
+        """Changes fields of these hosts' conditions, stores them, and makes each swarmd see them.
+
+        Raises:
+            UnavailableError: a change needs a running swarmd.
+        """
+        before = {name: host.conditions for name, host in self.choose(names).items()}
+        wanted = {name: replace(conditions, **changes) for name, conditions in before.items()}
+        powers = self.powers()
+        moved = [name for name in wanted if wanted[name].nat != before[name].nat]
+        outdated = [
+            name
+            for name in wanted
+            if wanted[name].needs_restart(before[name]) and self.hosts[name].is_alive()
+        ]
+        for name in (*moved, *outdated):
+            if powers[name] is not Power.RUNNING:
+                verb = "resume" if powers[name] is Power.PAUSED else "start"
+                raise UnavailableError(
+                    f"{name} is {powers[name]}", hint=f"swarmctl lab {verb} {name}"
+                )
+        with signals_ignored():
+            self.set_conditions(wanted)
+            self.plan = replace(self.plan, conditions={**self.plan.conditions, **wanted})
+            self.records.update(self.plan)
+            if outdated:
+                tell(f"restarting swarmd on {' '.join(outdated)}; containers keep running")
+                self.to_each(outdated, Host.stop)
+        if outdated:
+            self.start(*outdated)
+        self.to_each(moved, _advertise)
 
     def load(self, path: Path, names: Sequence[str]) -> None:
         """Loads an image archive on these hosts, or on all running ones.

@@ -18,11 +18,12 @@ import os
 import re
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import asdict, dataclass, fields, replace
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 
 from cli.lab import disk
+from cli.lab.conditions import Conditions
 from cli.lab.programs import kept_open
 from cli.lab.wait import TooLateError, wait_for
 from common.errors import ConflictError, InvalidInputError, NotFoundError, SystemFailureError
@@ -56,6 +57,8 @@ class Plan:
     log_level: str = "info"
     disk_bytes: int | None = None
     """The size of each host's own disk; without one, hosts use the machine's."""
+    conditions: Mapping[str, Conditions] = field(default_factory=dict)
+    """By hostname."""
     is_complete: bool = False
     """Whether ``lab up`` has completed."""
 
@@ -159,7 +162,9 @@ class Records:
         check_name(name)
         try:
             raw = json.loads((self.state(name) / _RECORD).read_bytes())
-            known = {field.name for field in fields(Plan)}
+            stored = raw.get("conditions", {})
+            raw["conditions"] = {host: Conditions(**values) for host, values in stored.items()}
+            known = {item.name for item in fields(Plan)}
             return Plan(**{key: value for key, value in raw.items() if key in known})
         except FileNotFoundError:
             there = ", ".join(self.names())
@@ -264,7 +269,11 @@ class Records:
 
     def complete(self, plan: Plan) -> None:
         """Stores that the lab is complete."""
-        _write(self.state(plan.name), replace(plan, is_complete=True))
+        self.update(replace(plan, is_complete=True))
+
+    def update(self, plan: Plan) -> None:
+        """Stores a changed plan; the caller holds the lab's exclusive lock."""
+        _write(self.state(plan.name), plan)
 
     def remove(self, name: str) -> None:
         """Removes all directories of a lab, the plan last; the caller holds its exclusive lock."""

@@ -2,11 +2,14 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
+from cli.lab import processes
 from common.errors import SystemFailureError
 
 COMMAND_SECONDS_MAX = 120
@@ -24,6 +27,7 @@ PACKAGES = {
 _LISTEN_VARIABLES = ("NOTIFY_SOCKET", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES")
 REPOSITORY = Path(__file__).resolve().parents[2]
 """The directory that contains swarmd's packages."""
+EMULATORS = REPOSITORY / "cli/lab/emulators"
 
 
 kept_open: set[int] = set()
@@ -35,7 +39,7 @@ class ProgramFailedError(SystemFailureError):
 
 
 def run(
-    *command: str | Path, check: bool = True, text: str | None = None
+    *command: str | Path, check: bool = True, text: str | None = None, keeps_locks: bool = True
 ) -> subprocess.CompletedProcess[str]:
     """Runs a program in its own process group, so that Ctrl-C does not reach it, and returns its output.
 
@@ -54,7 +58,7 @@ def run(
             stdin=subprocess.DEVNULL if text is None else None,
             timeout=COMMAND_SECONDS_MAX,
             process_group=0,
-            pass_fds=kept_open,
+            pass_fds=kept_open if keeps_locks else (),
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise SystemFailureError(f"cannot run {words[0]}: {error}") from error
@@ -76,6 +80,47 @@ def ip(namespace: str, lines: Iterable[str], *, check: bool = True) -> None:
     """Runs ``ip -batch`` in a namespace; without ``check`` it continues after errors."""
     force = [] if check else ["-force"]
     run("ip", *force, "-n", namespace, "-batch", "-", text="\n".join(lines) + "\n", check=check)
+
+
+@dataclass(frozen=True)
+class Emulator:
+    """A detached program of ``emulators/`` in a network namespace. ``key``, its first argument, identifies it."""
+
+    file: str
+    namespace: str
+    key: str
+
+    def start(self, *arguments: str) -> None:
+        """Starts or restarts it, unless it runs with these arguments, and waits until it closes its output.
+
+        Raises:
+            ProgramFailedError: it has printed an error.
+        """
+        if any(self._arguments(pid) == arguments for pid in processes.all_pids()):
+            return
+        self.stop()
+        python = (sys.executable, "-IS", EMULATORS / self.file, self.key)
+        detached = ("setsid", "--fork", "env", "--chdir=/", *inside(self.namespace))
+        if errors := run(*detached, *python, *arguments, keeps_locks=False).stderr.splitlines():
+            raise ProgramFailedError(f"cannot start the lab's {self.file}: {errors[-1]}")
+
+    def stop(self) -> None:
+        """Kills it if it runs, and waits for that."""
+        for pid in filter(self._matches, processes.all_pids()):
+            with processes.opened(pid, self._matches) as handle:
+                if handle is not None:
+                    handle.send(signal.SIGKILL)
+                    handle.ends_within(COMMAND_SECONDS_MAX)
+
+    def _matches(self, pid: int) -> bool:
+        return self._arguments(pid) is not None
+
+    def _arguments(self, pid: int) -> tuple[str, ...] | None:
+        match processes.arguments_of(pid):
+            case [_, "-IS", path, self.key, *rest] if path.endswith(f"/emulators/{self.file}"):
+                return tuple(rest)
+            case _:
+                return None
 
 
 def namespaces(prefix: str) -> Sequence[str]:

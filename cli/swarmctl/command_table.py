@@ -51,7 +51,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "images.remove": "prune rm tag",
         "images.transfer": "pull push",
     },
-    "lab": {"commands.lab": "setup cut down exec heal kill load logs ls pause restart resume start stop up"},
+    "lab": {"commands.lab": "setup cut down exec heal kill load logs ls pause restart resume set start stop up"},
     "network": {"commands.network": "connect create disconnect inspect ls prune rm verify"},
     "node": {
         "commands.node": "demote inspect ls promote ps rm update",

@@ -12,6 +12,7 @@ import signal
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -72,6 +73,13 @@ class Cluster(cluster.Cluster[Host]):
         return super()._nodes(host) if host.process is not None else []
 
     # -------------------------------------------------------------------- what may befall them
+
+    def change(self, name: str, **changes: Any) -> None:
+        """Changes fields of a host's ``Conditions``. Set NAT, memory and the first clock before its swarmd starts."""
+        host = self.hosts[name]
+        wanted = replace(host.conditions, **changes)
+        assert not (host.is_alive() and wanted.needs_restart(host.conditions)), f"stop {name} first"
+        self.set_conditions({name: wanted})
 
     def kill(self, name: str) -> None:
         """Ends swarmd with SIGKILL; its containers go on."""

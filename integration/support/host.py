@@ -184,6 +184,8 @@ class Host(lab.Host):
             if (
                 self.is_forked
                 and self.release.can_fork
+                and self.conditions.clock_seconds is None
+                and not self.conditions.needs_cgroup
                 and (script or self.program == Host.program)
             ):
                 command = self.command()

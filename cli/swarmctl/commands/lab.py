@@ -1,11 +1,14 @@
 """swarmctl lab: a multi-host cluster on this machine, for testing and fault injection."""
 
+import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
 from cli.lab import lab as labs
+from cli.lab.conditions import HOME, NO_NAT, ONE_TO_ONE, RENTED, RENTED_DISK_BYTES, Conditions
 from cli.lab.host import Host, Power, follow, last_lines
 from cli.lab.lab import Lab, enter, need_root
 from cli.lab.lab_files import HOSTS_MAX, SWITCH, Plan, Records
@@ -18,6 +21,7 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list
 from common.errors import UnavailableError
 from common.system.stopwatch import Stopwatch
+from common.text import numbers
 
 DEFAULT_NAME = "lab"
 _COLUMNS = {
@@ -33,6 +37,48 @@ _COLUMNS = {
 
 _NAME = option("--name NAME", "Name of the lab", default=DEFAULT_NAME)
 _HOSTS = argument("hosts", "HOST...")
+
+
+def _percent(text: str) -> float:
+    if not re.fullmatch(r"[0-9]+(\.[0-9]+)?%?", text):
+        raise ValueError(f"invalid percentage {text!r}: use a number, such as 0.5%")
+    return float(text.removesuffix("%"))
+
+
+def _bit_rate(text: str) -> int:
+    number = text.lower().removesuffix("bit")
+    rate = numbers.size_bytes(number, base=1000)
+    if rate is None or (rate and number == text.lower()):
+        raise ValueError(f"invalid rate {text!r}: use a number with kbit, mbit or gbit")
+    return rate
+
+
+def _byte_rate(text: str) -> int:
+    if (rate := numbers.size_bytes(text, base=1000)) is None:
+        raise ValueError(f"invalid rate {text!r}: use the bytes per second, such as 200MB")
+    return rate
+
+
+def _offset(text: str) -> float:
+    return -numbers.seconds(text[1:]) if text.startswith("-") else numbers.seconds(text)
+
+
+_CONDITIONS = (
+    option("--delay DURATION", "Round-trip time to other hosts", to="delay_seconds", read=numbers.seconds),
+    option("--loss PERCENT", "Packet loss to and from other hosts", to="loss_percent", read=_percent),
+    option("--rate RATE", "Bandwidth to and from other hosts, such as 100mbit", to="bits_per_second", read=_bit_rate),
+    option("--path-mtu BYTES", "MTU of the path to other hosts; interfaces keep 1500", read=integer(0)),
+    switch("--drop-fragments", "Drop IP fragments on that path", to="drops_fragments", default=None),
+    switch("--drop-icmp", "Send no ICMP error for a packet above the path MTU", to="drops_icmp", default=None),
+    option("--clock OFFSET", "Offset of swarmd's wall clock, such as +2m or -1h", to="clock_seconds", read=_offset),
+    option("--memory SIZE", "Memory for swarmd and its containers together", to="memory_bytes", read=arguments.size),
+    option("--disk-rate SIZE", "Disk throughput per second, such as 50MB", to="disk_bytes_per_second", read=_byte_rate),
+)  # fmt: skip
+"""Each sets the field of ``Conditions`` of its name."""
+
+
+def _given(flags: Mapping[str, object]) -> dict[str, Any]:
+    return {name: value for name, value in flags.items() if value is not None}
 
 
 @command()
@@ -74,6 +120,12 @@ def _records() -> Records:
         "Give each host a disk of this size, which loses unflushed writes when the host is killed",
         read=arguments.size,
     ),
+    switch(
+        "--rented",
+        "Emulate small rented servers: --delay 30ms --rate 100mbit --path-mtu 1400 --memory 1g --disk 20g "
+        "--disk-rate 200MB",
+    ),
+    *_CONDITIONS,
     option(
         "-l --log-level",
         "Logging level of each swarmd",
@@ -91,6 +143,8 @@ def up(  # noqa: PLR0913 - one for each flag
     log_level: str,
     *,
     quiet: bool,
+    rented: bool,
+    **flags: object,
 ) -> None:
     """Create a lab, and wait until all its nodes are ready."""
     watch = Stopwatch()
@@ -106,8 +160,10 @@ def up(  # noqa: PLR0913 - one for each flag
         workers=workers,
         network="",
         log_level=log_level,
-        disk_bytes=disk,
+        disk_bytes=RENTED_DISK_BYTES if rented and disk is None else disk,
     )
+    conditions = replace(RENTED if rented else Conditions(), **_given(flags))
+    wanted = replace(wanted, conditions=dict.fromkeys(wanted.hosts, conditions))
     labs.up(_records(), wanted, tell, {"Dispatcher": {"HeartbeatPeriod": period}})
     count = managers + workers
     tell(f"lab {name} is up: {count} {'node is' if count == 1 else 'nodes are'} Ready")
@@ -152,7 +208,8 @@ def ls(name: str | None, format_: str | None, *, quiet: bool) -> None:
                 f"(to remove it, run swarmctl lab down --name {each})",
                 err=True,
             )
-    show_list(rows, _COLUMNS, format_=format_, quiet=quiet, key="Host")
+    more = {"Conditions": "CONDITIONS"} if any(row["Conditions"] for row in rows) else {}
+    show_list(rows, _COLUMNS | more, format_=format_, quiet=quiet, key="Host")
 
 
 def _rows(lab: Lab) -> Iterator[dict[str, str]]:
@@ -170,6 +227,7 @@ def _rows(lab: Lab) -> Iterator[dict[str, str]]:
             "Namespace": host.name,
             "Socket": host.socket,
             "Network": lab.plan.network,
+            "Conditions": ", ".join(host.conditions.describe()),
         }
 
 
@@ -232,6 +290,26 @@ def load(name: str, file: Path, hosts: tuple[str, ...]) -> None:
 
 
 # ----------------------------------------------------------------------------------------- faults
+
+
+@command(
+    _HOSTS,
+    _NAME,
+    *_CONDITIONS,
+    option("--nat", "Router in front of the host", choices=(NO_NAT, ONE_TO_ONE, HOME)),
+    switch("--reset", "Remove all conditions that are not given"),
+)
+def set_(name: str, hosts: tuple[str, ...], *, reset: bool, **flags: object) -> None:
+    """Change the network, clock, memory or disk conditions of hosts.
+
+    The value 0 removes a limit. A change of --memory and a host's first --clock restart its swarmd.
+    """
+    changes = (asdict(Conditions()) if reset else {}) | _given(flags)
+    if not changes:
+        raise wrong_usage("nothing to change: give a condition, such as --delay 30ms, or --reset")
+    records = _records()
+    with records.exclusive(name) as plan:
+        Lab(plan, records).change_conditions(hosts, changes, lambda text: echo(text, err=True))
 
 
 def _to_each(name: str, hosts: tuple[str, ...], act: Callable[[Host], object]) -> None:

@@ -5,7 +5,7 @@ import pytest
 from tests.cli.swarmctl.conftest import Run
 
 COMMANDS = ("up", "down", "ls", "exec", "load", "logs", "kill", "start", "stop", "restart")
-MORE = ("pause", "resume", "cut", "heal")
+MORE = ("pause", "resume", "cut", "heal", "set")
 
 
 @pytest.fixture
@@ -29,6 +29,12 @@ WRONG = {
     "no command to run": ("exec", "m1"),
     "nothing after the dashes": ("exec", "m1", "--"),
     "no host": ("kill",),
+    "no condition": ("set", "m1"),
+    "a rate without a unit": ("set", "m1", "--rate", "100"),
+    "a rate in bytes": ("set", "m1", "--rate", "100mb"),
+    "a loss that is no number": ("set", "m1", "--loss", "nan"),
+    "a negative delay": ("set", "m1", "--delay", "-1s"),
+    "an offset without a unit": ("set", "m1", "--clock", "-5"),
     "no managers": ("up", "--managers", "0"),
     "a heartbeat that is none": ("up", "--dispatcher-heartbeat", "often"),
     "an archive that is not there": ("load", "/nowhere/x.tar"),
