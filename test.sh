@@ -22,7 +22,7 @@ usage: ./test.sh                                  lint, the unit tests with a sa
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
                                                   long runs: random faults, simulations, time bounds, the real
                                                   installation, and upgrades from 0.1.0 (integration/README.md)
-       ./test.sh apps [STEP…] [--rounds N] [--keep]
+       ./test.sh apps [STEP…] [--rounds N] [--rented] [--wrong-clocks] [--keep]
                                                   WordPress and Gitea under writes: releases, backups, lost hosts, the recipes
        ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor, arm64
 
@@ -161,7 +161,7 @@ apps() {
     need_clusters
     grep -qsx VERSION_CODENAME=bookworm /etc/os-release || die "apps builds its images from the packages of Debian 12, so it runs only there"
     # shellcheck disable=SC2086 # a list of words
-    need $cluster_needs git haproxy mkfs.ext4 restic
+    need $cluster_needs faketime git haproxy mkfs.ext4 restic
     need_python
     "$venv/bin/python" -m integration.apps "$@"
 }

@@ -28,7 +28,9 @@ def main() -> int:
     trial = Trial(Swarm(f"apps{os.getpid()}", directory), options.rounds)
     say(f"starting the lab {trial.swarm.name}; logs are in {directory}")
     try:
-        with trial.swarm.running(keep=options.keep):
+        with trial.swarm.running(
+            keep=options.keep, rented=options.rented, wrong_clocks=options.wrong_clocks
+        ):
             for archive in archives:
                 trial.swarm.lab("load", archive)
             _run(trial, [name for name in STEPS if name in chosen])
@@ -55,6 +57,8 @@ def _options() -> argparse.Namespace:
         "steps", nargs="*", type=step, metavar="STEP", help=f"{', '.join(STEPS)} (default: all)"
     )
     parser.add_argument("--rounds", type=int, default=1, help="how often each host is lost (1)")
+    parser.add_argument("--rented", action="store_true", help="use the preset of lab up --rented")
+    parser.add_argument("--wrong-clocks", action="store_true", help="set the clocks minutes apart")
     parser.add_argument("--keep", action="store_true", help="keep the lab and the logs")
     options = parser.parse_args()
     if options.rounds < 1:

@@ -16,6 +16,8 @@ from integration.apps.user import User
 from integration.support.host import REPOSITORY
 
 HOSTS = ("m1", "m2", "m3")
+WRONG_CLOCKS = {"m1": "+2m", "m3": "-3m"}
+"""The first leader is fast."""
 _LOGGED_NEWLINE = r"\n"
 
 
@@ -29,9 +31,13 @@ class Swarm:
         self._off: set[str] = set()
 
     @contextmanager
-    def running(self, *, keep: bool) -> Iterator[None]:
-        self.lab("up", "--managers", "3", "--workers", "0", "--disk", "8g")
+    def running(self, *, keep: bool, rented: bool, wrong_clocks: bool) -> Iterator[None]:
+        flags = [*(["--rented"] if rented else []), *(["--clock", "0"] if wrong_clocks else [])]
+        self.lab("up", "--managers", "3", "--workers", "0", "--disk", "8g", *flags)
         try:
+            self.wrong_clocks = WRONG_CLOCKS if wrong_clocks else {}
+            for host, offset in self.wrong_clocks.items():
+                self.lab("set", host, "--clock", offset)
             records = Records()
             self.hosts = Lab(records.read(self.name), records).hosts
             self._admit_administrator()
