@@ -539,6 +539,16 @@ async def test_the_cache_is_listed_and_pruned(node: BuildNode) -> None:
     assert "RUN seq 1000 > /x" not in described
 
 
+async def test_a_step_of_the_clock_expires_no_cache(node: BuildNode, monkeypatch) -> None:
+    built, _ = await node.build("FROM box:1\nRUN seq 77 > /x\n")
+    await node.images.pruner.remove(built.id, force=True, is_running=lambda _: False)
+    now = node.clock.now()
+    monkeypatch.setattr(node.clock, "now", lambda: now + 3e7)
+    assert await node.builder.expire_cache(3600, None) == 0
+    monkeypatch.setattr(node.clock, "now", lambda: now - 3e7)
+    assert await node.builder.expire_cache(1e-6, None) > 0
+
+
 async def test_a_layer_may_come_twice(node: BuildNode) -> None:
     text = "FROM box:1\nRUN touch /a\nRUN touch /b\nRUN touch /a\nRUN ls /a /b\n"
     _built, seen = await node.build(text, name="a:1", args={"SOURCE_DATE_EPOCH": "1"})

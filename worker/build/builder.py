@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache as once
 from functools import partial
 from pathlib import Path
@@ -13,6 +13,7 @@ from common.aio.isolated_task import run_isolated
 from common.errors import SystemFailureError, os_errors
 from common.ids import IdSource
 from common.model.network import Network
+from common.system.ages import Ages
 from common.system.clock import Clock
 from common.system.lazy_import import LazyPackage
 from worker.build.cache import BuildCache, is_stored
@@ -81,6 +82,7 @@ class ImageBuilder:
         self._clock, self._size_max = clock, size_max
         self._root, self._images, self._cache = paths.data_root / "build", images, cache
         self._mounts = CacheMounts(self._root, clock)
+        self._ages = Ages(self._root / "ages")
         self.kept_contexts = KeptFiles(clock, self._shrink_contexts)
         """The unpacked contexts of the last builds, which count towards the cache."""
         self._total_bytes = 0
@@ -161,6 +163,13 @@ class ImageBuilder:
         steps = await in_dockerfile_thread(lambda: self._cache.listed(layers))
         return [*steps, *mounts, *self.kept_contexts.listed()]
 
+    async def _aged(self) -> list[CacheRecord]:
+        """The entries for automatic removal: their times of use are by the boot clock, with the present as 0."""
+        records = await self._listed(measured_within_seconds=MEASURED_SECONDS)
+        records.sort(key=lambda record: record.last_used_at)  # decides among equal ages
+        ages = await self._ages.track(record.last_used_at for record in records)
+        return [replace(record, last_used_at=-ages[record.last_used_at]) for record in records]
+
     async def prune(self, options: PruneOptions) -> tuple[Sequence[str], int]:
         """Removes entries of the cache, as ``worker.build.interfaces.Builder`` says."""
         going = prunable(await self.cache(), options, now=self._clock.now())
@@ -171,20 +180,20 @@ class ImageBuilder:
 
         Returns the bytes freed.
         """
-        records = await self._listed(measured_within_seconds=MEASURED_SECONDS)
+        records = await self._aged()
         total = sum(one.size_bytes for one in records if not one.is_shared)
         keep = 0 if wanted_bytes is None else max(total - wanted_bytes, 0)
         options = PruneOptions(unused_for_seconds=unused_seconds, keep_bytes=keep)
-        going = prunable(records, options, now=self._clock.now())
+        going = prunable(records, options, now=0.0)
         return await self._remove(going) if going else 0
 
     async def _shrink(self) -> None:
         """Removes the oldest entries of a cache that has become too large."""
-        records = await self._listed(measured_within_seconds=MEASURED_SECONDS)
+        records = await self._aged()
         self._total_bytes = sum(
             one.size_bytes for one in records if one.type != "source.local" and not one.is_shared
         )
-        going = surplus(records, bytes_max=self._size_max(), now=self._clock.now())
+        going = surplus(records, bytes_max=self._size_max(), now=0.0)
         if going:
             log.info("the build cache is full: evicting the %d oldest entries", len(going))
             await self._remove(going)

@@ -102,7 +102,7 @@ class Blobs:
         for path in self._partial.iterdir():
             with suppress(FileNotFoundError):
                 found = path.stat()
-                if now - found.st_mtime >= seconds_max and _SHA256 + path.name not in keep:
+                if abs(now - found.st_mtime) >= seconds_max and _SHA256 + path.name not in keep:
                     path.unlink()
                     freed += found.st_size
         return freed

@@ -12,6 +12,7 @@ from typing import Final, Never
 from common.aio.doorbell import Doorbell
 from common.errors import ConflictError, NotFoundError, SwarmdError, UnavailableError
 from common.images.reference import is_rehearsal_tag
+from common.system.ages import Ages
 from common.system.clock import Clock
 from worker.images.gc_policy import (
     AGE_SECONDS_MIN,
@@ -52,6 +53,7 @@ class CollectorDependencies:
     """Blocks."""
     reserve: Reserve
     """Makes room for rewriting the index on a disk that is full."""
+    ages: Ages
     clock: Clock
 
 
@@ -65,12 +67,14 @@ class ImageCollector:
         self.policy = policy
         self.changed = Doorbell(deps.clock)
         """Rung when the images or the policy have changed."""
-        self._new_since = -math.inf
+        self._asked_at = -math.inf
         self._warning = ""
 
     def note_supplied(self, image: str) -> None:
         """An image was fetched or found for a task, or as a copy."""
-        self._use.note(self._store.catalog.inspect(image).id)
+        found = self._store.catalog.inspect(image)
+        self._use.note(found.id)
+        self._deps.ages.of(*self._timestamps(found))  # the next pass could not tell their order
 
     async def run(self) -> Never:
         """Collects until cancelled."""
@@ -103,8 +107,8 @@ class ImageCollector:
             unneeded, error_text = await self._unneeded(is_full=is_full), ""
         except UnavailableError as error:
             unneeded, error_text = [], str(error)
-        now = self._clock.now()
-        expired = [one for one in unneeded if policy.is_expired(now - one.used_at)]
+        await self._deps.ages.track(at for image in catalog.all() for at in self._timestamps(image))
+        expired = [image for image in unneeded if policy.is_expired(image.unused_seconds)]
         freed = await self._remove(expired)
         if policy.age_seconds_max:
             freed += await self._deps.expire_cache(policy.age_seconds_max, None)
@@ -121,10 +125,12 @@ class ImageCollector:
 
     async def _expire_rehearsal_tags(self) -> None:
         """Those that a killed client or a kept copy has left. Their images stay, without the tag."""
-        limit = self._clock.now() - REHEARSAL_TAG_SECONDS
         for name in [*filter(is_rehearsal_tag, self._store.catalog.index.names)]:
             with suppress(NotFoundError, ConflictError):  # it is gone, or a sleeping service has it
-                if _changed_at(self._store.catalog.listed(name)) <= limit:
+                if (
+                    self._unchanged_seconds(self._store.catalog.listed(name))
+                    >= REHEARSAL_TAG_SECONDS
+                ):
                     await self._store.pruner.remove(name, force=False, is_running=lambda _: True)
 
     async def _unneeded(self, *, is_full: bool) -> list[Candidate]:
@@ -135,12 +141,13 @@ class ImageCollector:
         Raises:
             UnavailableError: there is no leader, or it cannot tell.
         """
-        now, images = self._clock.now(), self._store.catalog.all()
+        now, images = self._clock.monotonic(), self._store.catalog.all()
+        new_seconds = now - self._asked_at + NEW_SECONDS
         due = [
             one
             for one in self._candidates(images)
-            if self.policy.is_expired(now - one.used_at)
-            or (is_full and now - one.used_at >= AGE_SECONDS_MIN)
+            if self.policy.is_expired(one.unused_seconds)
+            or (is_full and one.unused_seconds >= AGE_SECONDS_MIN)
         ]
         due_ids = {one.id for one in due}
         asked = [
@@ -148,13 +155,14 @@ class ImageCollector:
             for image in images
             if image.id in due_ids
             or (
-                image.id not in self._use.used_at and (due or _changed_at(image) >= self._new_since)
+                image.id not in self._use.used_at
+                and (due or self._unchanged_seconds(image) <= new_seconds)
             )
         ]
         needed = await self._deps.find_needed(asked) if asked else ()
         if needed is None:
             raise UnavailableError("the leader runs an earlier release")
-        self._new_since = now - NEW_SECONDS
+        self._asked_at = now
         for image_id in needed:
             self._use.note(image_id)
         kept = set(needed)
@@ -166,8 +174,8 @@ class ImageCollector:
         pending = {tag.digest for tag in self._store.tagger.pending_tags.values() if tag.digest}
         return [
             Candidate(
-                used_at=max(self._use.used_at[image.id], _changed_at(image)),
-                added_at=image.stored.added_at,
+                timestamps=self._timestamps(image),
+                unused_seconds=self._deps.ages.of(*self._timestamps(image)),
                 id=image.id,
                 size_bytes=image.stored.size_bytes,
             )
@@ -182,6 +190,12 @@ class ImageCollector:
             and not (image.stored.layers and in_transit.issuperset(image.stored.layers))
         ]
 
+    def _timestamps(self, image: Image) -> tuple[float, ...]:
+        return self._use.used_at.get(image.id, 0.0), image.stored.added_at, image.stored.tagged_at
+
+    def _unchanged_seconds(self, image: Image) -> float:
+        return self._deps.ages.of(image.stored.added_at, image.stored.tagged_at)
+
     async def _make_room(self, candidates: set[Candidate]) -> int:
         """Removes images and build cache, least recently used first, down to the low threshold.
 
@@ -191,7 +205,7 @@ class ImageCollector:
         while batch := next_batch(candidates, await self._excess_bytes()):
             candidates.difference_update(batch)
             freed += await self._remove(batch)
-            freed += await self._shrink_cache(self._clock.now() - batch[-1].used_at)
+            freed += await self._shrink_cache(self._deps.ages.of(*batch[-1].timestamps))
         return freed + await self._shrink_cache(AGE_SECONDS_MIN)
 
     async def _shrink_cache(self, unused_seconds: float) -> int:
@@ -225,7 +239,3 @@ def disk_usage(directory: Path) -> DiskUsage:
         used_bytes=(disk.f_blocks - disk.f_bfree) * disk.f_frsize,
         available_bytes=disk.f_bavail * disk.f_frsize,
     )
-
-
-def _changed_at(image: Image) -> float:
-    return max(image.stored.added_at, image.stored.tagged_at)

@@ -1,7 +1,7 @@
 """Decides which images the garbage collector may remove, and in which order. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from common.images.reference import Reference
@@ -46,10 +46,11 @@ class DiskUsage:
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class Candidate:
-    """A service image that nothing on this node uses. Candidates sort oldest first."""
+    """A service image that nothing on this node uses."""
 
-    used_at: float
-    added_at: float
+    timestamps: tuple[float, ...]
+    """When it was last used, added and tagged, by the wall clock."""
+    unused_seconds: float = field(compare=False)
     id: str
     size_bytes: int
 
@@ -72,7 +73,8 @@ def next_batch(candidates: Iterable[Candidate], excess_bytes: int) -> list[Candi
     An image is stored twice, packed and unpacked, and frees less if it shares layers.
     """
     batch: list[Candidate] = []
-    for candidate in sorted(candidates):
+    # Images that were first seen together, as after an upgrade, are ordered by their timestamps.
+    for candidate in sorted(candidates, key=lambda image: (-round(image.unused_seconds), image)):
         if excess_bytes <= 0:
             break
         batch.append(candidate)

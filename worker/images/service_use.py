@@ -52,7 +52,7 @@ class ServiceUse:
         self.used_at = {key: at for key, at in self.used_at.items() if key in image_ids}
         current, saved = dict(self.used_at), self._saved
         if current.keys() == saved.keys() and all(
-            at - saved[key] < SAVE_SECONDS for key, at in current.items()
+            abs(at - saved[key]) < SAVE_SECONDS for key, at in current.items()
         ):
             return
         try:

@@ -13,6 +13,7 @@ from common.images.reference import Reference
 from common.images.registry_auth import decode_credentials
 from common.protocol.image_messages import HeldImage
 from common.services.service_labels import PullPolicy
+from common.system.ages import Ages
 from common.system.clock import Clock
 from worker.agent.image_requests import ImageRequests
 from worker.agent.tag_reporter import TagReporter
@@ -86,6 +87,7 @@ class ImageParts:
             find_needed=self._needed_by_collector,
             is_in_use=lambda image: self.kept.is_kept(image) or users.has_task(image),
             expire_cache=users.expire_cache,
+            ages=Ages(root / "ages"),
             disk_usage=partial(disk_usage, root),
             reserve=Reserve(options.data_root),
             clock=clock,

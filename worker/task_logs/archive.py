@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Never
 
@@ -11,7 +12,8 @@ from common.model.engine_json import NANOSECONDS
 from common.model.log_holder import RETENTION_SECONDS, log_key_of, slot_of
 from common.model.task import Task
 from common.protocol.messages import RemovedTasks
-from common.system.clock import Clock
+from common.system.ages import Ages
+from common.system.clock import BootClock, Clock
 from worker.containers.logs import LogQuery, LogReader, LogRecord
 from worker.runtime.bundle import LogOptions
 from worker.task_logs.files import LogFiles, TaskRecord
@@ -23,7 +25,8 @@ _log = logging.getLogger(__name__)
 class LogArchive:
     """A failure of the disk is logged, and costs logs only: it never delays the removal of a task."""
 
-    def __init__(self, root: Path, clock: Clock) -> None:
+    def __init__(self, root: Path, clock: Clock, boot_clock: BootClock | None = None) -> None:
+        self._ages = Ages(root.with_suffix(".ages"), boot_clock)
         self._files, self._clock = LogFiles(root), clock
         self._records: dict[str, TaskRecord] = {}
         self._usage: dict[str, Usage] = {}
@@ -65,6 +68,7 @@ class LogArchive:
                 await self._load()
                 if task.id not in self._records:
                     self._note(record, await asyncio.to_thread(self._files.add, record, log.path))
+                    self._ages.of(record.removed_at)
         except OSError as error:
             _log.warning(
                 "cannot keep the log of a removed task: %s", error, extra={"task": task.id}
@@ -111,6 +115,7 @@ class LogArchive:
         """
         async with self._changing:
             self._records, self._usage = {}, {}
+            await self._ages.track(())
             await asyncio.to_thread(self._files.clear)
 
     async def _load(self) -> None:
@@ -127,18 +132,24 @@ class LogArchive:
         is_short = space.spare_bytes < 0 or space.missing_inodes > 0
         if is_short or now - self._evicted_at >= CHECK_SECONDS_MAX:
             self._evicted_at = now
-            logs = [*self._usage.values()]
-            shrunk = await asyncio.to_thread(evictions, logs, space, self._clock.now())
+            shrunk = await asyncio.to_thread(evictions, await self._aged(), space, 0.0)
             await self._shrink([(one.task_id, one.files) for one in shrunk])
             if is_short:
                 _log.info("deleted logs of removed tasks: the disk is filling up")
         return space.check_seconds
+
+    async def _aged(self) -> list[Usage]:
+        """The logs with their times of removal by the boot clock, with the present as 0."""
+        logs = sorted(self._usage.values(), key=lambda log: log.removed_at)  # among equal ages
+        ages = await self._ages.track(log.removed_at for log in logs)
+        return [replace(log, removed_at=-ages[log.removed_at]) for log in logs]
 
     async def _shrink(self, logs: Sequence[tuple[str, tuple[int, ...]]]) -> None:
         for task_id, sizes in logs:
             await asyncio.to_thread(self._files.shrink, task_id, len(sizes))
             self._note(self._records[task_id], sizes)
         if not self._records:
+            await self._ages.track(())
             await asyncio.to_thread(self._files.clear)
 
     def _note(self, record: TaskRecord, sizes: tuple[int, ...]) -> None:

@@ -5,7 +5,7 @@ import logging
 import os
 import re
 import shutil
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -17,6 +17,7 @@ from common.errors import InvalidInputError, NotFoundError, SystemFailureError
 from common.pki import local_snapshot
 from common.pki.local_snapshot import KEY_FILE, STATE_FILE
 from common.pki.lock import KEY_BYTES, Lock
+from common.system.ages import Ages
 from common.system.files import NEW_SUFFIX, replace_durably, replacing, sync_directory
 from manager.api.interfaces import LocalSnapshot
 
@@ -39,6 +40,8 @@ class SnapshotDirectory:
 
     def __init__(self, path: Path) -> None:
         self.path = path
+        self.ages = Ages(path.with_suffix(".ages"))
+        """They give the order of the snapshots, which their names do not if the clock was set back."""
 
     def names(self) -> list[str]:
         """The complete snapshots, oldest first.
@@ -53,9 +56,9 @@ class SnapshotDirectory:
         except OSError as error:
             raise _failure(self.path, error) from error
 
-    def newest_time(self) -> float:
-        """When the newest snapshot was taken; 0.0 if there is none."""
-        return max(map(_time_of, self.names()), default=0.0)
+    def times(self) -> list[float]:
+        """When the snapshots were taken, by the wall clock."""
+        return [*map(_time_of, self.names())]
 
     def listed(self, lock: Lock | None) -> list[LocalSnapshot]:
         """The snapshots, newest first, without those that lack a file. ``lock`` is the unlock key, if it is known."""
@@ -115,9 +118,10 @@ class SnapshotDirectory:
     def _staging(self) -> Path:
         return self.path / NEW_SUFFIX
 
-    def trim(self, kept: int, newest: str) -> None:
-        """Removes the oldest snapshots; never ``newest``, even if the clock was set back."""
-        others = [name for name in self.names() if name != newest]
+    def trim(self, kept: int, ages: Mapping[float, float]) -> None:
+        """Removes the oldest snapshots after a new one; ``ages`` are those of the others, by time."""
+        others = [name for name in self.names() if _time_of(name) in ages]
+        others.sort(key=lambda name: -ages[_time_of(name)])
         for name in others[: max(len(others) + 1 - kept, 0)]:
             shutil.rmtree(self.path / name)
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -17,7 +17,7 @@ FIRST_SECONDS: Final = 300.0
 """The least time from a manager's start to a snapshot: it has to catch up with the log first."""
 RETRY_SECONDS: Final = 60.0
 CHECK_SECONDS: Final = 600.0
-"""The longest sleep: the wall clock may jump, as after a suspend."""
+"""The longest sleep: a sleep does not count the time in suspend."""
 log = logging.getLogger("swarmd.node")
 
 
@@ -44,18 +44,20 @@ async def take_snapshots(
     interval = schedule.interval_seconds
     if not interval:
         return
-    wait = min(FIRST_SECONDS, interval)
+    wait, due_at = min(FIRST_SECONDS, interval), None
     try:
         while True:
             await clock.sleep(wait)
             try:
-                age = clock.now() - await asyncio.to_thread(keys.snapshots.newest_time)
-                # A snapshot from the future must not suspend the schedule.
-                if not 0 <= age < interval:
+                ages = await _ages(keys)
+                newest = min(ages, key=lambda time: (ages[time], -time), default=0.0)
+                if due_at is None:  # only the wall clock knows how long the host was off
+                    age = clock.now() - newest
+                    due_at = clock.monotonic() + (interval - age if age >= 0 else 0.0)
+                if clock.monotonic() >= due_at or ages.get(newest, interval) >= interval:
                     await take_snapshot(store, keys, schedule.kept, clock.now())
-                    wait = interval if age < 0 else min(interval, CHECK_SECONDS)
-                else:
-                    wait = min(interval - age, CHECK_SECONDS)
+                    due_at = clock.monotonic() + interval
+                wait = min(due_at - clock.monotonic(), CHECK_SECONDS)
             except Exception as error:
                 reason = error.strerror if isinstance(error, OSError) else None
                 fault = f"cannot write to {keys.snapshots.path}: {reason or error}"
@@ -74,19 +76,27 @@ async def take_snapshot(store: Store, keys: NodeKeys, kept: int, now: float) -> 
     Raises:
         OSError: the disk failed; no earlier snapshot is lost.
     """
-    state = store.state
+    ages, state = await _ages(keys), store.state
     if (cluster := state.cluster()) is None:
         return
     head = SavedHead(cluster_id=cluster.id, index=state.index, saved_at=now, objects=state.counts())
-    await finish_in_thread(partial(_write, keys, kept, now, pack_saved(head, store.snapshot())))
+    await finish_in_thread(
+        partial(_write, keys, kept, ages, now, pack_saved(head, store.snapshot()))
+    )
 
 
-def _write(keys: NodeKeys, kept: int, now: float, pieces: Iterable[bytes]) -> None:
+async def _ages(keys: NodeKeys) -> dict[float, float]:
+    return await keys.snapshots.ages.track(await asyncio.to_thread(keys.snapshots.times))
+
+
+def _write(
+    keys: NodeKeys, kept: int, ages: Mapping[float, float], now: float, pieces: Iterable[bytes]
+) -> None:
     try:
         staged = keys.snapshots.stage(now, pieces)
         keys.publish_snapshot(staged)
     finally:
         with suppress(OSError):  # the first error is the one to report
             keys.snapshots.discard_staged()
-    keys.snapshots.trim(kept, staged.name)
+    keys.snapshots.trim(kept, ages)
     log.info("took a local snapshot", extra={"snapshot": staged.name})

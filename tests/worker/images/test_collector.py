@@ -9,9 +9,10 @@ from common.errors import UnavailableError
 from common.events import EventLog
 from common.images.reference import parse_reference
 from common.protocol.image_messages import HeldImage
+from common.system.ages import Ages
 from tests.support.archives import chunks, docker_archive, file, tar
-from tests.support.fake_clock import FakeClock
 from tests.support.privileges import needs_root
+from tests.support.stepped_clock import YEAR, SteppedClock
 from worker.images.collector import REHEARSAL_TAG_SECONDS, CollectorDependencies, ImageCollector
 from worker.images.content_store import ContentStore
 from worker.images.gc_policy import AGE_SECONDS_MIN, DiskUsage, GcPolicy, has_local_tag
@@ -30,7 +31,7 @@ class Node:
     """An image store on a disk of 10,000 bytes, on which each image takes 2 %."""
 
     def __init__(self, root: Path) -> None:
-        self.clock, self.root = FakeClock(), root
+        self.clock, self.root = SteppedClock(), root
         content = ContentStore(str(root), flush=lambda _: None)
         self.store = ImageStore(str(root), self.clock, EventLog(self.clock), content=content)
         self.other_bytes = self.cache_bytes = 0
@@ -47,6 +48,7 @@ class Node:
             expire_cache=self.expire_cache,
             disk_usage=self.disk_usage,
             reserve=Reserve(self.root),
+            ages=Ages(self.root / "ages", self.clock),
             clock=self.clock,
         )
         self.collector = ImageCollector(self.store, self.use, GcPolicy(age_seconds_max=DAY), deps)
@@ -238,3 +240,20 @@ async def test_the_tag_of_a_rehearsal_expires_and_its_image_stays(node: Node) ->
     assert node.store.catalog.inspect(left).tags
     await node.collect_after(10)
     assert [len(node.store.catalog.inspect(one).tags) for one in (left, other)] == [0, 1]
+
+
+@pytest.mark.parametrize("error", [YEAR, -YEAR])
+async def test_a_step_of_the_clock_neither_hastens_nor_delays_an_expiry(
+    node: Node, error: float
+) -> None:
+    await node.add("app")
+    rehearsed = await node.add("rehearsed", f"app:1-rehearsal-{'a' * 16}")
+    node.clock.error = error
+    await node.collect_after(DAY - 10)
+    assert node.left() == ["app", "rehearsed"]
+    node.clock.reboot()
+    node.restart()
+    await node.use.load()
+    await node.collect_after(10)
+    assert node.left() == ["rehearsed"]
+    assert node.store.catalog.inspect(rehearsed).tags

@@ -9,7 +9,7 @@ import pytest
 from common.model.log_holder import RETENTION_SECONDS
 from common.model.task import CloneMode, Task
 from common.protocol.messages import LogLine, LogRequest, RemovedTasks
-from tests.support.fake_clock import FakeClock
+from tests.support.stepped_clock import YEAR, SteppedClock
 from worker.agent.log_history import LogHistory
 from worker.runtime.bundle import LogOptions
 from worker.task_logs.archive import LogArchive
@@ -21,12 +21,12 @@ SECOND = 10**9
 
 class Disk:
     def __init__(self, root: Path) -> None:
-        self.root, self.clock = root, FakeClock()
+        self.root, self.clock = root, SteppedClock()
         self.kept = root / "task-logs"
         self.restart()
 
     def restart(self) -> None:
-        self.archive = LogArchive(self.kept, self.clock)
+        self.archive = LogArchive(self.kept, self.clock, self.clock)
 
     async def remove(self, task_id: str, *files: list[int], **fields) -> None:
         """A task that wrote its id at these seconds; its newest file is first."""
@@ -138,3 +138,19 @@ async def test_a_log_keeps_its_owner_and_is_found_without_its_service(disk):
     assert [record.log_owner for record in records] == ["", "clone", None]
     assert await disk.read(replace(WEB, key="", task_id="b")) == ["+b1", "b12"]
     assert await disk.read(replace(WEB, key="")) == []
+
+
+@pytest.mark.parametrize("error", [YEAR, -YEAR])
+async def test_a_log_stays_for_seven_days_despite_reboots_and_a_wrong_clock(disk, error):
+    await disk.remove("a", [10])
+    disk.clock.error, counts = error, []
+    for _ in range(8):
+        disk.restart()
+        running = asyncio.create_task(disk.archive.run())
+        await asyncio.sleep(0)
+        counts.append(len(await disk.archive.usage()))
+        running.cancel()
+        disk.clock.reboot()
+        disk.clock.skip(RETENTION_SECONDS / 7)
+    assert counts == [1] * 7 + [0]
+    assert not [*disk.root.iterdir()]

@@ -26,6 +26,7 @@ from tests.support.fake_clock import FakeClock
 from tests.support.fake_swarm import FakeLog
 from tests.support.local_node import until
 from tests.support.pki import credentials, identity
+from tests.support.stepped_clock import YEAR, SteppedClock
 
 ONE, OTHER = Lock(b"1" * 32), Lock(b"2" * 32)
 HOUR, DAY = 3600, 24 * 3600
@@ -36,7 +37,7 @@ DEFAULT = SnapshotSchedule(
 
 class Manager:
     def __init__(self, directory: Path) -> None:
-        self.paths, self.clock = NodePaths(directory), FakeClock(10 * DAY)
+        self.paths, self.clock = NodePaths(directory), SteppedClock(10 * DAY)
         self.keys, self.snapshots = self.paths.node_keys, self.paths.snapshots
         self.keys.log_key.load_or_create()
         self.paths.certificates.write(credentials(identity("node1")))
@@ -154,3 +155,14 @@ async def test_a_name_is_not_a_path(manager: Manager) -> None:
     name = await manager.take()
     with pytest.raises(NotFoundError):
         manager.snapshots.open(f"../snapshots/{name}", None)
+
+
+async def test_a_clock_that_was_a_year_ahead_keeps_the_same_snapshots(manager: Manager) -> None:
+    taken: list[str] = []
+    async with manager.running():
+        for step in range(24):
+            manager.clock.error = YEAR if 9 <= step < 13 else 0
+            await manager.wait(6 * HOUR)
+            taken += set(manager.snapshots.names()).difference(taken)
+            assert len(taken) == step // 2 + 1
+            assert manager.snapshots.names() == sorted(taken[-5:])
