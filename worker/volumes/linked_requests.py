@@ -14,7 +14,7 @@ from common.errors import ConflictError
 from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.pending_writes import PendingWrites
-from worker.volumes.change_times import next_tick
+from worker.volumes.change_times import check_not_set_back, next_tick
 from worker.volumes.transfer.inodes import DIRECTORY, HELD, reopen, shown
 
 
@@ -58,6 +58,7 @@ def check_none_started(directories: Sequence[str], drained_ns: int) -> None:
                         f"{shown(name)} changed during the freeze, which does not stop linked io_uring requests",
                         hint="if this repeats, turn off io_uring in the service",
                     )
+        check_not_set_back(drained_ns)
 
 
 def _entries(root: int) -> Iterator[tuple[int, bytes, os.stat_result]]:

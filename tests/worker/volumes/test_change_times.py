@@ -5,8 +5,12 @@ import os
 import time
 from pathlib import Path
 
+import pytest
+
+from common.errors import ConflictError
 from worker.kernel.fs.filesystems import tracks_mapped_writes
 from worker.volumes.change_times import MARGIN_NS, settle, touch_suspects
+from worker.volumes.linked_requests import check_none_started
 
 
 def is_tracked(directory: Path) -> bool:
@@ -40,3 +44,8 @@ def test_a_write_through_a_dirty_mapping_is_noticed(tmp_path: Path) -> None:
 
 def test_everything_is_read_after_the_clock_was_set_back(tmp_path: Path) -> None:
     assert not touch_suspects(str(tmp_path), time.time_ns() + 100 * MARGIN_NS)
+
+
+def test_a_step_back_during_a_freeze_fails_it(tmp_path: Path) -> None:
+    with pytest.raises(ConflictError, match="clock was set back"):
+        check_none_started([str(tmp_path)], time.time_ns() + 600 * 10**9)

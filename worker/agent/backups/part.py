@@ -28,7 +28,13 @@ from worker.agent.backups.dump import dump_output
 from worker.containers.engine import LocalEngine
 from worker.volumes import linked_requests
 from worker.volumes.attempt import VolumeAttempt
-from worker.volumes.change_times import find_risks, settle, touch_suspects
+from worker.volumes.change_times import (
+    boot_time_ns,
+    find_risks,
+    settle,
+    touch_suspects,
+    was_set_back,
+)
 from worker.volumes.freezer import FreezeLimits, VolumeFreezer
 from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.records import on_disk
@@ -46,6 +52,8 @@ _SETTLED_TAG: Final = "settled="
 """Followed by the result of ``settle``. Only a snapshot with this tag can be the parent of another."""
 _PROVISIONAL_TAG: Final = "provisional="
 """Followed by the first result of ``settle`` in this backup whose barriers may have missed slow writes."""
+_BOOTED_TAG: Final = "booted="
+"""Followed by ``boot_time_ns`` before that ``settle``; release 0.4.0 wrote none."""
 _log = logging.getLogger(__name__)
 
 
@@ -72,6 +80,7 @@ class _Source:
     settled_ns: int = 0
     """Of the parent, or of the pass that is prepared."""
     provisional_ns: int = 0
+    booted_ns: int = 0
     has_rings: bool = False
     size_bytes: int = 0
     added_bytes: int = 0
@@ -147,7 +156,11 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
         )
         async with self._slots:
             for snapshot in await source.restic.ensure(beside=state_directory(repository)):
-                if (settled_ns := _tagged_time(snapshot.tags, _SETTLED_TAG)) is not None:
+                settled_ns = _tagged_time(snapshot.tags, _SETTLED_TAG)
+                booted_ns = _tagged_time(snapshot.tags, _BOOTED_TAG) or 0
+                # A snapshot from the future stays the last one, and would make each backup read all files.
+                if settled_ns is not None and not was_set_back(booted_ns):
+                    source.booted_ns = booted_ns
                     source.parent, source.settled_ns = snapshot.id, settled_ns
                     source.provisional_ns = _tagged_time(snapshot.tags, _PROVISIONAL_TAG) or 0
             for number in range(FIRST_PASSES_MAX):
@@ -190,6 +203,9 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
         provisional_ns = 0
         if is_first:
             provisional_ns, source.provisional_ns = source.provisional_ns, 0
+        if was_set_back(source.booted_ns):
+            source.parent = None
+        source.booted_ns = boot_time_ns()
         if source.parent and not await on_disk(
             touch_suspects, source.path, source.settled_ns, provisional_ns
         ):
@@ -203,6 +219,7 @@ class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
     async def _pass(self, source: _Source, window: _Window | None) -> Summary:
         kind = FILES_TAG if window else FIRST_PASS_TAG
         tags = [self._tag, kind, f"{_SETTLED_TAG}{source.settled_ns}"]
+        tags.append(f"{_BOOTED_TAG}{source.booted_ns}")
         if source.provisional_ns:
             tags.append(f"{_PROVISIONAL_TAG}{source.provisional_ns}")
         summary = await source.restic.backup(

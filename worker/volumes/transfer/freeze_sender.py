@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from typing_extensions import override
 from xxhash import xxh3_128
 
+from worker.volumes.change_times import check_not_set_back
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, SegmentSummary, segments
@@ -73,6 +74,7 @@ class FreezeSender(Sender):
             self._changed, self._selected = changed, _with_ancestors(changed)
         # Its digest is incomplete. A target uses only that of the last pass.
         self.run_pass(is_final=True, is_frozen=True)
+        check_not_set_back(frozen_ns)
 
     def run_thawed_pass(self) -> bytes:
         """Completes the frozen pass without reading the tree; returns the digest."""
@@ -100,7 +102,7 @@ class FreezeSender(Sender):
     def _note_visited(self, parent: Directory, entry: Entry, status: os.stat_result) -> None:
         super()._note_visited(parent, entry, status)
         if stat.S_ISDIR(status.st_mode):
-            is_reliable = status.st_ctime_ns < self._settled_before_ns
+            is_reliable = self._can_settle(status)
         else:  # the rename of a directory can make another hard link the first, and changes no stamp of it
             is_reliable = entry.is_settled and status.st_nlink == 1
         self._cache.add(parent.path, entry.name, status if is_reliable else None)

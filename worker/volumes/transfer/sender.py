@@ -38,6 +38,8 @@ from worker.volumes.transfer.renames import find_renames
 
 SETTLE_SECONDS: Final = 2.0
 """A file that changed this shortly before a pass is read again in the next one: timestamps are coarse."""
+FUTURE_SECONDS: Final = 600.0
+"""A change time this far ahead is from before the clock was set back. No write gets it soon, so it settles too."""
 REPORT_SECONDS: Final = 0.2
 _STEPS_PER_CLOCK_READ: Final = 64
 DIRECTORY_STAMP: Final = b"d"
@@ -185,8 +187,18 @@ class Sender:
             int((now() - SETTLE_SECONDS) * 1e9) if tracks_mapped_writes(self._top.descriptor) else 0
         )
 
+    def _can_settle(self, status: os.stat_result) -> bool:
+        if not self._settled_before_ns or self._may_recur(status):
+            return False
+        return status.st_ctime_ns < self._settled_before_ns or status.st_ctime > now()
+
+    def _may_recur(self, status: os.stat_result) -> bool:
+        """Whether a write could get this change time again. The clock may be set back at any moment."""
+        ahead = status.st_ctime - now()
+        return -SETTLE_SECONDS < ahead < FUTURE_SECONDS and self._settling is not Settling.EXCLUSIVE
+
     def _note_settled(self, status: os.stat_result) -> bool:
-        is_settled = status.st_ctime_ns < self._settled_before_ns
+        is_settled = self._can_settle(status)
         self._is_all_settled &= is_settled
         return is_settled
 
@@ -327,7 +339,12 @@ class Sender:
         if first := self._index.first_name(status):
             return self._hard_link(parent, name, old, *first)
         scanned_bytes = self._scanned.data_bytes + inodes.data_bytes_of(status)
-        if old is not None and old.is_settled and old.stamp == inodes.stamp_of(status):
+        if (
+            old is not None
+            and old.is_settled
+            and old.stamp == inodes.stamp_of(status)
+            and not self._may_recur(status)
+        ):
             entry: Entry | None = old
         else:
             entry = self._read(parent, name, old)

@@ -183,7 +183,7 @@ def overwrite(path, data):
 @pytest.fixture
 def pair(tmp_path, monkeypatch):
     monkeypatch.setattr(receiving, "sync_tree", lambda *_: None)
-    monkeypatch.setattr(sender, "now", lambda: 0)
+    monkeypatch.setattr(sender, "now", lambda: time.time() - sender.FUTURE_SECONDS / 2)
     return Pair(tmp_path)
 
 

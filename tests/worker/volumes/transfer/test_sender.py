@@ -4,10 +4,12 @@ import os
 import random
 import time
 from collections import deque
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
+from common.system.descriptors import closing_fd
 from tests.support.file_trees import describe, mutate
 from worker.volumes.transfer import sender
 from worker.volumes.transfer.receiver import Receiver
@@ -50,3 +52,31 @@ def test_skipping_settled_files_misses_no_change(tmp_path, monkeypatch, seed):
     receiving._index.close()
     for root in roots:
         os.close(root)
+
+
+@pytest.mark.parametrize(
+    ("at_start", "at_read", "next_pass", "reads"),
+    [
+        pytest.param(60, 60, 70, 1, id="no step"),
+        pytest.param(60, 0, 70, 2, id="set back during a pass"),
+        pytest.param(60, 60, -5, 2, id="set back to before the change"),
+        pytest.param(-3e7, -3e7, -3e7, 1, id="written a year ahead"),
+        pytest.param(-3e7, -3e7, -5, 2, id="the clock catches up"),
+    ],
+)
+def test_a_file_is_read_again_if_its_change_time_can_recur(
+    tmp_path, monkeypatch, at_start, at_read, next_pass, reads
+):
+    (tmp_path / "file").write_text("data")
+    changed_at, calls, ages = (tmp_path / "file").stat().st_ctime, [], iter([at_start])
+    read = sender.Sender._read
+    monkeypatch.setattr(sender.Sender, "_read", lambda *args: calls.append(args) or read(*args))
+    monkeypatch.setattr(sender.Sender, "_wait_for_writes", lambda *_: True)
+    monkeypatch.setattr(sender, "tracks_mapped_writes", lambda _: True)
+    with closing_fd(os.open(tmp_path, os.O_RDONLY)) as root:
+        sending = sender.Sender(root, SimpleNamespace(send=lambda *_: None, flush=lambda: None))
+        with closing(sending._index):
+            for age in (at_read, next_pass):
+                monkeypatch.setattr(sender, "now", lambda age=age: changed_at + next(ages, age))
+                sending.walk()
+    assert len(calls) == reads
