@@ -129,6 +129,7 @@ class TaskRunner:
         self._is_stopping = self._is_cut_off = self._has_image = False
         self._disk_shortage = ""
         self._fault: Fault | None = None
+        """Its time is monotonic, so that a step of the wall clock delays no retry."""
         self._conflict: Conflict | None = None
         self._conflict_since = 0.0
         self._writers: set[str] = set()
@@ -247,11 +248,11 @@ class TaskRunner:
             await self._find_writers()
             closed_port = await self._find_closed_port()
             self._find_conflict()
-            match decide(self._view(closed_port)):
+            match decide(view := self._view(closed_port)):
                 case Become(status=status):
                     await self._become(status)
                 case Wait(until=until):
-                    await self._wait(until)
+                    await self._wait(None if until is None else until - view.now)
                 case Gone():
                     self._deps.table.update(self.task_id, None)
                     self._drop_container()
@@ -276,12 +277,14 @@ class TaskRunner:
             for port in self._ports
             if port.publish_mode is PublishMode.HOST and port.published_port
         )
+        now, fault = self._deps.clock.now(), self._fault
+        offset = now - self._deps.clock.monotonic()
         return TaskView(
             task=self.task,
             status=self.status,
             container=self.container(),
-            now=self._deps.clock.now(),
-            fault=self._fault,
+            now=now,
+            fault=fault and replace(fault, at=fault.at + offset),
             port_status=_port_status(given),
             is_cut_off=self._is_cut_off or self._deps.lease.is_over(self.task),
             is_lost_with_host=self.is_lost_with_host,
@@ -356,17 +359,17 @@ class TaskRunner:
             await self._deps.table.settle()  # a task that is reported as RUNNING is reachable
         self._report()
 
-    async def _wait(self, until: float | None) -> None:
-        if until is None:
+    async def _wait(self, seconds: float | None) -> None:
+        if seconds is None:
             await self._woken.wait()
             return
         async with asyncio.TaskGroup() as group:
-            alarm = group.create_task(self._wake_at(until))
+            alarm = group.create_task(self._wake_after(seconds))
             await self._woken.wait()
             alarm.cancel()
 
-    async def _wake_at(self, until: float) -> None:
-        await self._deps.clock.sleep(until - self._deps.clock.now())
+    async def _wake_after(self, seconds: float) -> None:
+        await self._deps.clock.sleep(seconds)
         self.wake()
 
     def _update_ports(self) -> None:
@@ -615,7 +618,7 @@ class TaskRunner:
             step=step,
             error=task_errors.start_failed(error) if isinstance(step, Start) else error,
             temporary=temporary,
-            at=self._deps.clock.now(),
+            at=self._deps.clock.monotonic(),
             attempts=attempts,
             spread=self._deps.rng.uniform(0.5, 1.0) if isinstance(step, Pull) else 1.0,
         )

@@ -42,7 +42,7 @@ class ProgressLines:
         self._count += 1
         if message.get("progressDetail"):
             self._waiting[str(message["id"]), str(message["status"])] = message
-            if self._clock.now() - self._last < INTERVAL_SECONDS:
+            if self._clock.monotonic() - self._last < INTERVAL_SECONDS:
                 return
         else:
             self._waiting[self._count] = message
@@ -64,7 +64,7 @@ class ProgressLines:
         """Removes and encodes the waiting messages."""
         found, self._waiting = self._waiting, {}
         self._output_characters = 0
-        self._last = self._clock.now()
+        self._last = self._clock.monotonic()
         return b"".join(json.dumps(message).encode() + b"\r\n" for message in found.values())
 
     @property

@@ -14,6 +14,7 @@ from common.model.container_spec import HealthConfig
 from common.services.health_probes import KINDS, ProbeTarget, target_of
 from common.system.clock import Clock
 from common.system.lag import Lag
+from common.system.steady_clock import SteadyClock
 from worker.containers.interfaces import Runtime
 from worker.containers.record import Container, Health, HealthStatus, Probe
 from worker.kernel.namespaces import in_network_namespace
@@ -186,6 +187,8 @@ class HealthMonitor:
     ) -> None:
         self._config, self._probe_backends, self._clock = config, means, clock
         self._current, self._report = current, report
+        self._steady = SteadyClock(clock)
+        self._first_at = self._steady.now()
         self._probe_seconds = 0.0
         self._mask: SecretMask | None = None
 
@@ -199,12 +202,13 @@ class HealthMonitor:
             seconds = seconds_to_next_probe(
                 container.health,
                 self._config,
-                container_started_at=container.started_at,
+                container_started_at=self._started_at(),
                 now=now,
                 allowance_seconds=self._probe_backends.lag.allowance_seconds,
             )
             if is_resumed and (log := container.health.log):
-                seconds = min(seconds, max(THAW_SECONDS, log[-1].ended_at + seconds - now))
+                waited = now - log[-1].ended_at  # negative if the clock was set back
+                seconds = min(seconds, max(THAW_SECONDS, seconds - waited if waited >= 0 else 0))
             is_resumed = False
             seconds = seconds_to_batch(container.health, seconds, now=now)
             probe = await self._wait(seconds) or await self._probe()
@@ -214,9 +218,13 @@ class HealthMonitor:
                     container.health,
                     probe,
                     self._config,
-                    container_started_at=container.started_at,
+                    container_started_at=self._started_at(),
                 )
             )
+
+    def _started_at(self) -> float:
+        """The container's start by the wall clock as it is set now: a step must not end or extend the start period."""
+        return min(self._current().started_at, self._first_at) + self._steady.stepped_seconds()
 
     async def _wait(self, seconds: float) -> Probe | None:
         """Waits for the next probe that counts, or returns an extra one that has passed. Failed ones leave no trace."""
@@ -224,7 +232,7 @@ class HealthMonitor:
         due = clock.monotonic() + seconds
         while True:
             pause = seconds_to_extra_probe(
-                self._current(), now=clock.now(), probe_seconds=self._probe_seconds
+                self._current(), now=self._steady.now(), probe_seconds=self._probe_seconds
             )
             if pause + FIRST_PROBE_SECONDS > seconds:
                 break
@@ -254,19 +262,20 @@ class HealthMonitor:
             from worker.containers.secret_masking import read_mask  # noqa: PLC0415
 
             self._mask = await read_mask(self._current())
-        started_at = self._clock.now()
+        began = self._clock.monotonic()
         timeout = self._config.timeout_seconds + self._probe_backends.lag.allowance_seconds
         try:
             result = await self._run(timeout)
             code, output = result.code, result.output
         except SwarmdError as error:  # no such program, or the container is just ending
             code, output = PROBE_FAILED, str(error).encode()
-        self._probe_seconds = self._clock.now() - started_at
+        self._probe_seconds = self._clock.monotonic() - began
         if self._mask and output:
             output = await asyncio.to_thread(self._mask.apply, output, end=OUTPUT_BYTES_MAX)
+        took, now = self._clock.monotonic() - began, self._clock.now()
         return probe_of(
-            started_at=started_at,
-            ended_at=self._clock.now(),
+            started_at=now - took,
+            ended_at=now,
             code=code,
             output=output,
             timeout=timeout,

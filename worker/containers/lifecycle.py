@@ -204,7 +204,7 @@ class Lifecycle:
 
     def watch_run(self, live: LiveContainer) -> None:
         """Waits for its exit in the background, and runs its healthcheck."""
-        live.ended = asyncio.Event()
+        live.ended, live.monitor = asyncio.Event(), None
         live.watcher = self._background.spawn(self._watch(live))
         if live.container.state is ContainerState.RUNNING:
             self.start_healthcheck(live)
@@ -214,14 +214,14 @@ class Lifecycle:
         config = live.container.healthcheck
         if config is None or live.health is not None:
             return
-        monitor = HealthMonitor(
+        live.monitor = live.monitor or HealthMonitor(
             config,
             self._probe_backends,
             self._clock,
             current=lambda: live.container,
             report=lambda status: self._report_health(live, status),
         )
-        live.health = self._background.spawn(monitor.run(is_resumed=is_resumed))
+        live.health = self._background.spawn(live.monitor.run(is_resumed=is_resumed))
 
     def stop_healthcheck(self, live: LiveContainer) -> None:
         """Stops its healthcheck."""

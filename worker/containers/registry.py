@@ -20,6 +20,7 @@ from common.model.task import SHORT_ID_LENGTH
 from common.system.clock import Clock
 from common.system.disk_space import is_disk_full
 from common.text.matches import listed
+from worker.containers.health import HealthMonitor
 from worker.containers.links import link_address, link_targets
 from worker.containers.record import Container, ContainerState
 from worker.containers.resources import networks_of
@@ -87,6 +88,8 @@ class LiveContainer:
     """The latest one. It stays after its end, so that an exec can tell that a freeze has overtaken it."""
     watcher: asyncio.Task[None] | None = None
     health: asyncio.Task[None] | None = None
+    monitor: HealthMonitor | None = None
+    """Of the current run. It outlasts freezes, because it times the start period."""
     restart: asyncio.Task[None] | None = None
     """Waits for the moment of the next start, while it is RESTARTING."""
     manual_stops: int = 0

@@ -135,7 +135,7 @@ class Sampler:
         if (known := self._readings.get((container.id, container.started_at))) is not None:
             return known
         age = self._clock.now() - container.started_at
-        is_new = age <= 2 * INTERVAL_SECONDS
+        is_new = 0 <= age <= 2 * INTERVAL_SECONDS
         return Reading(self._clock.monotonic() - age, 0, 0, 0, 0) if is_new else _NO_READING
 
     def _read_all(

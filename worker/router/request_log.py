@@ -95,6 +95,7 @@ class RequestLogger:
         self._owners, self._recent = Owners(), RecentRequests()
         self._times = ResponseTimes(clock.monotonic())
         self.routes = RouteCounts()
+        self._offset = clock.now() - clock.monotonic()
         self._last_id = int(clock.now() * MICROSECONDS)
         """No entry up to this one is still on its way to memory or to the file."""
         self._first_id = self._last_id
@@ -110,7 +111,7 @@ class RequestLogger:
         elif self._files is None:
             self._files = LogFiles(self.directory)
         if self._socket is None:
-            now = int(self._clock.now() * MICROSECONDS)
+            now = int(self._id_time() * MICROSECONDS)
             self._first_id = self._last_id = max(self._last_id + 1, now)
             try:
                 self._socket = LogSocket(self._chroot, self._clock, self._take)
@@ -128,7 +129,7 @@ class RequestLogger:
 
     def failures(self, service_id: str, seconds: float) -> list[LoggedRequest]:
         """Examples of a service's failed and abandoned requests in the last seconds, oldest first. Cheap."""
-        now, entries = self._clock.now(), self._recent.failures(service_id)
+        now, entries = self._id_time(), self._recent.failures(service_id)
         return [
             one.aged(now)
             for one in sorted(entries, key=lambda one: one.id)
@@ -137,7 +138,7 @@ class RequestLogger:
 
     async def requests(self, query: RequestQuery) -> RequestLog:
         """The newest requests that match."""
-        now, files, last_id = self._clock.now(), self._files, self._last_id
+        now, files, last_id = self._id_time(), self._files, self._last_id
         since = 0.0 if query.seconds is None else max(now - query.seconds, 0.0)
         after, idle_before = Cursor.parse(query.after)
         reported_at = after / MICROSECONDS + idle_before
@@ -160,14 +161,14 @@ class RequestLogger:
         if query.after and 0 < query.count_max < len(entries):  # the next query gets the rest
             del entries[query.count_max :]
             last_id, idle_seconds = entries[-1].id, 0
-        omitted, now = max(len(entries) - query.count_max, 0), self._clock.now()
+        omitted, now = max(len(entries) - query.count_max, 0), self._id_time()
         has_gap = self._socket is not None and ids.start <= self._first_id <= last_id
         return RequestLog(
             requests=tuple(one.aged(now) for one in entries[omitted:]),
             cursor=Cursor(last_id, idle_seconds).text(),
             is_cut=is_cut or omitted > 0,
             has_all=files is not None and not self._has_failed,
-            at=now,
+            at=self._clock.now(),
             gap_end_age_seconds=max(now - self._first_id / MICROSECONDS, 0.0) if has_gap else None,
             gap_start_age_seconds=max(now - reported_at, 0.0) if has_gap and after else None,
         )
@@ -182,6 +183,12 @@ class RequestLogger:
         """As ``ResponseTimes.mean_seconds``."""
         return self._times.mean_seconds(restarts=restarts)
 
+    def _id_time(self) -> float:
+        """The wall clock without its steps back: ids only grow, and give the ages of requests."""
+        now, monotonic = self._clock.now(), self._clock.monotonic()
+        self._offset = max(self._offset, now - monotonic)
+        return monotonic + self._offset
+
     def _search(self, files: LogFiles, query: RequestQuery, ids: range) -> tuple[list[Entry], bool]:
         """One at a time, so that a disk that hangs keeps only one thread."""
         if not self._searching.acquire(timeout=SEARCH_SECONDS):
@@ -195,7 +202,7 @@ class RequestLogger:
 
     def _take(self, batch: list[Received], has_lost: bool) -> None:  # noqa: FBT001 - a callback
         now, files, texts = self._clock.now(), self._files, list[bytes]()
-        last_id = max(self._last_id + 1, int(now * MICROSECONDS))
+        last_id = max(self._last_id + 1, int(self._id_time() * MICROSECONDS))
         for datagram, weight, is_in_excess in batch:
             if (line := parse(datagram)) is None:
                 continue

@@ -185,3 +185,12 @@ async def test_a_task_without_a_digest_runs_the_one_that_the_leader_names(world:
         await world.assign("t1", revision=1)
         assert world.images.asked == [Asked(f"hello:1@{DIGEST}")]
         assert world.containers.of("t1").config.spec.image == f"hello:1@{DIGEST}"
+
+
+async def test_a_step_back_of_the_clock_delays_no_retry(world: World, monkeypatch) -> None:
+    world.images.errors = [REFUSED]
+    async with world.running(), world.agent():
+        await world.assign("t1")
+        monkeypatch.setattr(world.clock, "now", lambda: world.clock.monotonic() - 600)
+        await world.clock.advance(2)
+        assert world.state("t1") is TaskState.RUNNING

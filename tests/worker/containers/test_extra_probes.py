@@ -8,7 +8,8 @@ import pytest
 
 from common.model.container_spec import ContainerSpec, HealthConfig
 from common.system.lag import Lag
-from tests.support.fake_clock import FakeClock, settle
+from tests.support.fake_clock import settle
+from tests.support.stepped_clock import YEAR, SteppedClock
 from worker.containers.defaults import container_of
 from worker.containers.health import HealthMonitor, ProbeBackends
 from worker.containers.record import ContainerConfig, Health, HealthStatus
@@ -22,7 +23,7 @@ class Node:
     """Its containers start at the time 0, and pass their checks from ``ready_at`` on."""
 
     def __init__(self, ready_at=NEVER, probe_seconds=0.0):
-        self.clock, self.lag = FakeClock(0.0), Lag()
+        self.clock, self.lag = SteppedClock(0.0), Lag()
         self._ready_at, self._probe_seconds = ready_at, probe_seconds
         self._backends = ProbeBackends(
             runtime=SimpleNamespace(exec=self._answer), network=self._answer, lag=self.lag
@@ -30,7 +31,7 @@ class Node:
         self.probes, self.reports = [], []
 
     async def _answer(self, *_, **__):
-        self.probes.append(now := self.clock.now())
+        self.probes.append(now := self.clock.monotonic())
         await self.clock.sleep(self._probe_seconds)
         return ExecResult(code=int(now < self._ready_at), output=b"")
 
@@ -38,7 +39,9 @@ class Node:
         def report(status):
             nonlocal container
             container = replace(container, health=status)
-            self.reports.append((round(self.clock.now(), 6), status.state, status.failing_streak))
+            self.reports.append(
+                (round(self.clock.monotonic(), 6), status.state, status.failing_streak)
+            )
 
         await HealthMonitor(
             container.healthcheck,
@@ -120,3 +123,15 @@ async def test_a_starved_host_runs_no_extra_probe():
     await node.run(29)
 
     assert len(node.probes) == len(node.reports)
+
+
+@pytest.mark.parametrize("error", [YEAR, -YEAR])
+async def test_a_step_of_the_clock_neither_ends_nor_extends_the_start_period(error):
+    node = Node()
+
+    async def step():
+        await node.clock.sleep(7)
+        node.clock.error = error
+
+    await asyncio.gather(step(), node.run(200, start_period_seconds=62))
+    assert node.reports == (await Node().run(200, start_period_seconds=62)).reports

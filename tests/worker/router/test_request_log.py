@@ -8,11 +8,12 @@ from common.metrics.requests import LatencyQuery, LoggedRequest, Outcome, Reques
 from common.model.endpoint import PortConfig
 from common.protocol.network_records import EndpointRecord
 from tests.support.haproxy_log import datagram
+from tests.support.stepped_clock import YEAR, SteppedClock
 from worker.router import recent_requests, response_times
 from worker.router.log_format import parse
 from worker.router.log_socket import LINES_PER_SECOND_MAX, Throttle
 from worker.router.recent_requests import PER_KIND_MAX, Entry, RecentRequests
-from worker.router.request_log import Owners
+from worker.router.request_log import Owners, RequestLogger
 from worker.router.response_times import KEPT_SECONDS, ResponseTimes
 from worker.router.rules.hosts import HEALTH_PATH
 
@@ -124,3 +125,12 @@ def test_invented_paths_are_bounded_and_hide_no_slow_one():
     slowest = times.report(LatencyQuery(services=("shop",), seconds=60), 1).slowest[0]
     assert (slowest.path, slowest.count, slowest.seconds_sum) == ("/report", 4, 14)
     assert len(times._services["shop"][60].paths) <= 4 * response_times.PERIOD_PATHS_MAX
+
+
+async def test_requests_keep_aging_after_the_clock_was_set_back(tmp_path):
+    logger = RequestLogger(tmp_path, clock := SteppedClock(2 * YEAR))
+    for clock.error in (0, -YEAR):
+        logger._take([(datagram(source="errors", kind="b0/-/500/--"), 1, False)], has_lost=False)
+        clock.skip(10)
+    found = await logger.requests(RequestQuery())
+    assert [round(entry.age_seconds) for entry in found.requests] == [20, 10]

@@ -16,6 +16,7 @@ from common.protocol.network_records import NodeRecord, Record
 from common.system.clock import Clock
 from common.system.files import replace_durably
 from common.system.quarantine import Quarantine
+from common.system.steady_clock import SteadyClock
 from worker.kernel.namespaces import (
     create_network_namespace,
     in_network_namespace,
@@ -71,6 +72,7 @@ class Encryption:
         self._in_use = -1
         self._is_open = False
         self._keys_changed: Callable[[], None] = lambda: None
+        self._since_tick = SteadyClock(clock)
         self._lock = asyncio.Lock()
 
     async def start(self, keys_changed: Callable[[], None] = lambda: None) -> None:
@@ -325,10 +327,12 @@ class Encryption:
 
     def _rotate(self) -> None:
         if self._slots:
-            fresh = keys.rotated(self._slots, self._clock.now())
+            now, stepped = self._clock.now(), self._since_tick.stepped_seconds()
+            fresh = keys.rotated(keys.after_clock_step(self._slots, now, stepped), now)
             if fresh != self._slots:
                 self._keep_or_fail(fresh)
                 self._keys_changed()
+        self._since_tick = SteadyClock(self._clock)
 
     def _settle(self, own: NodeRecord) -> None:
         if self._slots:

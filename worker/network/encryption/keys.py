@@ -17,6 +17,8 @@ SLOTS: Final = 2
 KEY_BYTES: Final = 32
 PERIOD_SECONDS: Final = 86_400.0
 """How long a device is in use; a key is replaced after two of these."""
+_STEP_SECONDS_MAX: Final = 120.0
+"""Handshakes are this far apart, so they stay in order across a shorter step back."""
 _QUARTERS: Final = (0.25, 0.75)
 """The part of a period in which the idle device's key is replaced: clocks may differ by six hours."""
 
@@ -77,6 +79,19 @@ def rotated(
         return tuple(slots)
     fresh = replace(slots[idle], announced=new(), made_at=now)
     return tuple(fresh if slot == idle else key for slot, key in enumerate(slots))
+
+
+def after_clock_step(
+    slots: Sequence[SlotKey],
+    now: float,
+    stepped_seconds: float,
+    new: Callable[[], bytes] = new_private,
+) -> tuple[SlotKey, ...]:
+    """Replaces all keys if the clock was set back: peers drop a handshake that is dated before the key's last one."""
+    back_seconds = max(-stepped_seconds, *(key.made_at - now for key in slots))
+    if back_seconds <= _STEP_SECONDS_MAX:
+        return tuple(slots)
+    return tuple(replace(key, announced=new(), made_at=now) for key in slots)
 
 
 def settled(slots: Sequence[SlotKey], configured: bytes) -> tuple[SlotKey, ...]:

@@ -11,6 +11,7 @@ from common.model.container_spec import Driver
 from common.model.network import Network, NetworkSpec
 from common.protocol.network_records import NetworkRecord, NodeRecord, Record, record_key
 from tests.support.fake_clock import FakeClock
+from tests.support.stepped_clock import YEAR, SteppedClock
 from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption import keys
 from worker.network.encryption.encryption import LACKING, Encryption
@@ -186,3 +187,18 @@ async def test_peers_are_configured_again_when_this_node_has_a_new_address(tmp_p
 
     found = [await configures_peer(one) for one in ("192.0.2.1", "192.0.2.1", "192.0.2.9")]
     assert found == [True, False, True]
+
+
+@pytest.mark.parametrize(("back", "changes"), [(60, 0), (600, 1), (YEAR, 1)])
+async def test_a_step_back_replaces_both_keys_once(
+    tmp_path: Path, back: float, changes: int
+) -> None:
+    clock = SteppedClock(2 * YEAR)
+    made, configured = await started(tmp_path, clock)
+    before = made.public_keys
+    clock.skip(3600)
+    clock.error = -back
+    await made.tick()
+    await made.tick()
+    assert len(configured) == changes
+    assert not any(before[:32] in new or before[32:] in new for new in configured)
