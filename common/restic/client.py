@@ -16,7 +16,7 @@ from common.restic import support
 from common.restic.cache import cache_in_use, cached_snapshot_id, trim_in_thread
 from common.restic.errors import Failure, ResticError
 from common.restic.layout import HOST
-from common.restic.lock_markers import left_markers, marked
+from common.restic.lock_markers import left_markers, lock_ages, marked
 from common.restic.process import Command, Execution, FailedError, LineSplitter
 from common.restic.program import distribution, find_program
 from common.restic.repository import Repository
@@ -49,6 +49,8 @@ _SELF_EXPLANATORY: Final = (
     Failure.NO_BACKEND,
 )
 _SNAPSHOT_ID: Final = re.compile(r"[0-9a-f]{8,64}")
+STALE_LOCK_SECONDS: Final = 1800.0
+"""As in restic, which replaces a lock every five minutes while it needs it."""
 _log = logging.getLogger(__name__)
 
 
@@ -342,7 +344,22 @@ class Restic:
             if error.failure is not Failure.LOCKED:
                 raise
             await self.unlock()
+            await self._remove_abandoned_locks()
             await self._run_marked(command)
+
+    async def _remove_abandoned_locks(self) -> None:
+        """A lock that is dated a year ahead would block for a year, because restic judges it by that date."""
+        locks = await self.locks()
+        ages = await lock_ages(self._cache, self._repository.location).track(
+            lock.time for lock in locks
+        )
+        # The second listing finds a lock that was being replaced during the first.
+        if (
+            locks
+            and min(ages.values()) >= STALE_LOCK_SECONDS
+            and set(await self.locks()) == set(locks)
+        ):
+            await self.unlock(remove_all=True)
 
     async def _run_marked(self, command: Command) -> None:
         cache, location = self._cache, self._repository.location

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from common.restic.errors import Failure, ResticError
+from common.system.ages import Ages
 
 
 @contextmanager
@@ -36,6 +37,11 @@ def marked(cache: Path, location: str) -> Iterator[None]:
 def left_markers(cache: Path, location: str) -> list[Path]:
     """The markers of commands that are no longer running."""
     return [path for path in cache.glob(f"{_prefix(location)}*") if not _is_held(path)]
+
+
+def lock_ages(cache: Path, location: str) -> Ages:
+    """For how long this node has seen the locks that blocked it in a repository."""
+    return Ages(cache / f"ages-{_prefix(location)}")
 
 
 def _is_held(path: Path) -> bool:

@@ -5,7 +5,8 @@ backup exists only if its manifest does.
 """
 
 import json
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -24,6 +25,7 @@ IMAGE_FILE: Final = "image.tar"
 """One image as an OCI archive, which ``swarmctl load`` reads."""
 MANIFEST_TAG: Final = "manifest"
 """The restic tag of the snapshots of manifests."""
+_AFTER_TAG: Final = re.compile(r"after=([0-9]{1,12})")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +61,16 @@ class Manifest:
 def backup_tag(backup_id: str) -> str:
     """The restic tag that names the backup for which a snapshot was written."""
     return f"backup={backup_id}"
+
+
+def manifest_rank(time: float, tags: Iterable[str]) -> float:
+    """Sorts the snapshots of manifests in the order of their writing, even if a clock was set back in between."""
+    return max([time, *(int(found[1]) for found in map(_AFTER_TAG.fullmatch, tags) if found)])
+
+
+def after_tag(ranks: Iterable[float]) -> str:
+    """The restic tag that ranks a new manifest after the existing ones."""
+    return f"after={int(max(ranks, default=0)) + 1}"
 
 
 def pack_manifest(manifest: Manifest) -> bytes:

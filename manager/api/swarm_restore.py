@@ -42,6 +42,7 @@ from common.restic.manifest import (
     STATE_FILE,
     Manifest,
     backup_tag,
+    manifest_rank,
     parse_manifest,
 )
 from common.restic.storage import parse_location
@@ -199,6 +200,7 @@ async def _find_manifest(restic: Restic, reference: str) -> tuple[Manifest, str]
     manifests = [one for one in await restic.snapshots() if MANIFEST_TAG in one.tags]
     if not manifests:
         raise NotFoundError(f"repository {restic.location} has no backups")
+    manifests.sort(key=lambda snapshot: manifest_rank(snapshot.time, snapshot.tags))
     found = manifests[-1:]
     if reference != LATEST:
         found = [one for one in manifests if _backup_id(one).startswith(reference)]

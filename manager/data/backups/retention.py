@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
+from itertools import pairwise
 from typing import Final, Protocol
 
 from common.model.backup import Backup, BackupOutcome, BackupSpec, Retention
@@ -22,6 +23,8 @@ FAILED_KEPT: Final = 10
 """Records of failed backups."""
 ORPHAN_SECONDS: Final = 7 * 24 * 3600.0
 """The age from which a snapshot of an unknown backup is removed. A younger one may be of a copy of this swarm."""
+LEAP_SECONDS: Final = 100 * 24 * 3600.0
+"""A longer gap between backups may be a clock that was wrong at boot, which nothing tells from time spent off."""
 
 _PERIODS: Final[dict[str, Callable[[datetime], object]]] = {
     "daily": lambda moment: moment.date(),
@@ -116,6 +119,7 @@ class Garbage:
         self._known = {backup_tag(backup.id) for backup in backups}
         self._expired = {pair for one in backups if one.is_expired for pair in snapshots_of(one)}
         self._now = now
+        self._is_after_leap = _has_leap(sorted(backups, key=lambda backup: -backup.started_at)[:2])
 
     def among(self, series: str, snapshots: Iterable[Snapshot]) -> list[str]:
         """The ids to remove from a repository. Snapshots that swarmd has not written stay."""
@@ -128,17 +132,26 @@ class Garbage:
 
     def _is_left_over(self, snapshot: Snapshot) -> bool:
         tags = [tag for tag in snapshot.tags if tag.startswith(backup_tag(""))]
-        is_old = snapshot.time < self._now - ORPHAN_SECONDS
+        is_old = snapshot.time < self._now - ORPHAN_SECONDS and not self._is_after_leap
         return bool(tags) and (is_old or not self._known.isdisjoint(tags))
 
 
 def _kept_by_policy(backups: Sequence[Backup], spec: BackupSpec) -> Iterator[str]:
     """As ``restic forget``: the newest backup of each of the last periods that have one."""
     policy = spec.retention
-    yield from (one.id for one in (backups if policy == Retention() else backups[: policy.last]))
+    yield from _first(backups, len(backups) if policy == Retention() else policy.last)
     zone = time_zone(spec.timezone, "--timezone")
     for name, period_of in _PERIODS.items():
-        newest: dict[object, str] = {}
+        newest: dict[object, Backup] = {}
         for backup in backups:
-            newest.setdefault(period_of(datetime.fromtimestamp(backup.started_at, zone)), backup.id)
-        yield from [*newest.values()][: getattr(policy, name)]
+            newest.setdefault(period_of(datetime.fromtimestamp(backup.started_at, zone)), backup)
+        yield from _first([*newest.values()], getattr(policy, name))
+
+
+def _first(backups: Sequence[Backup], count: int) -> list[str]:
+    """A leap starts a backup and a period that a right clock would not have, so those must displace no other."""
+    return [backup.id for backup in backups[: count + _has_leap(backups[:count])]]
+
+
+def _has_leap(backups: Iterable[Backup]) -> bool:
+    return any(new.started_at - old.started_at > LEAP_SECONDS for new, old in pairwise(backups))

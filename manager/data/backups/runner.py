@@ -33,7 +33,9 @@ from common.restic.manifest import (
     MANIFEST_TAG,
     STATE_FILE,
     Manifest,
+    after_tag,
     backup_tag,
+    manifest_rank,
     pack_manifest,
 )
 from common.system.clock import Clock
@@ -277,11 +279,15 @@ class Runner:
                 raise ConflictError(
                     "the snapshot of the state has disappeared from the repository", hint=_IS_LOCAL
                 )
-            own = await self._write_manifest(_confirmed(reported, listed, errors), storage)
+            own = await self._write_manifest(
+                _confirmed(reported, listed, errors), storage, listed[""]
+            )
         self._listed = backup.id, listed
         await self._complete(backup, own)
 
-    async def _write_manifest(self, backup: Backup, storage: Storage) -> Backup:
+    async def _write_manifest(
+        self, backup: Backup, storage: Storage, earlier: Sequence[Snapshot]
+    ) -> Backup:
         cluster = self._state.cluster()
         manifest = Manifest(
             id=backup.id,
@@ -306,7 +312,10 @@ class Runner:
         async def content() -> AsyncGenerator[bytes, None]:
             yield pack_manifest(manifest)
 
-        snapshot_id, _ = await _save(storage, backup, MANIFEST_FILE, content(), MANIFEST_TAG)
+        after = after_tag(
+            manifest_rank(old.time, old.tags) for old in earlier if MANIFEST_TAG in old.tags
+        )
+        snapshot_id, _ = await _save(storage, backup, MANIFEST_FILE, content(), MANIFEST_TAG, after)
         return record_of(manifest, snapshot_id, backup.repository)
 
     async def _complete(self, backup: Backup, record: Backup) -> None:

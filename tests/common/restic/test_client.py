@@ -10,6 +10,7 @@ from common.restic.cache import cache_in_use, trim_cache
 from common.restic.errors import Failure, ResticError
 from common.restic.layout import state_directory, state_repository, volume_repository
 from common.restic.repository import Repository
+from tests.support.stepped_clock import SteppedClock
 
 REPOSITORY = Repository(
     location="rest:http://me:url-secret@127.0.0.1:1/a",
@@ -129,3 +130,24 @@ async def test_the_name_of_a_file_is_not_taken_for_a_retry(tmp_path: Path) -> No
     line = "error: lstat _data/a returned error, retrying after 1s: no space left: no such file"
     script = f"for _ in 1 2 3 4; do echo '{line}' >&2; done; exit 3"
     assert (await failure_of(tmp_path, script)).failure is Failure.INCOMPLETE
+
+
+@pytest.mark.parametrize(
+    ("minutes", "is_refreshed", "stays"), [(29, False, True), (30, True, True), (30, False, False)]
+)
+async def test_a_lock_from_the_future_goes_once_it_is_no_longer_refreshed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, minutes: int, is_refreshed: bool, stays: bool
+) -> None:
+    clock, lock = SteppedClock(), tmp_path / "lock"
+    monkeypatch.setattr("common.system.ages.SystemBootClock", lambda: clock)
+    script = f"""case "$*" in
+        *--remove-all*) rm {lock};; *unlock*) ;; *"list "*) echo {"a" * 64};; *"cat "*) cat {lock};;
+        *) echo "Fatal: unable to create lock in backend: repository is already locked" >&2; exit 1;;
+    esac"""
+    for minute in (0, 5 * is_refreshed):
+        lock.write_text(
+            f'{{"time": "2999-01-01T00:0{minute}:00Z", "hostname": "m1", "exclusive": true}}'
+        )
+        assert (await failure_of(tmp_path, script)).failure is Failure.LOCKED
+        clock.skip(60 * minutes)
+    assert lock.exists() == stays

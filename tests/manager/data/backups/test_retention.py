@@ -2,6 +2,7 @@
 
 import random
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -13,7 +14,7 @@ from common.model.backup import (
     Retention,
     VolumeBackup,
 )
-from manager.data.backups.retention import FAILED_KEPT, expiring
+from manager.data.backups.retention import FAILED_KEPT, Garbage, expiring
 from manager.store.state import State
 from manager.store.watch import Changed
 
@@ -53,6 +54,9 @@ CASES = {
     "weeks begin on Monday": ("c1 c167 c168 c200", Retention(weekly=2), "c167 c200"),
     "months": ("c1 c743 c744 c800", Retention(monthly=2), "c743 c800"),
     "the rules add up": ("c1 c167 c168 c200", Retention(last=2, weekly=2), "c167 c168 c200"),
+    "a year's leap costs no month": ("c1 c744 c9600", Retention(monthly=2), "c1 c744 c9600"),
+    "nor one of the last": ("c1 c2 c3 c9000", Retention(last=2), "c2 c3 c9000"),
+    "the policy continues after it": ("c1 c25 c9000 c9024", Retention(daily=2), "c9000 c9024"),
     "failed backups displace nothing": ("c1 f2 f3", Retention(last=1), "c1 f2 f3"),
     "partial backups displace no complete one": ("c1 c2 p3 p4", Retention(last=1), "c2 p4"),
     "the last snapshot of a volume stays": ("c1 p2b p3 p4", Retention(last=1), "c1 p2b p4"),
@@ -86,3 +90,10 @@ def test_deciding_again_changes_nothing_and_the_newest_complete_backup_stays(see
     once = kept(names, policy)
     assert kept(once, policy) == once
     assert [name for name in names if name[0] == "c"][-1] in once
+
+
+@pytest.mark.parametrize(("last", "removed"), [("c100", []), ("c200", ["s"]), ("c9000", [])])
+def test_a_leap_does_not_age_the_snapshot_of_an_unknown_backup(last, removed) -> None:
+    snapshot = SimpleNamespace(id="s", time=MONDAY, tags=("backup=unknown",))
+    garbage = Garbage([backup("c1"), backup(last)], backup(last).started_at)
+    assert garbage.among("a", [snapshot]) == removed
