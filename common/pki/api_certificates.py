@@ -17,7 +17,14 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from common.pki.authority import ROOT_SECONDS, Leaf, Root, public_key_of_request, sign_leaf
+from common.pki.authority import (
+    ROOT_SECONDS,
+    UNRENEWED_BACKDATED_SECONDS,
+    Leaf,
+    Root,
+    public_key_of_request,
+    sign_leaf,
+)
 from common.pki.identity import CREDENTIAL_UNIT
 from common.pki.tls_contexts import server_context
 
@@ -71,8 +78,9 @@ def api_server_context(
         serialization.PrivateFormat.PKCS8,
         serialization.BestAvailableEncryption(passphrase),
     )
+    backdated = UNRENEWED_BACKDATED_SECONDS
     with tempfile.NamedTemporaryFile(prefix="swarmd-api-") as file:
-        file.write(sign_leaf(root, leaf, now, ROOT_SECONDS) + encrypted)
+        file.write(sign_leaf(root, leaf, now - backdated, backdated + ROOT_SECONDS) + encrypted)
         file.flush()
         return server_context(trust, Path(file.name), Path(file.name), passphrase)
 

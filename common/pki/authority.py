@@ -18,6 +18,8 @@ ROOT_NAME: Final = "swarm-ca"
 ROOT_YEARS: Final = 20
 BACKDATED_SECONDS: Final = 3600.0
 """Certificates are backdated by this, for nodes whose clocks are behind."""
+UNRENEWED_BACKDATED_SECONDS: Final = 10 * 365 * 24 * 3600.0
+"""For certificates that nothing renews: they must stay valid when the clock that dated them is corrected."""
 CERTIFICATE_SECONDS_MIN: Final = 3600.0
 """Shortest lifetime of a node certificate, as Docker's."""
 REQUEST_BYTES_MAX: Final = 4096
@@ -57,8 +59,9 @@ def new_root(now: float, common_name: str = ROOT_NAME) -> Root:
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     # Allows one intermediate CA: the next root, cross-signed by this one during a rotation.
     limits = x509.BasicConstraints(ca=True, path_length=1)
+    backdated = UNRENEWED_BACKDATED_SECONDS
     builder = (
-        _certificate(name, key.public_key(), now, ROOT_SECONDS)
+        _certificate(name, key.public_key(), now - backdated, backdated + ROOT_SECONDS)
         .issuer_name(name)
         .add_extension(limits, critical=True)
         .add_extension(_usage(of_authority=True), critical=True)
@@ -135,7 +138,7 @@ def cross_sign(old: Root, new_certificate: bytes, now: float) -> bytes:
         .issuer_name(issuer.subject)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(_moment(now - BACKDATED_SECONDS))
+        .not_valid_before(_moment(now - UNRENEWED_BACKDATED_SECONDS))
         .not_valid_after(_moment(end))
         .add_extension(identifier, critical=False)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)

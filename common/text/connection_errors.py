@@ -2,8 +2,12 @@
 
 import os
 import ssl
+from typing import Final
 
 import aiohttp
+
+_OUT_OF_DATE: Final = (9, 10)
+"""OpenSSL's codes for a certificate that is not yet valid, or has expired."""
 
 
 def reason_of(error: BaseException) -> str:
@@ -14,6 +18,8 @@ def reason_of(error: BaseException) -> str:
             text = reason_of(error.certificate_error)
         case ssl.SSLCertVerificationError(verify_message=reason):
             text = f"certificate verification failed: {reason}"
+            if getattr(error, "verify_code", 0) in _OUT_OF_DATE:
+                text += " (check the clocks of both hosts)"
         case TimeoutError():
             text = "no answer"
         case aiohttp.InvalidURL():

@@ -28,6 +28,8 @@ RETRY_SECONDS_MAX: Final = 60.0
 """Delay after a failed renewal."""
 RENEW_SECONDS_MAX: Final = 10.0
 """Timeout for one manager to sign a certificate."""
+LAST_CHANCE_SECONDS: Final = 24 * 3600.0
+"""This long before its certificate expires, a node accepts one that is not valid yet."""
 
 log = logging.getLogger("swarmd.node")
 
@@ -109,8 +111,7 @@ class CertificateRenewal:
         """Why other nodes reject this node's certificate; "" while it has not expired."""
         if self._clock.now() < self.facts.not_after:
             return ""
-        day = datetime.datetime.fromtimestamp(self.facts.not_after, datetime.UTC)
-        return f"this node's certificate expired on {day:%Y-%m-%d at %H:%M:%S} UTC"
+        return f"this node's certificate expired on {_date(self.facts.not_after)}"
 
     # ------------------------------------------------------------------------ renewal
 
@@ -165,6 +166,7 @@ class CertificateRenewal:
             raise SystemFailureError("the manager returned a certificate for another node")
         if public_key_in(renewed.certificate) != requested_key(request):
             raise SystemFailureError("the manager returned a certificate for another key")
+        self._check_dates(facts)
         self._tls.files.write(
             Credentials(root=renewed.trust, certificate=renewed.certificate, key=key)
         )
@@ -173,6 +175,20 @@ class CertificateRenewal:
             extra={"role": facts.role.value, "expires": int(facts.not_after)},
         )
         self._apply()
+
+    def _check_dates(self, new: CertificateFacts) -> None:
+        """A certificate from a manager with a wrong clock would lock this node out, even after the correction.
+
+        But the wrong clock may be this host's, so one that begins soon is better than letting the current one expire.
+        """
+        now, end = self._clock.now(), self.facts.not_after
+        is_last_chance = end - LAST_CHANCE_SECONDS < now and new.not_before < end
+        if new.not_after <= now or (now < new.not_before and not is_last_chance):
+            raise UnavailableError(
+                f"the new certificate is valid from {_date(new.not_before)} to {_date(new.not_after)}, "
+                f"but this host's clock shows {_date(now)}",
+                hint="check the clocks of this host and of the managers",
+            )
 
     def _take_roots(self, trust: bytes) -> None:
         from common.pki.certificate import facts_of  # noqa: PLC0415 - slow to load
@@ -191,6 +207,10 @@ class CertificateRenewal:
         self.on_change()
         if roots_in(before) - roots_in(self._root):
             self.on_root_dropped()
+
+
+def _date(seconds: float) -> str:
+    return f"{datetime.datetime.fromtimestamp(seconds, datetime.UTC):%Y-%m-%d at %H:%M:%S} UTC"
 
 
 def roots_in(trust: bytes) -> frozenset[bytes]:

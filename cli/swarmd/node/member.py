@@ -162,7 +162,7 @@ class Member:
     def failure(self) -> str:
         """Why this worker cannot take part in the swarm; "" if it can. Managers renew their own certificate."""
         failure = self.renewal.failure() if self.manager is None else ""
-        return f"{failure}: {LEAVE}" if failure else ""
+        return f"{failure}: check this host's clock, and if it is right, {LEAVE}" if failure else ""
 
     def is_promotion_cancelled(self) -> bool:
         """Whether this node was demoted before its promotion was complete."""

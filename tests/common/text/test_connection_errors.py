@@ -11,9 +11,9 @@ from common.errors import UnavailableError
 from common.text.connection_errors import reason_of
 
 
-def certificate_error(text):
+def certificate_error(text, code=1):
     error = ssl.SSLCertVerificationError(1, "[SSL: CERTIFICATE_VERIFY_FAILED] (_ssl.c:1)")
-    error.verify_message = text
+    error.verify_message, error.verify_code = text, code
     return error
 
 
@@ -27,6 +27,10 @@ REASONS = {
         "Name or service not known",
     ),
     "a certificate": (certificate_error("expired"), "certificate verification failed: expired"),
+    "a date": (
+        certificate_error("not yet valid", 9),
+        "certificate verification failed: not yet valid (check the clocks of both hosts)",
+    ),
     "no TLS": (ssl.SSLError(1, "wrong version number"), "wrong version number"),
     "too late": (TimeoutError(), "no answer"),
     "an address with a password": (

@@ -37,7 +37,7 @@ class World:
         self.files.write(credentials(WORKER, ROOT, now=NOW, lifetime_seconds=LIFE))
         self.role, self.signer, self.trust = Role.WORKER, ROOT, ROOT.certificate
         self.asked: list[float] = []
-        self.fails = False
+        self.fails, self.signer_ahead = False, 0.0
         self.signs_for: bytes | None = None
         self.keeps_role = False
         self.changes = self.dropped = 0
@@ -63,7 +63,9 @@ class World:
         if self.fails:
             raise UnavailableError("nobody answers")
         who = identity("node1", self.role)
-        signed = sign(self.signer, self.signs_for or request, who, self.clock.now(), LIFE)
+        signed = sign(
+            self.signer, self.signs_for or request, who, self.clock.now() + self.signer_ahead, LIFE
+        )
         return RenewedCertificate(certificate=signed, trust=self.trust)
 
     def told(self, role: Role = Role.WORKER, root: Root = ROOT, trust: bytes = b"") -> None:
@@ -239,3 +241,27 @@ async def test_a_worker_whose_clock_is_behind_asks_for_no_other(world: World) ->
 def test_roots_are_compared_one_by_one() -> None:
     both = bundle(OTHER.certificate, ROOT.certificate)
     assert roots_in(both) == roots_in(ROOT.certificate) | roots_in(OTHER.certificate.strip())
+
+
+@pytest.mark.parametrize(
+    ("ahead", "days_left", "is_accepted"),
+    [
+        (600, 10, True),
+        (-600, 10, True),
+        (7200, 10, False),
+        (7200, 0.5, True),
+        (365 * DAY, 0.5, False),
+        (-365 * DAY, 10, False),
+    ],
+)
+async def test_a_manager_with_a_wrong_clock_does_not_replace_a_good_certificate(
+    world: World, caplog, ahead: float, days_left: float, is_accepted: bool
+) -> None:
+    world.signer_ahead = ahead
+    world.clock.skip(LIFE - days_left * DAY)
+    async with world.running():
+        assert world.changes == is_accepted
+        assert is_accepted or "this host's clock shows" in str(caplog.records[-1].reason)
+        world.signer_ahead = 0
+        await world.let(RETRY_SECONDS_MAX)
+        assert world.changes == 1
