@@ -180,6 +180,15 @@ def resumed(host: RouteHost, now: float) -> RouteHost:
     return replace(host, backoff=replace(host.backoff, retry_at=retry_at))
 
 
+def without_impossible_waits(host: RouteHost, now: float) -> RouteHost:
+    """Ends waits that were set while the clocks were far ahead: the certificate would expire first."""
+    backoff, latest = host.backoff, now + RETRY_AFTER_SECONDS_MAX + _HOUR
+    if max(backoff.retry_at, backoff.refused_until, host.renewal_info_at) <= latest:
+        return host
+    backoff = replace(backoff, retry_at=now, refused_until=0.0)
+    return replace(host, backoff=backoff, renewal_info_at=now)
+
+
 def probe_failed(host: RouteHost, settings: AcmeSettings, reason: str, now: float) -> RouteHost:
     """Backs off like a failed order: each probe leaves a record to remove, and HTTP-01 gets its turns."""
     host = failed(started(host, settings, now, uses_dns=True), settings, reason, 0.0, now)

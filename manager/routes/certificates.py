@@ -181,7 +181,11 @@ def _served(
     local, ca = host.certificate, routing_of(state).local_ca
     if local is None or ca is None or (local.source, local.issuer) != (Source.LOCAL, ca.issuer):
         return None, None
-    return (local, two_thirds_of(local)) if now < two_thirds_of(local) else (None, None)
+    return (
+        (local, two_thirds_of(local))
+        if local.not_before <= now < two_thirds_of(local)
+        else (None, None)
+    )
 
 
 def _take_over_at(own: Certificate) -> float:

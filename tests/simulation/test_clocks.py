@@ -151,7 +151,7 @@ async def test_a_job_keeps_calendar_time(first, second, started):
 
 
 @pytest.mark.parametrize(
-    ("error", "started"), [(100, 1100), (-100, 1300), (-600, 1200), (YEAR, 1000)]
+    ("error", "started"), [(100, 1100), (-100, 1300), (-600, 1200), (300, 1000), (YEAR, 1200)]
 )
 async def test_backups_keep_calendar_time(error, started):
     async with world() as made:

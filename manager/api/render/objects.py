@@ -8,7 +8,7 @@ from common.model.config import Config
 from common.model.container_spec import Driver
 from common.model.copy import changed
 from common.model.endpoint import PublishMode
-from common.model.engine_json import render
+from common.model.engine_json import render, shown_time
 from common.model.network import Network
 from common.model.node import ManagerStatus, Node, NodeState
 from common.model.secret import Secret
@@ -40,7 +40,6 @@ from manager.status.problems.slots import why_unreachable
 from manager.store.state import State
 
 Json = dict[str, Any]
-_COMMIT_SECONDS = 2.0
 
 
 def render_network(network: Network) -> Json:
@@ -307,8 +306,9 @@ class TaskRenderer:
 
     def _status(self, task: Task) -> Json:
         result: Json = render(task.status)
-        if abs(task.status.timestamp - task.status.applied_at) < _COMMIT_SECONDS:  # in swarm time
-            result["Timestamp"] = shown_date(task.status.timestamp)
+        if shown_time(task.status.applied_at) != task.status.applied_at:
+            # Managers and agents both write the timestamp, and here their clocks differ.
+            result["Timestamp"] = result["AppliedAt"]
         result.pop("AppliedAt")  # internal: the time at which a manager applied the status
         result.setdefault("PortStatus", {})
         if task.status.port_status and (at_addresses := task.status.port_status.at_addresses):

@@ -37,7 +37,9 @@ class Cleanup:
         await self._expire(backup)
         if is_restoring(state):
             return ""
-        garbage = Garbage(state.backups.values(), self._clock.now())
+        # restic dates snapshots by the calendar, but a step ahead must not age them.
+        now = self._clock.now() + min(state.time.offset_seconds, 0.0)
+        garbage = Garbage(state.backups.values(), now)
         # A failed upload leaves data without a snapshot.
         has_failed = backup.outcome is BackupOutcome.FAILED
         spoiled = {one.series for one in saved_by_nodes(backup) if has_failed or one.error}
@@ -86,12 +88,15 @@ class Cleanup:
         """Removes the exclusive locks of a leader that died in this phase: they would block backups for 30 minutes."""
         earliest = backup.phase_at - CLOCK_SKEW_SECONDS
         latest = self._clock.now() + CLOCK_SKEW_SECONDS
-        hosts = {node.description.hostname for node in self._state.nodes.values()}
+        time, nodes = self._state.time, self._state.nodes.values()
+        offsets = {node.description.hostname: time.offset_of(node.id) for node in nodes}
 
         async def is_left(series: str) -> bool:
             locks = await self._storage.repository(series).locks()
             return bool(locks) and all(
-                lock.is_exclusive and lock.hostname in hosts and earliest <= lock.time <= latest
+                lock.is_exclusive
+                and lock.hostname in offsets
+                and earliest <= lock.time - offsets[lock.hostname] <= latest
                 for lock in locks
             )
 

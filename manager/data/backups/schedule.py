@@ -8,6 +8,7 @@ from common.errors import ConflictError
 from common.model.backup import Backup, BackupConfig, BackupSpec
 from common.services.schedule import next_cron_instant
 from manager.data.restores.queries import awaits_swarm_restore
+from manager.orchestrator.runs import CLOCK_CORRECTION_SECONDS
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -74,8 +75,11 @@ def start_when_due(state: State, now: float, new_id: NewId) -> Decision:
         return Decision()
     offset = state.time.offset_seconds
     if step := offset - config.calendar_offset_seconds:
-        # One backup too many is better than one too few.
-        due = min(config.next_run_at - step, next_run(config.spec, now, offset))
+        due = next_run(config.spec, now, offset)
+        if (
+            step <= CLOCK_CORRECTION_SECONDS
+        ):  # after a leap, an extra backup could displace an old one
+            due = min(due, config.next_run_at - step)
         config = replace(config, next_run_at=max(due, now), calendar_offset_seconds=offset)
         return Decision(changes=(Update(object=config),))
     if now < config.next_run_at:

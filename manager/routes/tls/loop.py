@@ -10,6 +10,7 @@ from common.system.clock import Clock
 from manager.cluster.clock.clocks import calendar_clock
 from manager.cluster.control_loop import Loop, run_together
 from manager.routes.acme_limits import kept_until
+from manager.routes.acme_steps import without_impossible_waits
 from manager.routes.certificates import plan, usable_ca
 from manager.routes.routers import routing_of
 from manager.routes.tls.http_challenge import HttpChallenges
@@ -88,7 +89,7 @@ class CertificateLoop:
                 return self._create_ca(state, now, new_id)
             certificate = issue(ca, key, now)
         new = replace(
-            host,
+            without_impossible_waits(host, now),
             certificate=certificate,
             shares_certificate=wanted.is_shared,
             acme_thumbprint=wanted.thumbprint,
@@ -133,6 +134,8 @@ class OrderExpiryLoop:
         """Decides about one order."""
         if (order := state.acme_orders.get(key)) is None:
             return Decision()
+        if order.started_at > now + QUEUED_SECONDS:  # the clocks were set back
+            return Decision(changes=(Update(object=replace(order, started_at=now)),))
         if now < kept_until(order):
             return Decision(look_again_at=kept_until(order))
         return Decision(changes=(Delete(table="acme_order", id=key),))

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
-from statistics import median_high, median_low
 from typing import Final
 
 from common.model.node import NodeState
@@ -20,7 +19,8 @@ def clock_problems(state: State) -> Iterator[Problem]:
     ready = (node for node in state.nodes.values() if node.status.state is NodeState.READY)
     if not (skews := {node.id: state.time.skews.get(node.id, 0.0) for node in ready}):
         return
-    usual = min(median_low(skews.values()), median_high(skews.values()), key=abs)
+    ordered = sorted(skews.values())
+    usual = min(ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2], key=abs)
     for node_id, skew in skews.items():
         if (seconds := abs(skew - usual)) > NOTE_SECONDS:
             problem = node_problem(

@@ -12,6 +12,7 @@ from common.services.standby_labels import interval_of
 from manager.routes.routers import routing_of
 from manager.status.problems.access import api_port_problems, credential_problems
 from manager.status.problems.addresses import AddressCheck
+from manager.status.problems.clocks import clock_problems
 from manager.status.problems.damage import damage_problems
 from manager.status.problems.limits import service_limit_problems, swarm_limit_notes
 from manager.status.problems.nodes import (
@@ -86,6 +87,7 @@ class Survey:
             self._add(quorum_problems(state.cluster(), self._managers, has_quorum=self._has_quorum))
         if only is None:
             yield from self._check_nodes()
+            self._add(clock_problems(state))
             yield from self._check_access()
             for webhook in state.webhooks.values():
                 self._add(webhook_problems(webhook))
@@ -255,10 +257,6 @@ class Survey:
         if services is None:
             self._add(last_copy_problems(self._state, self._now))
             self._add(swarm_limit_notes(self._state))
-            if self._state.time.skews:
-                from manager.status.problems.clocks import clock_problems  # noqa: PLC0415 - rarely needed
-
-                self._add(clock_problems(self._state))
 
     def _add(self, problems: Iterable[Problem]) -> None:
         if unfiltered(self._state).clones:

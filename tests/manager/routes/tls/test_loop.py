@@ -8,8 +8,10 @@ from dataclasses import replace
 import pytest
 from cryptography import x509
 
+from common.features import SUPPORTED
 from common.model.node import RouterReport
 from common.model.routes import ROUTING_ID, RouteHost, Source
+from common.model.swarm_time import Period, SwarmTime
 from manager.cluster import control_loop as control
 from manager.routes import acme_steps
 from manager.routes.acme_steps import Reach, RenewalInfo
@@ -260,3 +262,21 @@ def test_no_history_exceeds_the_limits_of_lets_encrypt(seed):
         issued = [at for at, host in network.issued if host == name]
         failed = [at for at, host, _ in network.orders if host == name and at not in issued]
         assert max(most_within(issued, 7 * DAY), most_within(failed, HOUR)) < 5
+
+
+@pytest.mark.parametrize(("settings", "source"), [(None, Source.LOCAL), (PUBLIC, Source.ACME)])
+def test_certificates_recover_from_a_calendar_that_was_a_year_ahead(settings, source):
+    async def work():
+        async with acme_world(settings, "shop.org") as world:
+            await asyncio.sleep(HOUR)
+            await world.change(world.state.cluster(), features=SUPPORTED)
+            await world.add(SwarmTime(periods=(Period(began_at=0, offset_seconds=365 * DAY),)))
+            await asyncio.sleep(DAY)
+            await world.change(world.state.time, periods=(Period(began_at=0),))
+            for seconds in (1, 100 * DAY):
+                await asyncio.sleep(seconds)
+                served = world.host("shop.org").certificate
+                assert served.source is source
+                assert served.not_before <= world.clock.now() < served.not_after
+
+    run_virtually(work)
