@@ -14,7 +14,7 @@ from integration.upgrades.test_from_0_4_0 import MANAGERS, STACK, order, wait_fo
 
 WRONG_SECONDS = 20 * 86400
 FAILOVER_SECONDS_MAX = 150
-DATED = ("/services", "/tasks", "/secrets", "/configs", "/swarmd/volumes", "/swarmd/overview")
+DATED = ("/services", "/secrets", "/configs", "/swarmd/volumes", "/swarmd/overview")
 
 
 def errors_of_dates(answer):
@@ -52,6 +52,8 @@ def test_a_protected_stack_syncs_and_fails_over_whatever_the_clocks_do(tmp_path)
         manager.ctl("stack", "protect", "--yes", "shop")
         for path in DATED:
             assert errors_of_dates(manager.engine.get(path)) == {20}, path
+        assert errors_of_dates([task["Status"] for task in manager.engine.get("/tasks")]) == {20}
+        assert errors_of_dates(manager.engine.get("/networks/ingress")) == {0}, "it is older"
 
         [source] = (
             name for name in MANAGERS if (cluster[name].data_root / "volumes/shop_data").exists()
