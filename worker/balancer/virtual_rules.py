@@ -4,6 +4,8 @@ A virtual IP with backends is a chain of its own, found through a map. Its rule 
 round robin or by a hash of the client's address. The slots of all virtual IPs are in one map, so that a backend that is
 added or removed changes an element or two and one rule. A virtual IP without backends is in a set whose connections are
 refused.
+
+Before 1.0.3, nftables accepts no plain integer in a concatenation, so the slot passes through the packet's mark.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -12,7 +14,7 @@ from worker.balancer.slots import chosen_slot
 
 CHAIN_PREFIX = "virtual-"
 IN, REFUSED, HAIRPIN = "virtual-in", "virtual-refused", "virtual-hairpin"
-_RULES_OF_FRAME = {IN: 2, REFUSED: 4, HAIRPIN: 2}
+_RULES_OF_FRAME = {IN: 2, REFUSED: 4, HAIRPIN: 3}
 _SLOTS = "slots"
 _VERSIONS = (4, 6)
 
@@ -33,7 +35,7 @@ def frame(table: str) -> str:
         ip, kind = _ip(version), f"ipv{version}_addr"
         commands += [
             f"add map {table} vips{version} {{ type {kind} : verdict; }}",
-            f"add map {table} slots{version} {{ typeof {ip} daddr . numgen inc mod 65536 : {ip} daddr; }}",
+            f"add map {table} slots{version} {{ type {kind} . mark : {kind}; }}",
             f"add set {table} idle{version} {{ type {kind}; }}",
             f"add set {table} own{version} {{ type {kind} . {kind}; }}",
         ]
@@ -41,6 +43,8 @@ def frame(table: str) -> str:
         f"add chain {table} {IN} {{ type nat hook prerouting priority -100; }}",
         f"add chain {table} {REFUSED} {{ type filter hook prerouting priority 0; }}",
         f"add chain {table} {HAIRPIN} {{ type nat hook postrouting priority 100; }}",
+        # VXLAN routes the outer packet by the mark, which the host's routing rules may match.
+        f"add rule {table} {HAIRPIN} meta mark set 0",
     ]
     for version in _VERSIONS:
         ip = _ip(version)
@@ -62,10 +66,11 @@ def spread(address: Address, count: int, *, is_sticky: bool) -> Mapping[Row, str
     version, chain = version_of(address), CHAIN_PREFIX + address.replace(":", "_")
     ip = _ip(version)
     by = chosen_slot(ip, count, is_sticky=is_sticky)
+    rule = f"meta mark set {by} dnat {ip} to {ip} daddr . meta mark map @slots{version}"
     return {
         (f"idle{version}", address): None if count else "",
         (f"vips{version}", address): f"goto {chain}" if count else None,
-        (chain, ""): f"dnat {ip} to {ip} daddr . {by} map @slots{version}" if count else None,
+        (chain, ""): rule if count else None,
     }
 
 
@@ -158,8 +163,13 @@ def read_listing(listing: str) -> tuple[Mapping[str, int], Rows]:
                 text = line.removeprefix("elements = {").removesuffix("}")
                 for item in filter(None, map(str.strip, text.split(","))):
                     key, _, value = item.partition(" : ")
-                    elements[name, key] = value
+                    elements[name, _with_decimal_slot(key)] = value
     return rules, elements
+
+
+def _with_decimal_slot(key: str) -> str:
+    address, _, mark = key.partition(" . 0x")
+    return f"{address} . {int(mark, 16)}" if mark else key
 
 
 def _told(rows: Rows, row: Row) -> str:

@@ -32,7 +32,9 @@ def rows(address: str = VIP, *backends: str, sticky: bool = False) -> Rows:
     }
 
 
-STICKY = "dnat ip to ip daddr . jhash ip saddr mod 2 seed 0x7377726d map @slots4"
+STICKY = (
+    "meta mark set jhash ip saddr mod 2 seed 0x7377726d dnat ip to ip daddr . meta mark map @slots4"
+)
 A, B, C = "10.0.1.7", "10.0.1.8", "10.0.1.9"
 CASES: Mapping[str, tuple[Rows, Rows, list[str]]] = {
     "nothing changes": (rows(VIP, A), rows(VIP, A), []),
@@ -41,7 +43,7 @@ CASES: Mapping[str, tuple[Rows, Rows, list[str]]] = {
         rows(VIP, A, B),
         [
             "add chain t virtual-10.0.1.5",
-            "add rule t virtual-10.0.1.5 dnat ip to ip daddr . numgen inc mod 2 map @slots4",
+            "add rule t virtual-10.0.1.5 meta mark set numgen inc mod 2 dnat ip to ip daddr . meta mark map @slots4",
             "add element t vips4 { 10.0.1.5 : goto virtual-10.0.1.5 }",
             "add element t slots4 { 10.0.1.5 . 0 : 10.0.1.7, 10.0.1.5 . 1 : 10.0.1.8 }",
         ],
@@ -60,7 +62,7 @@ CASES: Mapping[str, tuple[Rows, Rows, list[str]]] = {
         [
             "delete element t slots4 { 10.0.1.5 . 1 }",
             "flush chain t virtual-10.0.1.5",
-            "add rule t virtual-10.0.1.5 dnat ip to ip daddr . numgen inc mod 1 map @slots4",
+            "add rule t virtual-10.0.1.5 meta mark set numgen inc mod 1 dnat ip to ip daddr . meta mark map @slots4",
         ],
     ),
     "the last one leaves": (
@@ -88,7 +90,7 @@ CASES: Mapping[str, tuple[Rows, Rows, list[str]]] = {
         [
             "delete element t idle6 { fd00::5 }",
             "add chain t virtual-fd00__5",
-            "add rule t virtual-fd00__5 dnat ip6 to ip6 daddr . numgen inc mod 1 map @slots6",
+            "add rule t virtual-fd00__5 meta mark set numgen inc mod 1 dnat ip6 to ip6 daddr . meta mark map @slots6",
             "add element t vips6 { fd00::5 : goto virtual-fd00__5 }",
             "add element t slots6 { fd00::5 . 0 : fd00::7 }",
         ],

@@ -91,7 +91,10 @@ def test_one_of_many_that_goes_is_a_few_rows() -> None:
     present, wanted = found.update(keyed(WEB, *many[1:]), {record_key(many[0])})
     assert wanted == {
         ("slots4", "10.0.1.5 . 0"): "10.0.2.199",  # who had the last slot
-        ("virtual-10.0.1.5", ""): "dnat ip to ip daddr . numgen inc mod 199 map @slots4",
+        (
+            "virtual-10.0.1.5",
+            "",
+        ): "meta mark set numgen inc mod 199 dnat ip to ip daddr . meta mark map @slots4",
         ("vips4", "10.0.1.5"): "goto virtual-10.0.1.5",
     }
     assert present.keys() - wanted.keys() == {("slots4", "10.0.1.5 . 199")}
