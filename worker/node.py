@@ -85,6 +85,7 @@ class WorkerNode:
             stack.callback(self._netfilter.close)
             stack.callback(networks.local.close)
             stack.callback(networks.cluster.close)
+            await networks.host.test()  # first, so that the log explains a failed start
             await self._start_local_networks()
             await stack.enter_async_context(networks.local.watched())
             await networks.encryption.start(self.description.changed.ring)
@@ -95,6 +96,8 @@ class WorkerNode:
             stack.push_async_callback(self._restore_host)
             await stack.enter_async_context(engine.runtime)
             await stack.enter_async_context(networks.published)
+            await stack.enter_async_context(run_alongside(networks.host.run()))
+            await stack.enter_async_context(run_alongside(networks.mesh.retry_ports(self._clock)))
             await stack.enter_async_context(networks.names)
             await stack.enter_async_context(networks.routes.opened())
             await stack.enter_async_context(self.agent.stand_in.opened())

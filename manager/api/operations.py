@@ -25,6 +25,7 @@ from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, takes_stale
+from manager.status.progress.hosts import with_host_warnings
 from manager.status.progress.kind import OperationKind, Query, kind_named
 from manager.store.confirmation import MissingImage, Unconfirmed
 from manager.store.decision import soonest
@@ -94,6 +95,7 @@ class Operations:
                     continue
                 status = await self._confirmed(request, kind, query, status)
                 status = await self._with_routes(request, kind, query, status)
+                status = self._with_hosts(request, kind, query, status)
                 is_news = status.has_ended or _tag(request, status) != request.query.get("after")
                 if is_news or clock.monotonic() >= deadline or not is_connected(request):
                     return status
@@ -106,6 +108,19 @@ class Operations:
                 await clock.sleep(pause)
                 await _first(clock.sleep(left - pause), self._until_affected(watch, kind, query))
                 is_current = takes_stale(request)
+
+    def _with_hosts(
+        self, request: web.Request, kind: OperationKind, query: Query, status: Status
+    ) -> Status:
+        """Adds the nodes' own reports to a deploy."""
+        if kind.routed is None:
+            return status
+        visible, nodes = state_of(self._node, request), manager_of(self._node).store.state.nodes
+        deployed = kind.routed(visible, query) if status.state is OperationState.SUCCEEDED else ()
+        services = filter(None, map(visible.services.get, deployed))
+        return with_host_warnings(
+            status, nodes.values(), services, is_confined=caller_of(request).is_confined
+        )
 
     async def _with_routes(
         self, request: web.Request, kind: OperationKind, query: Query, status: Status

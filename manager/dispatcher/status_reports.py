@@ -84,6 +84,7 @@ def node_state(
 
 def registration(node_id: str, description: NodeDescription, address: str) -> StatusUpdate:
     """The update that registers a node as ready, with its description."""
+    description = changed(description, host=description.host.bounded())
 
     def change(seen: State) -> Change | None:
         node = seen.nodes.get(node_id)

@@ -13,7 +13,7 @@ from worker.agent.interfaces import PublishedPorts
 from worker.agent.published import LiveTask, published_ports
 from worker.balancer.table import Backend, PortFault, PublishedPort
 
-RETRY_SECONDS: Final = 5.0
+RETRY_SECONDS: Final = 1.0
 """How long after a fault the table is synced again."""
 _log = logging.getLogger(__name__)
 

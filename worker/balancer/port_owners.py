@@ -177,10 +177,14 @@ class PortOwner:
         self.holder = holder
         self.table: dict[Key, PublishedPort] = {}
         """The ports that this owner holds."""
+        self.on_faults: Callable[[Sequence[PortFault]], None] = lambda _: None
+        """Called with the result of each ``sync``."""
 
     async def sync(self, wanted: Sequence[PublishedPort]) -> Sequence[PortFault]:
         """Publishes exactly these ports of this owner; returns those that cannot be published, and why."""
-        return await self._owners.sync(self, wanted)
+        faults = await self._owners.sync(self, wanted)
+        self.on_faults(faults)
+        return faults
 
     async def change(
         self, released: Collection[Key], wanted: Sequence[PublishedPort]

@@ -69,7 +69,7 @@ RENEW_TRIES_MAX = 5
 PROXY_RESTART_SECONDS = 1.0
 """Pause between two starts of the userland proxy, if it ends repeatedly."""
 PROXY_RETRY_SECONDS = 0.05
-PROXY_RETRY_SECONDS_MAX = 5.0
+PROXY_RETRY_SECONDS_MAX = 1.0
 """The pause between two attempts to restore the proxy's ports doubles up to this."""
 _NUMBERS = {Protocol.TCP: socket.IPPROTO_TCP, Protocol.UDP: socket.IPPROTO_UDP}
 _QUIET_POLLS = 2

@@ -3,12 +3,17 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from typing import Final, Never
 
+from common.errors import SwarmdError
 from common.protocol.network_records import Record
+from common.system.clock import Clock
 from worker.balancer.mesh_ports import MeshPorts, published
 from worker.balancer.table import PortFault, PublishedPort
 
 Publish = Callable[[Sequence[PublishedPort]], Awaitable[Sequence[PortFault]]]
+RETRY_SECONDS: Final = 1.0
+"""Between attempts to take a port that something else has."""
 log = logging.getLogger(__name__)
 
 
@@ -28,6 +33,7 @@ class RoutingMesh:
         self._published: tuple[PublishedPort, ...] | None = None
         """As of the last successful sync; None: unknown."""
         self._faults: tuple[PortFault, ...] = ()
+        self._has_faults = asyncio.Event()
         self._lock = asyncio.Lock()
 
     async def sync(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
@@ -59,6 +65,16 @@ class RoutingMesh:
             if self._faults or self._published is None:
                 await self._publish_wanted()
 
+    async def retry_ports(self, clock: Clock) -> Never:
+        """Takes ports soon after something else has released them, until cancelled."""
+        while True:
+            await self._has_faults.wait()
+            await clock.sleep(RETRY_SECONDS)
+            try:
+                await self.check()
+            except (SwarmdError, OSError) as error:
+                log.warning("cannot update the published ports", extra={"error": error})
+
     async def differences(self) -> Sequence[tuple[str, str]]:
         """Differences between the published ports and the records: network id and description."""
         async with self._lock:
@@ -85,3 +101,7 @@ class RoutingMesh:
         if faults and faults != self._faults:
             log.warning("cannot publish a port: %s", "; ".join(fault.reason for fault in faults))
         self._faults = faults
+        if faults:
+            self._has_faults.set()
+        else:
+            self._has_faults.clear()

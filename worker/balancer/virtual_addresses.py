@@ -26,6 +26,7 @@ from worker.balancer.virtual_rules import (
 from worker.balancer.virtual_table import VirtualTable
 from worker.kernel.namespaces import in_network_namespace_at
 from worker.kernel.net import conntrack
+from worker.kernel.net.failures import NetworksError
 from worker.kernel.net.links import available_settings
 from worker.kernel.nft.nftables import TABLE, Netfilter
 
@@ -211,18 +212,19 @@ class VirtualAddresses:
         self.forget()
 
     async def _reconcile(self) -> None:
-        failures: list[str] = []
+        causes: dict[str, str] = {}
         for network_id in sorted(self._pending):
             try:
                 await self._program(network_id, self._pending[network_id])
             except (OSError, SwarmdError) as error:
-                failures.append(f"network {network_id}: {error}")
+                causes[network_id] = str(error)
             else:
                 del self._pending[network_id]
         self._cleanup_due.set()
-        if failures:
-            raise SystemFailureError(
-                f"cannot set up the virtual addresses of {len(failures)} networks: {failures[0]}"
+        if causes:
+            first = f"network {min(causes)}: {causes[min(causes)]}"
+            raise NetworksError(
+                f"cannot set up the virtual addresses of {len(causes)} networks: {first}", causes
             )
 
     async def _program(self, network_id: str, changed: Collection[str]) -> None:

@@ -2,20 +2,23 @@
 
 import asyncio
 import logging
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Never, Protocol
+from typing import NamedTuple, Never, Protocol
 
 from common.engine_api.network_report import NetworkReport, digest
 from common.errors import SwarmdError, SystemFailureError
 from common.protocol.network_records import Record
 from common.system.clock import Clock
 from worker.balancer.unreachable_nodes import EffectiveRecords
+from worker.kernel.net.failures import NetworksError
 
 CHECK_SECONDS = 30.0
 """How often all parts compare the kernel's state with the records."""
 RETRY_SECONDS = 1.0
 """After a failure."""
+LASTING_SECONDS = 5.0
+"""A failure is reported to the managers if an attempt this much later fails too."""
 DIGESTS_AT_A_TIME = 500
 """Computed before other tasks of the event loop get their turn."""
 log = logging.getLogger(__name__)
@@ -46,6 +49,15 @@ class Part(Protocol):
         ...
 
 
+class Failure(NamedTuple):
+    """A lasting failure of a part."""
+
+    part: str
+    network_id: str
+    """The network that the node cannot serve because of it, if any."""
+    cause: str
+
+
 @dataclass(slots=True)
 class _PartState:
     """A part, with the keys of the records that it has not applied yet."""
@@ -53,6 +65,9 @@ class _PartState:
     name: str
     part: Part
     pending: set[str] = field(default_factory=set)
+    failing_since: Mapping[str, float] = field(default_factory=dict)
+    """By network, as in ``Failure``."""
+    failures: Sequence[Failure] = ()
 
 
 class Dataplane:
@@ -81,6 +96,8 @@ class Dataplane:
         self._effective = EffectiveRecords(node_id)
         """As the parts get them: tasks on unreachable nodes are marked."""
         self._lock = asyncio.Lock()
+        self.on_failures: Callable[[Sequence[Failure]], None] = lambda _: None
+        """Called with all lasting failures when they change."""
 
     async def apply(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
         """Applies changed records to every part, even if an earlier part fails.
@@ -162,6 +179,26 @@ class Dataplane:
                 await kept.part.check()
             except (SwarmdError, OSError) as error:
                 log.warning("cannot repair %s: %s", kept.name, error)
+                self._note(kept, error)
+            else:
+                self._note(kept, None)
+
+    def _note(self, kept: _PartState, error: Exception | None) -> None:
+        """Records the outcome of an attempt."""
+        causes = {} if error is None else {"": str(error) or repr(error)}
+        if isinstance(error, NetworksError) and error.causes:
+            causes = error.causes
+        now = self._clock.monotonic()
+        kept.failing_since = {key: kept.failing_since.get(key, now) for key in causes}
+        failures = tuple(
+            # Further lines quote nftables commands, which change with every task.
+            Failure(kept.name, key, cause.partition("\n")[0])
+            for key, cause in causes.items()
+            if now - kept.failing_since[key] >= LASTING_SECONDS
+        )
+        if failures != kept.failures:
+            kept.failures = failures
+            self.on_failures([failure for state in self._parts for failure in state.failures])
 
     async def _sync_all(self, changed: Collection[str]) -> None:
         for kept in self._parts:
@@ -176,11 +213,14 @@ class Dataplane:
                 await kept.part.sync(records, frozenset(kept.pending))
             except (SwarmdError, OSError) as error:
                 failures.append(f"{kept.name}: {error}")
+                self._note(kept, error)
             except Exception as error:
                 # A bug in one part must end neither the others nor the agent.
                 log.exception("internal error in %s", kept.name)
                 failures.append(f"{kept.name}: internal error: {error!r}")
+                self._note(kept, error)
             else:
                 kept.pending.clear()
+                self._note(kept, None)
         if failures:
             raise SystemFailureError("; ".join(failures))

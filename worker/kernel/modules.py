@@ -1,7 +1,10 @@
-"""Loads kernel modules that are not loaded automatically."""
+"""Loads kernel modules that are not loaded automatically, and names the packages of missing ones."""
 
 import asyncio
 import contextlib
+import os
+import platform
+from collections.abc import Sequence
 from pathlib import Path
 
 LOAD_SECONDS_MAX = 10.0
@@ -10,6 +13,37 @@ LOAD_SECONDS_MAX = 10.0
 
 BRIDGE_FILTER = Path("/proc/sys/net/bridge")
 """Settings of the module that shows bridged packets to nftables; in each network namespace its own."""
+_MODULES = Path("/lib/modules")
+_INSTALL = {
+    "ubuntu": "apt-get install --reinstall linux-modules-{0} linux-modules-extra-{0}",
+    "debian": "apt-get install --reinstall linux-image-{0}",
+    "fedora": "dnf install kernel-modules-{0} kernel-modules-extra-{0}",
+    "suse": "zypper install kernel-default",
+}
+"""By ``ID`` or ``ID_LIKE`` of os-release, for a kernel release. RHEL, Rocky Linux and AlmaLinux are like Fedora."""
+
+
+def how_to_install(name: str) -> str:
+    """What gives this host a module; "" stands for those that the kernel loads by itself."""
+    try:
+        system = platform.freedesktop_os_release()
+    except OSError:
+        system = {}
+    family = f"{system.get('ID', '')} {system.get('ID_LIKE', '')}".split()
+    installed = [path.parent.name for path in _MODULES.glob("*/kernel")]
+    return install_advice(name, family, os.uname().release, installed)
+
+
+def install_advice(name: str, family: Sequence[str], running: str, installed: Sequence[str]) -> str:
+    """The same for a distribution, its running kernel, and the kernels whose modules are installed."""
+    if installed and running not in installed:
+        return f"the modules of the running kernel ({running}) are not installed, so reboot"
+    command = next((_INSTALL[known] for known in family if known in _INSTALL), "")
+    install = (
+        f"run `{command.format(running)}`" if command else f"install all modules of Linux {running}"
+    )
+    # Under systemd, swarmd itself is not allowed to load modules.
+    return f"{install}, then run `modprobe {name}`" if name else install
 
 
 async def load_bridge_filter(settings: Path = BRIDGE_FILTER) -> None:

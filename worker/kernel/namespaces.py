@@ -43,11 +43,18 @@ def in_network_namespace_at(path: Path | str) -> Iterator[None]:
         os.close(descriptor)
 
 
+@contextmanager
+def in_temporary_network_namespace() -> Iterator[None]:
+    """As ``in_network_namespace``, for a new one, which ends with its last socket or mount."""
+    with _restoring_namespace():
+        unshare(CLONE_NEWNET)
+        yield
+
+
 def create_network_namespace(path: Path) -> None:
     """Creates a network namespace at ``path``; the calling thread stays in its own."""
     path.touch(mode=0o600)
-    with _restoring_namespace():
-        unshare(CLONE_NEWNET)
+    with in_temporary_network_namespace():
         mount(str(_THIS_THREADS), str(path), "", MS_BIND)
 
 

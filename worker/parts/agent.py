@@ -92,6 +92,7 @@ class AgentParts:
         await self.stand_in.stop()
         networks.cluster.on_reachability = self._description.changed.ring
         async with networks.cluster.dataplane(node_id) as dataplane:
+            dataplane.on_failures = networks.host.show_failures
             deps = AgentDependencies(
                 containers=self._containers,
                 images=images.supply,
@@ -123,6 +124,7 @@ class AgentParts:
                     await agent.run()
             finally:
                 images.supply.swarm = self._agent = None
+                networks.host.show_failures(())
         raise AssertionError("unreachable: the agent runs until cancelled")
 
     def awaits_extension(self) -> bool:

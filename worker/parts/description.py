@@ -44,7 +44,7 @@ class Description:
         self._version, self._networks, self._clock = options.version, networks, clock
         self._labels, self._generic_resources = options.labels, options.generic_resources
         self.changed = Doorbell(clock)
-        networks.routes.on_report = self.changed.ring
+        networks.routes.on_report = networks.host.on_report = self.changed.ring
         self.disk = Disk(options.data_root, clock, self._disk_changed)
         self.damage = DamageWatch(Quarantine(options.data_root), clock, self.changed.ring)
         self._restic = ResticWatch(self.changed.ring)
@@ -68,6 +68,7 @@ class Description:
             addresses=self._node_addresses,
             overlay=self._networks.cluster.reachability,
             router=self._networks.routes.report,
+            host=self._networks.host.report,
             wireguard_key=self._networks.encryption.public_keys,
             disk_fault=(disks and disks.fault) or self.disk.fault,
             disk_failure=self.disk.failure or (disks.failure if disks else ""),

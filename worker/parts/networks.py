@@ -2,6 +2,7 @@
 
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from common.events import EventLog
 from common.ids import id_source
@@ -15,9 +16,11 @@ from worker.containers.record import Container
 from worker.dataplane.cluster_networks import ClusterNetworks
 from worker.dataplane.dns_standby import DnsStandby
 from worker.dataplane.dns_sync import DnsHook, DnsSync
+from worker.dataplane.host_watch import HostWatch
 from worker.dataplane.network_events import NetworkEvents
 from worker.dataplane.return_path import ReturnPaths
 from worker.dataplane.routes import Routes
+from worker.dataplane.self_test import self_test
 from worker.dns.name_servers import NameServers
 from worker.kernel.nft.nftables import Netfilter
 from worker.network.attachment import Sandbox
@@ -86,6 +89,9 @@ class NetworkParts:
         self.task_ports = self.port_owners.owner(lambda _: "a task of this node")
         self.mesh_ports = self.port_owners.owner(lambda _: "a service of the swarm")
         self.mesh = RoutingMesh(self.mesh_ports.sync, self.published.is_complete)
+        self.host = HostWatch(self_test, clock)
+        self.task_ports.on_faults = partial(self.host.show_ports, "tasks")
+        self.mesh_ports.on_faults = partial(self.host.show_ports, "mesh")
         return_paths = ReturnPaths()
         self.routes: Routes = Routes(
             options.exec_root.absolute() / "router",

@@ -30,7 +30,7 @@ from worker.router.runtime_api import RuntimeApi
 from worker.router.streams import Streams
 from worker.router.table import RouteTable, Touched
 from worker.router.worker_state import WorkerState
-from worker.router.workers import StartError, Workers, proxy_user
+from worker.router.workers import PortInUseError, StartError, Workers, proxy_user
 
 if TYPE_CHECKING:
     from worker.router.password_checks import PasswordChecks
@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 
 RETRY_SECONDS, RETRY_SECONDS_MAX = 0.1, 5.0
 """Between attempts to start HAProxy."""
+PORT_RETRY_SECONDS = 0.5
+"""While another program has a port. Such an attempt starts no process."""
 DRAIN_LOOK_SECONDS, DRAIN_LOOK_SECONDS_MAX = 0.02, 0.25
 """Between two looks at slots that still have connections."""
 _log = logging.getLogger(__name__)
@@ -57,7 +59,7 @@ class Router:
         self._node_id = ""
         self._state: WorkerState | None = None
         """Of the current worker; None: not known."""
-        self._is_check_due = False
+        self._is_check_due = self._awaits_port = False
         self._upgrade_fault = ""
         self._unverified: tuple[str, ...] = ()
         self.report = RouterReport()
@@ -125,7 +127,9 @@ class Router:
                     await self._apply(self._table, self._settings, Touched())
                 if self._state is None and self.report.fault:
                     pause = None
-                    await self._clock.sleep(next(retries))
+                    await self._clock.sleep(
+                        PORT_RETRY_SECONDS if self._awaits_port else next(retries)
+                    )
                     self._bell.ring()
                 elif self._state is not None and self._state.pool.draining:
                     pause = next(looks)
@@ -227,7 +231,7 @@ class Router:
             self.streams.set_addresses(table.unreplaced())
             await self._open_queue(table)
         except (SwarmdError, OSError) as error:
-            self._state = None
+            self._state, self._awaits_port = None, isinstance(error, PortInUseError)
             self.account.suspend()
             fault = str(error) or "HAProxy does not answer"
             self._show(RouterReport(fault=fault, is_stopped=self._workers.are_stopped()))

@@ -44,6 +44,10 @@ _NOBODY: Final = 65_534
 _log = logging.getLogger(__name__)
 
 
+class PortInUseError(SystemFailureError):
+    """Another program listens on a port of the router."""
+
+
 class StartError(SystemFailureError):
     """HAProxy has refused its configuration, or a certificate."""
 
@@ -264,4 +268,4 @@ def _check_ports(*, has_ipv6: bool) -> None:
             except OSError as error:
                 if error.errno != errno.EADDRINUSE:
                     raise
-                raise SystemFailureError(f"port {port} is in use by another program") from None
+                raise PortInUseError(f"port {port} is in use by another program") from None

@@ -41,7 +41,10 @@ def ensure_link(segment: Segment, plan: Plan, host: NetlinkSocket) -> None:
     _ensure_pair(segment, plan, packed_mac(plan.mesh), host)
     index = links.index_of(host, MESH_LINK)
     host.run(links.add_addresses(index, [ipaddress.IPv4Interface((plan.mesh, 32))]))
+    # Before the routes: ``faults`` reads no settings, so a later failure would not be retried.
     _write(HOST_SETTINGS)
+    with in_network_namespace(segment.namespace):
+        _write(INSIDE_SETTINGS)
     for gateway in _gateways(plan):
         host.run([neighbours.add(_neighbour(index, gateway, plan))])
         vxlan.add_route(
@@ -53,8 +56,6 @@ def ensure_link(segment: Segment, plan: Plan, host: NetlinkSocket) -> None:
         )
         # Earlier versions had a route to the tasks' own addresses.
         vxlan.delete_route(host, index, gateway.network)
-    with in_network_namespace(segment.namespace):
-        _write(INSIDE_SETTINGS)
 
 
 def faults(segment: Segment, plan: Plan, host: NetlinkSocket) -> list[str]:

@@ -8,30 +8,32 @@ import asyncio
 import ipaddress
 import logging
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from common.network.data_path import mac_of, mesh_network, stand_ins
+from common.network.data_path import mac_of, mesh_network
 from common.protocol.network_records import EndpointRecord, Record, ServiceRecord
 from worker.kernel.nft.nftables import Netfilter, NetfilterError, count_contents
-from worker.network.overlay.plan import Plan, packed_mac
+from worker.network.overlay.ingress_packets import (
+    FROM,
+    NODE,
+    PACKETS,
+    TARGETS,
+    TO,
+    Chains,
+    element_commands,
+    packet_chains,
+    table_commands,
+)
+from worker.network.overlay.plan import Plan
 from worker.network.overlay.reachability import ETHER_TYPE
 from worker.network.overlay.segment import DEVICE, MESH_PORT
 
-PACKETS: Final = "ip swarmd-stand-ins"
-"""Release 0.2.0 replaces this table, since it does not recognize the rules: a rollback leaves no outdated ports."""
 FRAMES: Final = "bridge swarmd-ingress"
-TARGETS: Final = "targets"
 _MISSING: Final = {
     PACKETS: "the rules that let the host reach the network's tasks are missing",
     FRAMES: "the rules that isolate the network's tasks are missing (kernel option NF_TABLES_BRIDGE)",
 }
-_NODE: Final = f"0x{packed_mac(mesh_network().network_address)[:4].hex()}"
-"""The first four bytes of the MAC address of every node, and of no task."""
-_TO, _FROM = "@ll,0,32", "@ll,48,32"
-
-Chains = Mapping[str, tuple[str, Sequence[str]]]
-"""The type and the rules of each base chain, by name."""
 
 _log = logging.getLogger(__name__)
 
@@ -43,9 +45,9 @@ def frame_chains(own_mac: str) -> Chains:
         f"ether type != {{ ip, arp, {ETHER_TYPE:#x} }} drop",
         f'iifname "{MESH_PORT}" accept',
         f"ether saddr {own_mac} drop",
-        f'iifname "{DEVICE}" {_FROM} {_NODE} accept',
-        f"{_FROM} {_NODE} drop",
-        f"ether type ip {_TO} {_NODE} accept",
+        f'iifname "{DEVICE}" {FROM} {NODE} accept',
+        f"{FROM} {NODE} drop",
+        f"ether type ip {TO} {NODE} accept",
         f"arp operation request arp daddr ip {mesh_network()} accept",
         "drop",
     )
@@ -55,46 +57,6 @@ def frame_chains(own_mac: str) -> Chains:
         "in": ("filter hook prerouting priority -300", entering),
         "across": ("filter hook forward priority -300", flooded),
     }
-
-
-def packet_chains(own_mac: str, subnets: Sequence[ipaddress.IPv4Network]) -> Chains:
-    """Only nodes open connections, and the host reaches tasks by their stand-in addresses.
-
-    Ports are checked too, because a task on a node of an earlier release can forge the MAC address of a node.
-    """
-    allowed = (
-        f"ether saddr {own_mac} accept",
-        f"ct direction reply {_TO} {_NODE} accept",
-        f"{_FROM} != {_NODE} drop",
-        "ct direction original ct state established,related accept",
-        f"ip daddr . meta l4proto . th dport @{TARGETS} accept",
-        "icmp type echo-request accept",  # of the failure detector
-        "drop",
-    )
-    translated = [
-        f"ether saddr {own_mac} ip daddr {stand_ins(subnet)} dnat prefix to {subnet}"
-        for subnet in subnets
-    ]
-    return {
-        "allowed": ("filter hook prerouting priority -150", allowed),
-        "in": ("nat hook prerouting priority -100", translated),
-    }
-
-
-def table_commands(table: str, chains: Chains, targets: Collection[str] = ()) -> str:
-    """Commands that replace a table."""
-    lines = [f"add table {table}", f"delete table {table}", f"add table {table}"]
-    if table == PACKETS:
-        lines.append(f"add set {table} {TARGETS} {{ type ipv4_addr . inet_proto . inet_service; }}")
-        lines += _element_commands("add", targets)
-    for name, (kind, rules) in chains.items():
-        lines.append(f"add chain {table} {name} {{ type {kind}; }}")
-        lines += (f"add rule {table} {name} {rule}" for rule in rules)
-    return "\n".join(lines)
-
-
-def _element_commands(verb: str, targets: Collection[str]) -> list[str]:
-    return [f"{verb} element {PACKETS} {TARGETS} {{ {', '.join(targets)} }}"] if targets else []
 
 
 class LocalTargets:
@@ -167,8 +129,8 @@ class IngressRules:
         if present is None:
             await asyncio.to_thread(self._replace, netfilter, targets)
         elif present is not targets and present != targets:
-            lines = _element_commands("delete", present - targets)
-            lines += _element_commands("add", targets - present)
+            lines = element_commands("delete", present - targets)
+            lines += element_commands("add", targets - present)
             await asyncio.to_thread(netfilter.run, "\n".join(lines))
         self._targets = targets
 

@@ -5,6 +5,7 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+from common.system.descriptors import closing_fd
 from worker.kernel.namespaces import (
     create_network_namespace,
     in_network_namespace,
@@ -25,10 +26,11 @@ _SETTINGS = Path("/proc/sys/net")
 SETTINGS = {
     "ipv4/conf/all/rp_filter": "0",
     "ipv4/conf/default/rp_filter": "0",
-    "bridge/bridge-nf-call-iptables": "1",
-    "bridge/bridge-nf-call-ip6tables": "1",
 }
-"""Of the network's namespace alone: replies may come another way than requests, and nftables sees bridged packets."""
+"""Of the network's namespace alone: replies may come another way than requests.
+
+``worker.balancer.virtual_addresses`` enables br_netfilter there, and reports if that fails. Tasks on a host without the
+module still reach each other by their own addresses."""
 
 
 class Segment:
@@ -268,12 +270,15 @@ class Segment:
         if not is_network_namespace(self.path):
             remove_network_namespace(self.path)
             create_network_namespace(self.path)
-        self._namespace = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
-        with in_network_namespace(self._namespace):
-            self._inside = NetlinkSocket()
+        # Nothing is kept until all has worked, so that the next attempt repeats it.
+        with (
+            closing_fd(os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)) as namespace,
+            in_network_namespace(namespace),
+        ):
             for name, value in links.available_settings(SETTINGS).items():
                 (_SETTINGS / name).write_text(value)
             links.ignore_router_advertisements("default")
+            self._inside, self._namespace = NetlinkSocket(), os.dup(namespace)
 
 
 def difference(

@@ -1,0 +1,53 @@
+"""Problems that nodes have found on their own hosts: faults of the data path, and ports that they cannot publish."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+from common.model.node import Node, NodeState
+from common.model.service import Service
+from common.text.warning_lists import first_warnings
+from common.text.wording import named
+from manager.cluster.reasons import swarmctl
+from manager.services.held_ports import HeldPorts
+from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem
+from manager.store.state import State
+
+REASONS_MAX: Final = 10
+
+
+def data_path_problems(state: State, node: Node) -> Iterator[Problem]:
+    """Critical if the node cannot serve a network, and a warning if it only fails to apply changes."""
+    report = node.description.host
+    if node.status.state is not NodeState.READY or not (report.faults or report.errors):
+        return
+    reasons = [fault.cause for fault in report.faults if not fault.network_id]
+    networks: defaultdict[str, list[str]] = defaultdict(list)
+    for fault in report.faults:
+        if network := state.networks.get(fault.network_id):
+            networks[fault.cause].append(network.spec.name)
+    reasons += (f"{named('network', sorted(names))}: {cause}" for cause, names in networks.items())
+    if reasons or report.errors:
+        yield node_problem(
+            node,
+            "data-path",
+            "cannot serve networks" if reasons else "networks not updated",
+            *first_warnings([*report.errors, *reasons], REASONS_MAX),
+            command=swarmctl("node ps", node.id),
+            severity=Severity.CRITICAL if reasons else Severity.WARNING,
+        )
+
+
+def port_problems(held: HeldPorts, service: Service) -> Iterator[Problem]:
+    """A warning only: the service's tasks run, and other nodes may publish the port."""
+    if reasons := held.reasons(service):
+        yield Problem(
+            type=ObjectType.SERVICE,
+            id=service.id,
+            name=service.spec.name,
+            kind="port-in-use",
+            state="port not published",
+            severity=Severity.WARNING,
+            command=swarmctl("service inspect --pretty", service.spec.name),
+            reasons=tuple(first_warnings(reasons, REASONS_MAX)),
+        )
