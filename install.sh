@@ -15,7 +15,7 @@ answer_seconds=60
 
 usage() {
     cat <<END_USAGE
-usage: ./install.sh [install] [--prepared] [--no-start] [--docker-socket | --no-docker-socket] [--root DIR]
+usage: ./install.sh [install] [--force] [--prepared] [--no-start] [--docker-socket | --no-docker-socket] [--root DIR]
        ./install.sh prepare [--root DIR]
        ./install.sh rollback
        ./install.sh repair [--root DIR]
@@ -37,6 +37,7 @@ usage: ./install.sh [install] [--prepared] [--no-start] [--docker-socket | --no-
 
   --docker-socket      Also listen on /var/run/docker.sock, for the group docker (default unless Docker is installed).
   --no-docker-socket   Do not listen on /var/run/docker.sock. Later upgrades keep this choice.
+  --force              Install on a host that fails the self-test, and so cannot serve swarm networks.
   --prepared           Use the release that prepare has built.
   --no-start           Install without starting anything.
   --root DIR           Put all files under DIR and change nothing else on this host.
@@ -317,13 +318,28 @@ END_OTHER
     fi
 }
 
+# Fails if the test cannot run. It refuses no upgrade, since the host may need no swarm networks, and no installation
+# that starts nothing, which may be for an image that boots another kernel.
+run_self_test() {
+    outcome=0
+    lacks=$(self_test "$here") || outcome=$?
+    [ "$outcome" -eq 3 ] || return "$outcome"
+    if [ -z "$(release_of current)" ] && [ "$force" = no ] && [ "$start" = yes ]; then
+        die "this host cannot serve swarm networks: $lacks. To install anyway, use --force"
+    fi
+    say "warning: this host cannot serve swarm networks: $lacks"
+}
+
 check_host() {
     need_root "$what"
     if [ "$docker_socket" = yes ] && has_docker; then die "Docker is installed: /var/run/docker.sock belongs to it"; fi
     if [ "$what" = install ] && [ "$prepared" = yes ]; then return; fi
     if [ -z "$root" ]; then
+        tested=yes
+        run_self_test || tested=no # it may need the packages
         # shellcheck disable=SC2086 # a list of words
         need $requirements
+        [ "$tested" = yes ] || run_self_test || say "warning: cannot run the self-test: $lacks"
         # Only backups need it, so a host without the package or without a mirror is still installed.
         find_installer
         [ "$installer" != apt-get ] || (apt_tries=2 && need restic) || say "continuing without restic"

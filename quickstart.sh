@@ -177,6 +177,7 @@ up() {
     need $requirements busybox
     want_haproxy
     need_kernel
+    lacks=$(self_test "$here") || say "warning: the self-test failed: $lacks"
     need_checkout "$venv" "$here" run
     start_swarmd
     init_swarm

@@ -195,6 +195,13 @@ for name, number in (call.split("=") for call in sys.argv[1:]):
     [ -z "$missing" ] || die "this kernel ($(uname -r)) lacks system calls that swarmd needs:$missing. Use Linux 5.14 or newer"
 }
 
+# self_test SOURCE: loads modules, and tries swarmd's devices and rules in a temporary network namespace.
+# Prints what is wrong. Returns 3 if the host fails, and 1 if the test cannot run. It needs no venv, and writes no file.
+self_test() (
+    python=$(find_python || command -v python3) && cd "$1" || exit 1
+    PATH=$PATH:/usr/sbin:/sbin "$python" -BES -m worker.dataplane.self_test 2>&1
+)
+
 # Prints the ABI of a Python, such as cpython-311-x86_64-linux-gnu, and the version of its glibc if it has one.
 # uname would not do: a 64-bit kernel may run a 32-bit Python, and a free-threaded build needs wheels of its own.
 platform_of() {

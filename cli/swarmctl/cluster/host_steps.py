@@ -46,6 +46,15 @@ def inspect_host(
     return facts
 
 
+def self_test(session: Session, release: Release) -> str:
+    """Why a host cannot serve swarm networks. Empty too if the test needs packages: the installer then runs it."""
+    line = _with_source(
+        '. "$source/scripts/requirements.sh" && '
+        '{ lacks=$(self_test "$source"); [ $? -ne 3 ] || printf "lacks=%s" "$lacks"; }'
+    )
+    return session.run(line, release.archive, seconds=INSTALL_SECONDS_MAX).partition("lacks=")[2]
+
+
 def fetch_membership(session: Session) -> Membership:
     """Asks the host's swarmd which swarm it is in."""
     with session.api() as client:
@@ -76,13 +85,17 @@ def activate(session: Session, release: Release) -> str:
 
 def _run_installer(session: Session, release: Release, goal: str) -> str:
     arguments = shlex.join([release.digest, goal])
-    line = (
-        "source=$(mktemp -d) || exit; "
-        f'tar -xzmf - -C "$source" && sh "$source/{REMOTE}/run_installer.sh" "$source" {arguments}; '
-        'code=$?; rm -rf "$source"; exit $code'
-    )
+    line = _with_source(f'sh "$source/{REMOTE}/run_installer.sh" "$source" {arguments}')
     try:
         output = session.run(line, release.archive, seconds=INSTALL_SECONDS_MAX)
     except HostError as error:
         raise HostError(f"the installer failed:\n{error}") from error
     return output.partition("warning=")[2]  # a login script may print something before it
+
+
+def _with_source(command: str) -> str:
+    """A line of shell code that unpacks its input into the temporary directory ``$source`` for a command."""
+    return (
+        f'source=$(mktemp -d) || exit; tar -xzmf - -C "$source" && {command}; '
+        'code=$?; rm -rf "$source"; exit $code'
+    )

@@ -1,14 +1,14 @@
 """Inspects all hosts of a command in parallel, and finds their swarm. Changes nothing."""
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from cli.swarmctl.cluster.checks import Problem, state_problem
+from cli.swarmctl.cluster.checks import Problem, install_problems, state_problem
 from cli.swarmctl.cluster.facts import Swarm, Target
 from cli.swarmctl.cluster.fleet import Fleet
-from cli.swarmctl.cluster.host_steps import fetch_swarm, inspect_host
+from cli.swarmctl.cluster.host_steps import fetch_swarm, inspect_host, self_test
 from cli.swarmctl.cluster.inventory import Inventory
 from cli.swarmctl.cluster.release import Release
 from cli.swarmctl.cluster.selection import (
@@ -106,7 +106,10 @@ def _inspect(
         facts = inspect_host(session, release, show_wait)
         if name not in roles and not facts.membership.node_id and (text := state_problem(facts)):
             raise HostError(text)
-        return Target(host=session.host, facts=facts, role=roles.get(name, ""))
+        target = Target(host=session.host, facts=facts, role=roles.get(name, ""))
+        if target.is_new and not any(install_problems(facts, release.version)):
+            return replace(target, facts=replace(facts, kernel_problem=self_test(session, release)))
+        return target
 
     reached = [name for name in fleet.sessions if name not in dict(failed)]
     inspected, more = fleet.attempt(reached, inspect)
