@@ -3,6 +3,7 @@
 import io
 import json
 import os
+import socket
 import subprocess
 import sys
 import tarfile
@@ -11,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from integration.support.host import REPOSITORY, Host
+from integration.support.host import REPOSITORY, Host, wait_for
 from integration.support.links import inside, run
 from integration.support.walk import below
+from worker.kernel.namespaces import in_network_namespace_at
 
 
 @pytest.fixture
@@ -56,6 +58,27 @@ def test_refuses(still: Host, arguments: list[str], code: int, message: str) -> 
     done = still.ctl(*arguments, check=False)
     assert (done.returncode, message.lower() in done.stderr.lower()) == (code, True), done.stderr
     assert state(still) == before
+
+
+def test_a_port_of_another_program_is_a_warning_until_it_is_free(still: Host) -> None:
+    with in_network_namespace_at(f"/run/netns/{still.namespace}"):
+        other = socket.create_server(("", 8092))
+    cause = "port 8092/tcp is already in use on this host"
+    try:
+        with other:
+            flags = (
+                "--name=held",
+                "--publish=8092:80",
+                "--update-monitor=1ms",
+                "--no-resolve-image",
+            )
+            assert cause in still.ctl("service", "create", *flags, "hello:1").stderr
+            assert cause in still.ctl("service", "update", "-d", "--label-add=a=b", "held").stderr
+            assert cause in still.ctl("status", check=False).stdout
+        wait_for("the port", lambda: still.page(8092, check=False))
+        wait_for("the report", lambda: cause not in still.ctl("status", check=False).stdout)
+    finally:
+        still.remove_services()
 
 
 def test_a_taken_name_and_a_taken_port(still: Host) -> None:

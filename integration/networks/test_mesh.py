@@ -1,6 +1,8 @@
 """Virtual addresses and the routing mesh over hosts that are namespaces; the test makes the managers' records."""
 
 import asyncio
+import json
+import runpy
 import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
@@ -13,6 +15,7 @@ import pytest
 
 from common.model.endpoint import ClientAddress, PortConfig, Protocol
 from common.protocol.network_records import EndpointRecord, ServiceRecord, record_key
+from integration.support.former_release import V0_4_0, checkout
 from integration.support.mesh_lab import (
     CLIENT_ADDRESS,
     INGRESS,
@@ -23,6 +26,7 @@ from integration.support.mesh_lab import (
     task,
 )
 from integration.support.network_lab import ask, ask_by_datagram, open_in, serving, sh
+from worker.balancer import virtual_addresses, virtual_table
 from worker.balancer.unreachable_nodes import EffectiveRecords, as_suspected
 from worker.balancer.userland_proxy.tcp import header
 from worker.dataplane import return_path
@@ -515,6 +519,49 @@ def test_a_packet_outside_of_the_window_ends_no_connection(tmp_path: Path) -> No
                     accepted.sendall(b"still here")
                     async with asyncio.timeout(SOON_SECONDS_MAX):
                         assert await loop.sock_recv(opened, 100) == b"still here"
+
+    in_world(tmp_path, 2, body)
+
+
+def test_connections_outlast_a_rollback_to_the_rules_of_0_4_0_and_an_upgrade(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    former = runpy.run_path(str(checkout(V0_4_0).source / "worker/balancer/virtual_rules.py"))
+
+    async def body(world: World) -> None:
+        await a_network(world)
+        host = world.hosts[0]
+        async with service(world, 2) as made, AsyncExitStack() as stack:
+            await world.tell(WEB, *made.tasks)
+            client, connections = made.containers[0], []
+            monkeypatch.setattr(virtual_addresses, "frame", former["frame"])
+            monkeypatch.setattr(virtual_table, "spread", former["spread"])
+            for form in ("daddr . numgen", "daddr . meta mark"):
+                for _ in made.tasks:
+                    connections += [await stack.enter_async_context(lasting(client, VIP, 80))]
+                await host.do(host.restart())
+                assert form in sh("nft list ruleset", host.overlays.namespace(NETWORK))
+                assert len(await answers(client, VIP, 80)) == 2
+                monkeypatch.undo()
+            for reader, writer in connections:
+                writer.write_eof()
+                assert await reader.read() == b""
+            assert await clean(world)
+
+    in_world(tmp_path, 2, body)
+
+
+def test_routing_rules_of_the_host_do_not_see_the_mark_of_a_slot(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        await a_network(world)
+        host = world.hosts[0]
+        sh("ip rule add fwmark 1 prohibit", host.namespace)
+        async with service(world, 2) as made:
+            await world.tell(WEB, *made.tasks)
+            assert len(await answers(made.containers[0], VIP, 80, 2)) == 2
+            # A repeated SYN has no mark, so the connection would only be late.
+            link = sh("ip -s -j link show vx0", host.overlays.namespace(NETWORK))
+            assert json.loads(link)[0]["stats64"]["tx"]["errors"] == 0
 
     in_world(tmp_path, 2, body)
 

@@ -17,6 +17,7 @@ from integration.real_hosts import (
     lifecycle,
     observing,
     routes,
+    self_test,
     standby,
 )
 from integration.real_hosts.machines import Machines
@@ -28,7 +29,7 @@ CASES: dict[str, Case] = {
         lifecycle.install, lifecycle.reboot, lifecycle.power_cut, firewalls.ufw, firewalls.dockerd,
         firewalls.firewalld, firewalls.ufw_swarm, firewalls.firewalld_swarm, containers.own_cgroups,
         containers.traefik, containers.apparmor, routes.routes, routes.scaling, standby.standby,
-        observing.observing, lifecycle.uninstall, lifecycle.quickstart,
+        observing.observing, lifecycle.uninstall, lifecycle.quickstart, self_test.self_test,
         cluster.cluster_create, cluster.cluster_upgrade, debian13.debian13_install,
         debian13.debian13_upgrade, arm64.arm64,
     )

@@ -44,7 +44,7 @@ def cluster_create(machines: Machines) -> str:
         f"--manager={user}@{host.name},advertise-addr={host.address}"
         for user, host in zip(users, hosts, strict=True)
     ]
-    with _workstation(machines, hosts) as swarmctl:
+    with workstation(machines, hosts) as swarmctl:
         refused = swarmctl("cluster", "create", *flags, exit_code=1)
         for firewall in ("ufw", "firewalld"):
             assert f"--open-firewall opens them in {firewall}" in refused
@@ -90,7 +90,7 @@ def cluster_upgrade(machines: Machines) -> str:
     first.run_until("swarmctl network verify")
     before = [host.run(CONTAINERS) for host in hosts]
 
-    with _workstation(machines, hosts) as swarmctl, _load(hosts) as responses:
+    with workstation(machines, hosts) as swarmctl, _load(hosts) as responses:
         began = time.monotonic()
         output = swarmctl("cluster", "upgrade", *(f"--member=root@{host.name}" for host in hosts))
         took = time.monotonic() - began
@@ -104,7 +104,7 @@ def cluster_upgrade(machines: Machines) -> str:
 
 
 @contextlib.contextmanager
-def _workstation(machines: Machines, hosts: Sequence[Machine]):
+def workstation(machines: Machines, hosts: Sequence[Machine]):
     """A function that runs swarmctl on this host, with an ssh that knows the machines by name."""
     with tempfile.TemporaryDirectory(prefix="workstation-") as name:
         home = Path(name)

@@ -11,6 +11,7 @@ from common.text.wording import named
 from manager.cluster.reasons import swarmctl
 from manager.services.held_ports import HeldPorts
 from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem
+from manager.store.filtered import unfiltered
 from manager.store.state import State
 
 REASONS_MAX: Final = 10
@@ -27,12 +28,14 @@ def data_path_problems(state: State, node: Node) -> Iterator[Problem]:
         if network := state.networks.get(fault.network_id):
             networks[fault.cause].append(network.spec.name)
     reasons += (f"{named('network', sorted(names))}: {cause}" for cause, names in networks.items())
+    # An error may quote stacks that a confined client does not see.
+    errors = report.errors if unfiltered(state) is state else ()
     if reasons or report.errors:
         yield node_problem(
             node,
             "data-path",
             "cannot serve networks" if reasons else "networks not updated",
-            *first_warnings([*report.errors, *reasons], REASONS_MAX),
+            *first_warnings([*errors, *reasons], REASONS_MAX),
             command=swarmctl("node ps", node.id),
             severity=Severity.CRITICAL if reasons else Severity.WARNING,
         )

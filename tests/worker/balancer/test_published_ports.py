@@ -82,5 +82,5 @@ async def test_a_lost_port_is_retried_within_seconds(monkeypatch, taken_seconds:
     restoring = asyncio.ensure_future(ports._restore_proxy())
     await clock.advance(taken_seconds - 0.01)
     assert not restoring.done()
-    await clock.advance(6)
+    await clock.advance(2)
     assert restoring.result() is None

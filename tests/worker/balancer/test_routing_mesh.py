@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from common.aio.gather import run_alongside
 from common.model.endpoint import ClientAddress, PortConfig, Protocol, PublishMode
 from common.model.network import IpamConfig, Network, NetworkSpec
 from common.protocol.network_records import (
@@ -14,6 +15,7 @@ from common.protocol.network_records import (
     ServiceRecord,
     record_key,
 )
+from tests.support.fake_clock import FakeClock
 from worker.balancer import mesh_ports
 from worker.balancer.routing_mesh import RoutingMesh
 from worker.balancer.table import Backend, PortFault, PublishedPort
@@ -228,3 +230,19 @@ async def test_outside_a_swarm_nothing_is_published() -> None:
     await mesh.clear()
     assert ports.asked[-1] == ()
     assert await mesh.differences() == []
+
+
+async def test_a_released_port_is_taken_within_two_seconds_and_then_left_alone() -> None:
+    ports, clock, records = Ports(), FakeClock(), keyed(INGRESS, web(PORT))
+    mesh = RoutingMesh(ports.publish, ports.is_complete)
+    ports.faults = [TAKEN]
+    async with run_alongside(mesh.retry_ports(clock)):
+        await mesh.sync(records, records.keys())
+        await clock.advance(100)
+        assert await mesh.differences()
+        ports.faults = []
+        await clock.advance(1.5)
+        assert not await mesh.differences()
+        ports.asked.clear()
+        await clock.advance(100)
+    assert not ports.asked

@@ -265,9 +265,9 @@ def test_a_listing_is_read_as_the_library_prints_it() -> None:
     listing = """
 table inet swarmd {
     map slots4 {
-        typeof ip daddr . numgen inc mod 65536 : ip daddr
-        elements = { 10.0.1.5 . 0 : 10.0.1.11,
-                10.0.1.5 . 1 : 10.0.1.12 }
+        type ipv4_addr . mark : ipv4_addr
+        elements = { 10.0.1.5 . 0x00000000 : 10.0.1.11,
+                10.0.1.5 . 0x00000010 : 10.0.1.12 }
     }
 
     set idle4 {
@@ -285,7 +285,7 @@ table inet swarmd {
         {"virtual-in": 1},
         {
             ("slots4", "10.0.1.5 . 0"): "10.0.1.11",
-            ("slots4", "10.0.1.5 . 1"): "10.0.1.12",
+            ("slots4", "10.0.1.5 . 16"): "10.0.1.12",
             ("idle4", "10.0.1.6"): "",
         },
     )

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from worker.kernel.modules import load_bridge_filter, load_module
+from worker.kernel.modules import install_advice, load_bridge_filter, load_module
 
 
 def program(directory: Path, text: str) -> None:
@@ -44,3 +44,22 @@ async def test_the_hosts_own_bridges_are_as_without_the_bridge_filter(
     called.write_text("1\n")  # somebody wants it so
     await load_bridge_filter(settings)
     assert called.read_text() == "1\n"
+
+
+@pytest.mark.parametrize(
+    ("family", "installed", "expected"),
+    [
+        (
+            "rocky rhel centos fedora",
+            ["6.1"],
+            "kernel-modules-extra-6.1`, then run `modprobe vxlan`",
+        ),
+        ("ubuntu debian", ["6.1", "6.2"], "linux-modules-extra-6.1"),
+        ("debian", [], "linux-image-6.1"),
+        ("opensuse-leap suse", ["6.1"], "zypper install kernel-default"),
+        ("alpine", ["6.1"], "install all modules of Linux 6.1"),
+        ("arch", ["6.2"], "so reboot"),
+    ],
+)
+def test_the_advice_fits_the_distribution(family: str, installed: list[str], expected: str) -> None:
+    assert expected in install_advice("vxlan", family.split(), "6.1", installed)

@@ -4,9 +4,13 @@ import fcntl
 import subprocess
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 
-from cli.swarmctl.cluster.host_steps import inspect_host
-from cli.swarmctl.cluster.release import REMOTE, Release, own_release
+import pytest
+
+from cli.swarmctl.cluster.host_steps import inspect_host, self_test
+from cli.swarmctl.cluster.release import REMOTE, Release, _archive, own_release
+from worker.dataplane.self_test import FAILED
 
 LOCK = "/run/swarmd-install.lock"
 
@@ -54,3 +58,16 @@ def test_a_running_installer_is_reported_and_awaited(tmp_path: Path) -> None:
 
 def test_the_installer_takes_the_same_lock() -> None:
     assert LOCK in own_release().text(f"{REMOTE}/run_installer.sh")
+
+
+@pytest.mark.parametrize(("code", "expected"), [(0, ""), (1, ""), (FAILED, "run `this`")])
+def test_only_a_failed_self_test_is_a_problem(code: int, expected: str) -> None:
+    def run(line: str, data: bytes, *, seconds: float) -> str:
+        return subprocess.check_output(["sh", "-c", line], input=data, timeout=seconds).decode()
+
+    script = "scripts/requirements.sh"
+    files = {
+        script: (Path(__file__).parents[4] / script).read_bytes(),
+        "worker/dataplane/self_test.py": f"print('run `this`'); raise SystemExit({code})".encode(),
+    }
+    assert self_test(SimpleNamespace(run=run), Release(files, "", _archive(files))) == expected
