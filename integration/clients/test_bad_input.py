@@ -61,7 +61,7 @@ def test_refuses(still: Host, arguments: list[str], code: int, message: str) -> 
 
 
 def test_a_port_of_another_program_is_a_warning_until_it_is_free(still: Host) -> None:
-    with in_network_namespace_at(f"/run/netns/{still.namespace}"):
+    with in_network_namespace_at(still.namespace):
         other = socket.create_server(("", 8092))
     cause = "port 8092/tcp is already in use on this host"
     try:

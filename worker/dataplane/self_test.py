@@ -98,7 +98,7 @@ def _refused_rules(netfilter: Netfilter) -> Iterator[str]:
         except NetfilterError as error:
             yield (
                 f"the rules for {purpose} need nftables 1.0.2 or later, and the kernel's nft modules "
-                f"({how_to_install('')}): {' '.join(error.message.splitlines()[:2])}"
+                f"({how_to_install('')}): {error.message.splitlines()[0]}"
             )
 
 

@@ -18,7 +18,7 @@ TOO_NEW = re.compile(
     r" \. (numgen|jhash|symhash|@(ll|nh|th),)"  # an integer in a concatenation
     r"|(\b(mod|seed|offset) \w+|@(ll|nh|th),\d+,\d+) \. "
     r"|^(destroy|reset) "
-    r"|^add (chain|set|map) \S+ \S+ (to|from|log|limit|counter|mark|snat|dnat) ",  # a keyword as a name
+    r"|^add (chain|set|map) \S+ \S+ (in|out|to|from|log|limit|counter|mark|snat|dnat) ",  # a keyword as a name
     re.MULTILINE,
 )
 RULES = {

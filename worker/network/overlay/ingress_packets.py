@@ -37,7 +37,7 @@ def packet_chains(own_mac: str, subnets: Sequence[ipaddress.IPv4Network]) -> Cha
     ]
     return {
         "allowed": ("filter hook prerouting priority -150", allowed),
-        "in": ("nat hook prerouting priority -100", translated),
+        "translated": ("nat hook prerouting priority -100", translated),
     }
 
 

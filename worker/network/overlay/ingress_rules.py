@@ -54,7 +54,7 @@ def frame_chains(own_mac: str) -> Chains:
     flooded = (f"iifname != {node_ports} oifname != {node_ports} drop",)
     return {
         # Before br_netfilter translates the packet, and before the bridge learns its sender.
-        "in": ("filter hook prerouting priority -300", entering),
+        "entering": ("filter hook prerouting priority -300", entering),
         "across": ("filter hook forward priority -300", flooded),
     }
 

@@ -14,6 +14,7 @@ from common.protocol.network_records import Record
 from worker.kernel.modules import load_bridge_filter
 from worker.kernel.namespaces import in_network_namespace_at, is_network_namespace
 from worker.kernel.net import vxlan
+from worker.kernel.net.failures import NetworksError
 from worker.kernel.net.links import require_ipv6
 from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.kernel.nft.nftables import Netfilter
@@ -226,8 +227,8 @@ class Overlays:
                 failures.append(f"network {network_id}: {error}")
         if failures:
             self._applied_plans = None
-            raise SystemFailureError(
-                f"cannot set up {len(failures)} overlay networks: {failures[0]}"
+            raise NetworksError(
+                f"cannot set up {len(failures)} overlay networks: {failures[0]}", self._faults
             )
 
     def _find(self) -> None:
@@ -274,6 +275,7 @@ class Overlays:
         needs_check = segment.plan != plan or segment.needs_check
         if needs_check:
             segment.plan = None
+            segment.require_check()  # until ``program``, so that a failure before it is retried
             try:
                 self._shape(segment, plan)
             except OSError as error:
@@ -355,8 +357,6 @@ def explained(error: OSError, device: vxlan.Vxlan) -> str:
     match error.errno:
         case errno.EOPNOTSUPP:
             return "the kernel does not support VXLAN or bridge devices (modules vxlan and bridge)"
-        case errno.ENOENT if "bridge-nf" in str(error.filename):
-            return "the kernel does not pass bridged packets to nftables (module br_netfilter)"
         case errno.EEXIST:
             return f"another VXLAN device on this host already uses VNI {device.vni}: {_another_port(device)}"
         case errno.EADDRINUSE:

@@ -83,7 +83,9 @@ def test_a_hostile_report_is_bounded_before_it_is_stored():
         errors=(text,) * count,
         held_ports=(HeldPort(protocol=Protocol.TCP, port=-1, cause=text),) * count,
     )
-    update = registration("w1", hostile.description, "")(SimpleNamespace(nodes={"w1": node()}))
+    update = registration("w1", hostile.description, "").change(
+        SimpleNamespace(nodes={"w1": node()})
+    )
     stored = update.object.description.host
     assert len(encode(stored)) < DESCRIPTION_BYTES_MAX / 2
     assert stored.faults[0].cause.isprintable()

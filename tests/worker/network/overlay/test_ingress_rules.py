@@ -80,7 +80,7 @@ async def test_release_0_2_0_does_not_recognize_the_table_and_so_replaces_it():
     await IngressRules(PLAN).sync(kernel, frozenset(), check=False)
     (rule,) = (line for line in kernel.commands[0].splitlines() if "dnat" in line)
     assert rule == (
-        "add rule ip swarmd-stand-ins in ether saddr 02:42:a9:fe:00:01 "
+        "add rule ip swarmd-stand-ins translated ether saddr 02:42:a9:fe:00:01 "
         "ip daddr 250.0.0.0/24 dnat prefix to 10.0.0.0/24"
     )
 
