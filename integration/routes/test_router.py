@@ -341,7 +341,9 @@ async def test_certificates_outlast_a_restart_of_the_agent_alone(lone):
     assert not records["certificate/blog.test"].pem.startswith(await certificate_of("blog.test"))
 
 
-async def test_a_taken_port_is_reported_and_taken_over_later(tmp_path):
+async def test_a_taken_port_is_reported_and_taken_over_later(tmp_path, monkeypatch):
+    for backoff in ("RETRY_SECONDS", "RETRY_SECONDS_MAX"):  # a port does not wait for it
+        monkeypatch.setattr(f"worker.router.router.{backoff}", 600.0)
     async with lone_router(tmp_path) as lone:
         lone.serve("shop", SHOP, [1])
         with socket.create_server(("127.0.0.1", 443)):
