@@ -120,6 +120,14 @@ class OverlayReport:
     encrypted_unreachable: tuple[str, ...] = ()
     is_encrypted_isolated: bool = False
     """The same two for WireGuard, while the swarm has an encrypted network."""
+    encrypted_awaited: tuple[str, ...] | None = None
+    """IDs of the nodes whose first answer through WireGuard is still awaited; None while it is not probed.
+
+    Each of them answers or becomes unreachable. Once empty it stays so, whichever nodes join."""
+    narrow_peer: str = ""
+    """ID of the node with the narrowest path that loses packets of full size; "" if there is none."""
+    narrow_mtu: int = 0
+    """The MTU of that path."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
