@@ -1,4 +1,4 @@
-"""A node's report for ``network verify``: digests of its records, and differences in its kernel."""
+"""A node's report for ``network verify``: digests of its records, differences in its kernel, and probed paths."""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from common.encoding import codec
 from common.encoding.dataclass_codegen import field_names
+from common.network.data_path import Transport
 from common.protocol.network_records import (
     HostRecord,
     NodeRecord,
@@ -19,6 +20,12 @@ from common.routes.labels import Route
 REPORT_PATH: Final = "/swarmd/networks/report"
 """The path on the node's own API."""
 DIGEST_HEX: Final = 16
+PATHS_MAX: Final = 32
+"""That one node lists for each transport."""
+INGRESS: Final = "ingress"
+"""In place of a transport, for a pair with an earlier release: it probes through that network."""
+_TRANSPORTS: Final = (*Transport, INGRESS)
+_MEASURED_MAX: Final = 1 << 53
 _RELEASED_FIELDS: Final[Mapping[type, int]] = {
     NodeRecord: 5,
     RouterRecord: 4,
@@ -30,6 +37,18 @@ _RELEASED_FIELDS: Final[Mapping[type, int]] = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ProbedPath:
+    """The path to another node. A value that was not measured is 0."""
+
+    node_id: str
+    transport: str
+    is_answered: bool
+    round_trip_microseconds: int = 0
+    mtu: int = 0
+    """The largest packet between the hosts that has arrived, whole or in fragments."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkReport:
     """One node's report."""
 
@@ -37,6 +56,8 @@ class NetworkReport:
     """Digests of the applied records by key."""
     differences: Sequence[tuple[str, str]] = ()
     """Differences between kernel and records: network id ("" for all), and description."""
+    paths: Sequence[ProbedPath] | None = None
+    """None before the node has its records, and from releases before 0.5.0."""
 
 
 def digest(record: Record) -> str:
@@ -61,7 +82,33 @@ def to_json(report: NetworkReport) -> dict[str, Any]:
         "Differences": [
             {"Network": network, "Problem": problem} for network, problem in report.differences
         ],
+        "Paths": None if report.paths is None else [*map(path_to_json, report.paths)],
     }
+
+
+def path_to_json(path: ProbedPath) -> dict[str, Any]:
+    """A path as JSON."""
+    return {
+        "PeerID": path.node_id,
+        "Transport": path.transport,
+        "Answered": path.is_answered,
+        "RoundTripMicroseconds": path.round_trip_microseconds,
+        "MTU": path.mtu,
+    }
+
+
+def _path(item: Mapping[str, Any]) -> ProbedPath:
+    measured = round_trip, mtu = item["RoundTripMicroseconds"], item["MTU"]
+    are_valid = all(isinstance(value, int) and 0 <= value < _MEASURED_MAX for value in measured)
+    if not are_valid or item["Transport"] not in _TRANSPORTS:
+        raise ValueError("not a valid path")
+    return ProbedPath(
+        node_id=str(item["PeerID"]),
+        transport=item["Transport"],
+        is_answered=bool(item["Answered"]),
+        round_trip_microseconds=round_trip,
+        mtu=mtu,
+    )
 
 
 def from_json(value: Any) -> NetworkReport:  # noqa: ANN401 - as it came
@@ -71,7 +118,9 @@ def from_json(value: Any) -> NetworkReport:  # noqa: ANN401 - as it came
         ValueError: it is invalid.
     """
     try:
+        paths = value.get("Paths")
         return NetworkReport(
+            paths=None if paths is None else [*map(_path, paths[: len(_TRANSPORTS) * PATHS_MAX])],
             digests={str(key): str(told) for key, told in value["Digests"].items()},
             differences=[
                 (str(item["Network"]), str(item["Problem"])) for item in value["Differences"]

@@ -128,6 +128,8 @@ class OverlayReport:
     """ID of the node with the narrowest path that loses packets of full size; "" if there is none."""
     narrow_mtu: int = 0
     """The MTU of that path."""
+    silent: tuple[str, ...] = ()
+    """IDs of the probed nodes that have not answered on some transport for three seconds, but are not unreachable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,6 +1,7 @@
 """Addresses and ports of the data path that are derived from other values instead of being distributed. Pure."""
 
 import ipaddress
+from enum import StrEnum
 from typing import Final
 
 NODE_NUMBER_MAX: Final = 32_766
@@ -15,6 +16,13 @@ WIREGUARD_OVERHEAD: Final = 80
 
 WIREGUARD_PORTS: Final = (51_840, 51_841)
 """UDP ports of a node's two WireGuard devices."""
+
+
+class Transport(StrEnum):
+    """How overlay traffic travels between nodes."""
+
+    VXLAN = "vxlan"
+    WIREGUARD = "wireguard"
 
 
 def mesh_address(node_number: int) -> ipaddress.IPv4Address:

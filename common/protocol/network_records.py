@@ -34,6 +34,10 @@ class NodeRecord:
     hostname: str = ""
     other_addresses: tuple[str, ...] = ()
     """Further ones with which connections of its containers may arrive at a router."""
+    probe_port: int = 0
+    """The data path port, which a node without networks needs too; 0 if it probes only through the ingress network."""
+    probed_transports: tuple[str, ...] = ()
+    """Each ``Transport`` that the node supports and any network of the swarm uses, even without tasks there."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

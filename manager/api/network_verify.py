@@ -17,7 +17,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from common.engine_api.http import json_response
-from common.engine_api.network_report import REPORT_PATH, NetworkReport, from_json
+from common.engine_api.network_report import REPORT_PATH, NetworkReport, from_json, path_to_json
 from common.errors import SwarmdError, UnavailableError
 from common.model.node import Node, NodeState
 from common.system.clock import Clock
@@ -64,6 +64,7 @@ class NetworkVerify:
         if node.status.state is not NodeState.READY:
             return {**shown, "Checked": False, "Problems": []}
         problems: list[tuple[str, str]] = []
+        report = NetworkReport()
         for number in range(TRIES_MAX):
             if number:
                 await self._clock.sleep(PAUSE_SECONDS)
@@ -78,8 +79,11 @@ class NetworkVerify:
             if not problems:
                 break
         networks = manager.store.state.networks
+        nodes = manager.store.state.nodes
+        paths = [path_to_json(path) for path in report.paths or () if path.node_id in nodes]
         return {
             **shown,
+            **({"Paths": paths} if paths else {}),
             "Checked": True,
             "Problems": [
                 {

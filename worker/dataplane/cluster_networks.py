@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
@@ -20,7 +21,7 @@ from worker.network.drivers import Driver
 from worker.network.encryption.encryption import Encryption
 from worker.network.overlay.driver import OverlayDriver
 from worker.network.overlay.overlays import Overlays
-from worker.network.overlay.reachability import probe_overlay
+from worker.network.overlay.probes import Probes, remove_probe_segments
 
 
 class OwnNetworks(Protocol):
@@ -86,7 +87,8 @@ class ClusterNetworks:
         parts: Mapping[str, Part] = MappingProxyType({}),
     ) -> None:
         """``parts`` get the records after the overlays and their virtual IPs, in their order."""
-        self._clock = clock
+        self._exec_root, self._clock = exec_root, clock
+        self._probes: Probes | None = None
         self._parts, self.node_id = parts, ""
         self._encryption = encryption
         self._dataplane: Dataplane | None = None
@@ -108,9 +110,11 @@ class ClusterNetworks:
         self.overlays.set_node_id(node_id)
         self.virtual.set_node_id(node_id)
         self._encryption.set_node_id(node_id)
+        self._probes = probes = Probes(self._exec_root, self.overlays, self._clock)
         parts: Mapping[str, Part] = {
             "encryption": self._encryption,
             "overlay": self.overlays,
+            "probes": probes,
             "virtual addresses": self.virtual,
             "node networks": self._node_made,
             **self._parts,
@@ -126,9 +130,7 @@ class ClusterNetworks:
             running.append(
                 group.create_task(detect_failures(dataplane.peers, dataplane.suspect, self._clock))
             )
-            running.append(
-                group.create_task(probe_overlay(self.overlays.peers, self._on_probed, self._clock))
-            )
+            running.append(group.create_task(probes.run(self._on_probed)))
             try:
                 yield dataplane
             finally:
@@ -136,6 +138,7 @@ class ClusterNetworks:
                 self._dataplane, self._former_keys = None, dataplane.keys()
                 for task in running:
                     task.cancel()
+                probes.close()
 
     def _on_probed(self, report: OverlayReport) -> None:
         self.reachability = report
@@ -147,7 +150,9 @@ class ClusterNetworks:
 
     async def report(self) -> NetworkReport:
         """The records and their differences from the kernel's state; empty outside of a swarm."""
-        return await self._dataplane.report() if self._dataplane is not None else NetworkReport()
+        if self._dataplane is None or self._probes is None:
+            return NetworkReport()
+        return replace(await self._dataplane.report(), paths=self._probes.paths())
 
     async def renew(self) -> None:
         """Restores the host's nftables rules if they were deleted."""
@@ -156,6 +161,7 @@ class ClusterNetworks:
     async def teardown(self) -> None:
         """Takes everything away that was ever made for the cluster's networks here."""
         self.virtual.forget()
+        remove_probe_segments(self._exec_root)
         await self.overlays.teardown()
         await self._encryption.teardown()
 

@@ -22,6 +22,7 @@ from cli.swarmctl.cluster.routes import note_route_ports, warn_of_missing_haprox
 from cli.swarmctl.cluster.selection import manager_hosts
 from cli.swarmctl.cluster.ssh import HostError
 from cli.swarmctl.cluster.survey import Survey, survey
+from cli.swarmctl.first_probes import probe_warnings
 
 READY_SECONDS_MAX: Final = 180.0
 
@@ -215,6 +216,10 @@ def _form_swarm(
         if name in new:
             hosts[name] = _join(fleet, new[name], manager, address)
         _wait_until_ready(fleet, name, hosts[name], manager)
+        if name in new:
+            with fleet.sessions[name].api() as client:
+                for warning in probe_warnings(client):
+                    fleet.say(f"WARNING: {name}: {warning}")
 
     try:
         for target in found.targets:

@@ -26,6 +26,13 @@ from cli.swarmctl.prune import PRUNE_FLAGS, prune_one
 Json = dict[str, Any]
 _NOT_FOUND = 404
 _PROBLEM_COLUMNS = {"Node": "NODE", "Network": "NETWORK", "Problem": "PROBLEM"}
+_PATH_COLUMNS = {
+    "Node": "NODE",
+    "Peer": "PEER",
+    "Transport": "TRANSPORT",
+    "RoundTrip": "ROUND TRIP",
+    "MTU": "PATH MTU",
+}
 _Subnets = dict[ipaddress.IPv4Network | ipaddress.IPv6Network, Json]
 
 
@@ -190,8 +197,8 @@ def disconnect(network: str, container: str, *, force: bool) -> None:
     current_client().post(f"/networks/{network}/disconnect", body)
 
 
-@command(FORMAT, NODE)
-def verify(format_: str | None) -> None:
+@command(FORMAT, switch("--paths", "List round-trip time and path MTU between the nodes"), NODE)
+def verify(format_: str | None, *, paths: bool) -> None:
     """Compare the networks on every node with the managers' state.
 
     Exits with 1 if they differ.
@@ -199,15 +206,43 @@ def verify(format_: str | None) -> None:
     nodes = current_client().get("/swarmd/networks/verify")["Nodes"]
     problems = [_problem_row(node, problem) for node in nodes for problem in node["Problems"]]
     checked = [node for node in nodes if node["Checked"]]
-    if problems or format_ is not None:
+    if paths:
+        show_list(_path_rows(nodes), _PATH_COLUMNS, format_=format_, key="Peer")
+        if problems:
+            echo(
+                "some nodes differ from the managers' state: run `swarmctl network verify`",
+                err=True,
+            )
+    elif problems or format_ is not None:
         show_list(problems, _PROBLEM_COLUMNS, format_=format_, quiet=False, key="Problem")
     for node in nodes:
         if not node["Checked"]:
             echo(f"{_node_name(node)} is {node['State']}: not checked", err=True)
     if problems:
         raise CommandError(exit_code=1)
-    if format_ is None:
+    if format_ is None and not paths:
         echo(f"{len(checked)} nodes checked: no differences")
+
+
+def _path_rows(nodes: Sequence[Json]) -> list[dict[str, str]]:
+    names = {node["ID"]: _node_name(node) for node in nodes}
+    rows = [
+        {
+            "Node": names[node["ID"]],
+            "Peer": names.get(path["PeerID"], path["PeerID"]),
+            "Transport": path["Transport"],
+            "RoundTrip": _round_trip(path) if path["Answered"] else "no answer",
+            "MTU": str(path["MTU"] or "-"),
+        }
+        for node in nodes
+        for path in node.get("Paths", ())
+    ]
+    return sorted(rows, key=lambda row: [formatting.natural(row[key]) for key in ("Node", "Peer")])
+
+
+def _round_trip(path: Json) -> str:
+    microseconds = path["RoundTripMicroseconds"]
+    return f"{microseconds / 1000:.1f}ms" if microseconds else "-"
 
 
 def _problem_row(node: dict[str, Any], problem: dict[str, Any]) -> dict[str, str]:

@@ -13,6 +13,7 @@ from cli.swarmctl.commands.swarm_keys import (
     print_unlock_key,
 )
 from cli.swarmctl.errors import failure
+from cli.swarmctl.first_probes import probe_warnings
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import (
     Parameter,
@@ -182,6 +183,7 @@ def join(remote: str, token: str, **given: str) -> None:
     )
     is_manager = (client.get("/info").get("Swarm") or {}).get("ControlAvailable")
     echo(f"This node joined a swarm as a {'manager' if is_manager else 'worker'}.")
+    show_warnings({"Warnings": probe_warnings(client)})
 
 
 @command(

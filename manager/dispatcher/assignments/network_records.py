@@ -12,6 +12,7 @@ from types import MappingProxyType
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.features import HOSTS, supports
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
 from common.model.endpoint import ClientAddress, PortConfig, PublishMode
 from common.model.network import Network
@@ -29,6 +30,7 @@ from common.model.task import (
     task_name,
 )
 from common.network.addresses import ip_address
+from common.network.data_path import Transport
 from common.protocol.network_records import (
     ROUTER_KEY,
     ROUTERS,
@@ -107,6 +109,10 @@ class RecordTable:
         self._wildcards: dict[str, str] = {}
         """The stack of each wildcard that has one, as last seen."""
         self._features: Collection[str] = ()
+        self._users: dict[Transport, set[str]] = {transport: set() for transport in Transport}
+        """The networks that use each transport."""
+        self._probing: tuple[int, tuple[str, ...]] = (0, ())
+        """The port and the transports in the records of nodes."""
         self._see_everything()
         self._touched = {}
 
@@ -137,9 +143,9 @@ class RecordTable:
     def _see_everything(self) -> None:
         state = self._state
         self._features = _features_of(state)
-        for node in state.nodes.values():
-            self._renew("node", node.id, _of_node(node))
+        self._users = {transport: set() for transport in Transport}
         self._see_networks()
+        self._see_probing(is_new=True)
         for service_id in state.services:
             self._see_service(service_id)
         for name in sorted(state.route_hosts.keys() - state.services_by_host.keys()):
@@ -181,6 +187,7 @@ class RecordTable:
         """
         for item in items:
             self._look_again(item.new or item.old)
+        self._see_probing()
         self._see_expectations()
         touched, self._touched = self._touched, {}
         return touched
@@ -189,7 +196,7 @@ class RecordTable:
         state = self._state
         match seen:
             case Node(id=node_id):
-                self._renew("node", node_id, _of_node(state.nodes.get(node_id)))
+                self._renew("node", node_id, _of_node(state.nodes.get(node_id), *self._probing))
                 self._see_known_tasks(state.tasks_of_node(node_id))
                 if self._drain_has_changed(node_id):
                     self._see_routers()
@@ -272,6 +279,21 @@ class RecordTable:
         elif network_id == self._ingress_id:
             self._ingress_id = ""
         self._renew("network", network_id, _of_network(network, self._state))
+        for users in self._users.values():
+            users.discard(network_id)
+        if network is not None and network.is_overlay:
+            transport = Transport.WIREGUARD if network.is_encrypted else Transport.VXLAN
+            self._users[transport].add(network_id)
+
+    def _see_probing(self, *, is_new: bool = False) -> None:
+        """The first and the last network of a transport change the records of all nodes."""
+        before, self._probing = self._probing, (0, ())
+        if HOSTS in self._features and (cluster := self._state.cluster()):
+            used = tuple(transport.value for transport, users in self._users.items() if users)
+            self._probing = cluster.data_path_port, used
+        if is_new or before != self._probing:
+            for node in self._state.nodes.values():
+                self._renew("node", node.id, _of_node(node, *self._probing))
 
     def _see_service(self, service_id: str) -> None:
         service = self._state.services.get(service_id)
@@ -413,11 +435,13 @@ def _features_of(state: State) -> Collection[str]:
     return cluster.features if cluster else ()
 
 
-def _of_node(node: Node | None) -> Iterator[Record]:
+def _of_node(node: Node | None, probe_port: int, transports: Iterable[str]) -> Iterator[Record]:
     if node is None or not node.number:
         return
     address = _underlay_address(node.description.data_path_address or node.status.addr)
     key = node.description.wireguard_key
+    if not supports(node, HOSTS):
+        probe_port, transports = 0, ()
     if address:
         yield NodeRecord(
             node_id=node.id,
@@ -426,6 +450,8 @@ def _of_node(node: Node | None) -> Iterator[Record]:
             wireguard_key=key if len(key) <= WIREGUARD_KEYS_BYTES_MAX else b"",
             hostname=node.description.hostname[:HOSTNAME_CHARS_MAX],
             other_addresses=tuple(one for one in source_addresses(node) if one != address),
+            probe_port=probe_port,
+            probed_transports=tuple(name for name in transports if key or name == Transport.VXLAN),
         )
 
 

@@ -21,6 +21,7 @@ from manager.status.problems.nodes import (
     quorum_problems,
     upgrade_problems,
 )
+from manager.status.problems.path_mtu import narrow_path_notes
 from manager.status.problems.problem import (
     FAILOVER_IMPOSSIBLE,
     Incident,
@@ -138,6 +139,7 @@ class Survey:
             self._add(upgrade_problems(node, newest, state.cluster(), managers))
             yield
         self._add(addresses.swarm_problems())
+        self._add(narrow_path_notes(state.nodes, state.cluster()))
 
     def _check_access(self) -> Iterator[None]:
         state = self._state

@@ -9,6 +9,7 @@ import pytest
 from common.engine_api.network_report import (
     REPORT_PATH,
     NetworkReport,
+    ProbedPath,
     from_json,
     to_json,
 )
@@ -60,6 +61,20 @@ def test_a_report_travels() -> None:
     for other in others:
         with pytest.raises(ValueError, match="not a valid network report"):
             from_json(other)
+
+
+@pytest.mark.parametrize(
+    "invalid",
+    [{"MTU": -1}, {"MTU": "\x1b"}, {"RoundTripMicroseconds": 10**400}, {"Transport": "\x1b"}],
+)
+def test_the_paths_of_a_report_are_validated(invalid: Json) -> None:
+    report = NetworkReport(
+        paths=[ProbedPath(node_id="a", transport="vxlan", is_answered=True, mtu=1400)]
+    )
+    assert from_json(sent := to_json(report)) == report
+    sent["Paths"][0] |= invalid
+    with pytest.raises(ValueError, match="not a valid path"):
+        from_json(sent)
 
 
 def expected(swarm: ApiSwarm, node_id: str, *problems: tuple[str, str]) -> NetworkReport:

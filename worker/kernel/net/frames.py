@@ -1,5 +1,6 @@
 """A packet socket: Ethernet frames of one type on one link. They bypass the host's IP firewall."""
 
+import errno
 import socket
 import struct
 from collections.abc import Iterator
@@ -26,12 +27,20 @@ class Frames:
             raise
 
     def send(self, mac: bytes, payload: bytes) -> None:
-        """Sends one frame.
+        """Sends one frame; it is lost if a queue is full.
 
         Raises:
             OSError: the link is down or gone.
         """
-        self._socket.sendto(payload, (*self._place, 0, 0, mac))
+        try:
+            self._socket.sendto(payload, (*self._place, 0, 0, mac))
+        except OSError as error:
+            if error.errno not in (errno.EAGAIN, errno.ENOBUFS):
+                raise
+
+    def fileno(self) -> int:
+        """For the event loop."""
+        return self._socket.fileno()
 
     def receive(self, count_max: int, bytes_max: int) -> Iterator[tuple[bytes, bytes]]:
         """The sender's MAC address and the payload of frames that have arrived.

@@ -11,7 +11,13 @@ from pathlib import Path
 from typing import Final, Never
 
 from common.errors import SwarmdError, SystemFailureError, os_errors
-from common.network.data_path import WIREGUARD_OVERHEAD, WIREGUARD_PORTS, mesh_address, mesh_network
+from common.network.data_path import (
+    WIREGUARD_OVERHEAD,
+    WIREGUARD_PORTS,
+    Transport,
+    mesh_address,
+    mesh_network,
+)
 from common.protocol.network_records import NodeRecord, Record
 from common.system.clock import Clock
 from common.system.files import replace_durably
@@ -132,7 +138,13 @@ class Encryption:
         async with self._lock:
             self._records = records
             if any(key.startswith(("node/", "network/")) for key in changed):
-                await self._reconcile()
+                try:
+                    await self._reconcile()
+                except SystemFailureError as error:
+                    if peers.needs_encryption(records) or not self._is_open:
+                        raise
+                    # Only the probes need it, and they report it. ``tick`` and ``check`` try again.
+                    log.warning("cannot set up the encryption between nodes: %s", error)
 
     async def check(self) -> None:
         """Reads the state of the devices, and corrects it.
@@ -219,7 +231,9 @@ class Encryption:
         records = self._records or {}
         self._settle(own)
         with os_errors("WireGuard"):
-            if not peers.needs_encryption(records):
+            if not (
+                Transport.WIREGUARD in own.probed_transports or peers.needs_encryption(records)
+            ):
                 await self._take_away()
                 return
             if not self.devices:  # Other networks are none the worse for it.

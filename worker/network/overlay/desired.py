@@ -198,12 +198,13 @@ class DesiredEntries:
         """The underlay address of a node as this network sees it; b"" where there is no way."""
         place = (node_id, network.is_encrypted)
         if place not in self._underlay_addresses:
-            self._underlay_addresses[place] = self._find_underlay_address(
+            self._underlay_addresses[place] = self.find_underlay_address(
                 node_id, is_encrypted=network.is_encrypted
             )
         return self._underlay_addresses[place]
 
-    def _find_underlay_address(self, node_id: str, *, is_encrypted: bool) -> bytes:
+    def find_underlay_address(self, node_id: str, *, is_encrypted: bool) -> bytes:
+        """Where VXLAN packets for a node go; b"" if it cannot be reached."""
         node, own = self._nodes.get(node_id), self.own
         if node is None or own is None or not node.number or not own.number:
             return b""

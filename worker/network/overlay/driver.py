@@ -2,9 +2,12 @@
 
 import ipaddress
 from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Final
 
 from common.errors import InvalidInputError
 from common.network.data_path import mesh_network
+from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, neighbours, veth, vxlan
 from worker.kernel.net.netns import NetworkNamespace
 from worker.network.attachment import Attachment, Join
@@ -12,6 +15,10 @@ from worker.network.bridge_driver import NAME_PREFIX, link_name
 from worker.network.overlay.overlays import Overlays
 from worker.network.overlay.plan import Plan, packed_mac
 from worker.network.overlay.segment import Segment
+
+_TCP_SETTINGS: Final = {"tcp_mtu_probing": "1", "tcp_mtu_probe_floor": "960"}
+"""MSS clamping comes too late for a connection whose path narrows. With these, it tries smaller segments once it hangs,
+and larger ones afterwards. The floor keeps an outage from making them tiny."""
 
 
 class OverlayDriver:
@@ -54,6 +61,7 @@ class OverlayDriver:
         if not _is_done(segment, inside, link):
             veth.disconnect(segment.inside, link.name)
             veth.connect(segment.inside, inside, link)
+            _detect_black_holes(inside)
         # Otherwise a container that sends one frame from this MAC address would get the traffic to it.
         port = links.index_of(segment.inside, link.name)
         segment.inside.run([neighbours.pin(port, packed_mac(addresses[0].ip))])
@@ -107,6 +115,12 @@ def addresses_of(join: Join, plan: Plan) -> list[vxlan.Interface]:
     if join.mac_address and not _is_of_the_network(join.mac_address, plan):
         raise InvalidInputError("a custom MAC address is not supported on an overlay network")
     return found
+
+
+def _detect_black_holes(inside: NetworkNamespace) -> None:
+    with in_network_namespace(inside.descriptor):
+        for name, value in _TCP_SETTINGS.items():
+            Path("/proc/sys/net/ipv4", name).write_text(value)
 
 
 def _is_of_the_network(mac: str, plan: Plan) -> bool:

@@ -23,7 +23,6 @@ from worker.network.overlay.firewall import OverlayFirewall
 from worker.network.overlay.ingress_host import ensure_link, faults
 from worker.network.overlay.ingress_rules import IngressRules, LocalTargets
 from worker.network.overlay.plan import Plan, Underlay, plan_of
-from worker.network.overlay.reachability import probed_peers
 from worker.network.overlay.segment import Segment
 
 _CANNOT_CONFIGURE: Final = "cannot configure the host network"
@@ -61,7 +60,6 @@ class Overlays:
         self._host: NetlinkSocket | None = None
         self._underlay: tuple[str, Underlay] | None = None
         self._last_mtu = 0
-        self._peers: Mapping[str, int] | None = None
         self._applied_plans: Mapping[str, Plan] | None = None
         """The plans for which the firewall is set; None after a change of nodes or networks."""
         self.own_address = ""
@@ -69,16 +67,13 @@ class Overlays:
 
     def set_node_id(self, node_id: str) -> None:
         """Sets the id of this node; to be called before the first ``sync``."""
-        self._desired, self._peers = DesiredEntries(node_id), None
+        self._desired = DesiredEntries(node_id)
         self._targets, self._applied_plans = LocalTargets(node_id), None
 
-    def peers(self) -> Mapping[str, int]:
-        """The nodes to probe, with their numbers; none without an ingress network."""
-        if self._peers is None:
-            own, networks = self._desired.own, self._desired.networks.values()
-            has_ingress = any(record.network.spec.ingress for record in networks)
-            self._peers = probed_peers(own, self._desired.nodes) if own and has_ingress else {}
-        return self._peers
+    @property
+    def desired(self) -> DesiredEntries:
+        """The nodes and networks, as last synced."""
+        return self._desired
 
     async def sync(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
         """Applies the records to the kernel, as ``worker.agent.interfaces.Dataplane`` describes.
@@ -90,7 +85,7 @@ class Overlays:
             self._desired.update(records, changed)
             self._targets.update(records, changed)
             if any(key.startswith(("node/", "network/")) for key in changed):
-                self._peers = self._applied_plans = None
+                self._applied_plans = None
             await self._reconcile()
 
     async def check(self) -> None:
@@ -242,14 +237,14 @@ class Overlays:
         own = self._desired.own
         if own is None:
             return {}
-        underlay = self._underlay_of(own.address)
+        underlay = self.underlay_of(own.address)
         plans = {
             network_id: plan_of(record, own, underlay)
             for network_id, record in self._desired.networks.items()
         }
         return {network_id: plan for network_id, plan in plans.items() if plan is not None}
 
-    def _underlay_of(self, data_path_address: str) -> Underlay:
+    def underlay_of(self, data_path_address: str) -> Underlay:
         """Cached until the next ``check``: a host may have many links."""
         if self._underlay is None or self._underlay[0] != data_path_address:
             found = find_underlay(self._host_socket(), data_path_address)
@@ -275,7 +270,7 @@ class Overlays:
         if needs_check:
             segment.plan = None
             try:
-                self._shape(segment, plan)
+                self.shape(segment, plan)
             except OSError as error:
                 raise SystemFailureError(explained(error, plan.vxlan)) from error
         if plan.mesh is not None:
@@ -285,7 +280,8 @@ class Overlays:
             await rules.sync(segment.netfilter, self._targets.of(network_id), check=needs_check)
         await segment.program(self._desired.rows[network_id])
 
-    def _shape(self, segment: Segment, plan: Plan) -> None:
+    def shape(self, segment: Segment, plan: Plan) -> None:
+        """Creates or updates the links of a segment, on the underlay that its plan needs."""
         if plan.is_encrypted:
             with self._encrypted_socket() as underlay:
                 segment.shape(plan, underlay)
@@ -294,8 +290,9 @@ class Overlays:
         ensure_link(segment, plan, self._host_socket())
 
     def _set_firewall(self) -> None:
-        port = max((record.data_path_port for record in self._desired.networks.values()), default=0)
-        if port:
+        own, networks = self._desired.own, self._desired.networks.values()
+        probed = own.probe_port if own and own.probed_transports else 0
+        if port := max((record.data_path_port for record in networks), default=probed):
             self._firewall.set(port, [node.address for node in self._desired.nodes])
 
     def _leave_all_but(self, wanted: Collection[str]) -> list[str]:

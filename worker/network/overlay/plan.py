@@ -4,7 +4,13 @@ import ipaddress
 from dataclasses import dataclass
 
 from common.model.network import CHECKSUM_OPTION, MTU_OPTION, Network
-from common.network.data_path import VXLAN_OVERHEAD, WIREGUARD_OVERHEAD, mac_of, mesh_address
+from common.network.data_path import (
+    VXLAN_OVERHEAD,
+    WIREGUARD_OVERHEAD,
+    Transport,
+    mac_of,
+    mesh_address,
+)
 from common.protocol.network_records import NetworkRecord, NodeRecord
 from worker.kernel.net.links import MTU_MIN_IPV6
 from worker.kernel.net.vxlan import Address, Interface, Vxlan
@@ -14,6 +20,8 @@ IPV6_OVERHEAD = 20
 MTU_MIN = 68
 MTU_DIGITS_MAX = 9
 """Of the MTU option; larger values would have no effect."""
+PROBE_VNI = 0
+"""No network can have it."""
 _IPV6 = 6
 
 
@@ -59,6 +67,30 @@ def plan_of(record: NetworkRecord, own: NodeRecord, underlay: Underlay) -> Plan 
     )
 
 
+def probe_plan(transport: Transport, own: NodeRecord, underlay: Underlay) -> Plan:
+    """The links for the probes of a transport. The bridge has the node's MAC address, and no IP address."""
+    is_encrypted, mesh = transport is Transport.WIREGUARD, mesh_address(own.number)
+    local = mesh if is_encrypted else underlay.address
+    return Plan(
+        vxlan=Vxlan(vni=PROBE_VNI, port=own.probe_port, local=local),
+        mtu=max(_full_mtu(underlay, is_encrypted=is_encrypted), MTU_MIN),
+        gateways=(),
+        gateway_mac=packed_mac(mesh),
+        is_encrypted=is_encrypted,
+    )
+
+
+def wire_overhead(transport: str, own: NodeRecord) -> int:
+    """The bytes that a transport adds to a packet of this node."""
+    wireguard = WIREGUARD_OVERHEAD - IPV6_OVERHEAD if transport == Transport.WIREGUARD else 0
+    return VXLAN_OVERHEAD + wireguard + (IPV6_OVERHEAD if ":" in own.address else 0)
+
+
+def _full_mtu(underlay: Underlay, *, is_encrypted: bool) -> int:
+    outer = IPV6_OVERHEAD if underlay.address.version == _IPV6 else 0
+    return underlay.mtu - VXLAN_OVERHEAD - (WIREGUARD_OVERHEAD if is_encrypted else outer)
+
+
 def gateways_of(network: Network) -> tuple[Interface, ...]:
     """Its gateways with prefix lengths, that of IPv4 first."""
     found = [
@@ -71,10 +103,7 @@ def gateways_of(network: Network) -> tuple[Interface, ...]:
 
 def mtu_of(network: Network, underlay: Underlay) -> int:
     """What fits through the underlay; the network's option can only lower it."""
-    overhead = VXLAN_OVERHEAD + (IPV6_OVERHEAD if underlay.address.version == _IPV6 else 0)
-    if network.is_encrypted:
-        overhead = VXLAN_OVERHEAD + WIREGUARD_OVERHEAD
-    fits = underlay.mtu - overhead
+    fits = _full_mtu(underlay, is_encrypted=network.is_encrypted)
     asked = network.spec.driver.options.get(MTU_OPTION, "")
     if asked.isascii() and asked.isdecimal() and len(asked) <= MTU_DIGITS_MAX:
         fits = min(fits, int(asked))
