@@ -1,24 +1,20 @@
 """Waits for the first overlay probes of a node that has just joined."""
 
-import time
-from collections.abc import Callable
 from typing import Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_endpoint
 from common.network.data_path import WIREGUARD_PORTS, Transport
+from common.system.stopwatch import Stopwatch
 
 WAIT_SECONDS_MAX: Final = 7.0
 """WireGuard repeats a lost handshake after five seconds."""
 _PAUSE_SECONDS_MIN: Final = 0.02
 
 
-def probe_warnings(
-    client: Client,
-    now: Callable[[], float] = time.monotonic,  # noqa: TID251 - swarmctl has no event loop
-    sleep: Callable[[float], None] = time.sleep,
-) -> list[str]:
+def probe_warnings(client: Client, stopwatch: Stopwatch | None = None) -> list[str]:
     """A warning for each transport on which no node answers. One answer is enough: other nodes may be down."""
-    began = now()
+    stopwatch = stopwatch or Stopwatch()
+    began = stopwatch.read()
     while True:
         try:
             paths = client.get("/swarmd/networks/report").get("Paths", [])  # not from 0.4.0
@@ -32,9 +28,9 @@ def probe_warnings(
         warnings = [_silence(is_encrypted=key) for key, value in answered.items() if not value]
         if paths is None:
             warnings = ["the overlay network is not set up yet: run `swarmctl status` on a manager"]
-        if not warnings or (waited := now() - began) >= WAIT_SECONDS_MAX:
+        if not warnings or (waited := stopwatch.read() - began) >= WAIT_SECONDS_MAX:
             return warnings
-        sleep(max(_PAUSE_SECONDS_MIN, waited / 10))
+        stopwatch.sleep(max(_PAUSE_SECONDS_MIN, waited / 10))
 
 
 def _silence(*, is_encrypted: bool) -> str:

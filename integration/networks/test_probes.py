@@ -68,7 +68,10 @@ def test_running_tasks_send_large_responses_through_a_narrow_path_without_icmp()
         for host in (m1, w1):
             drop(host, "meta l4proto udp meta length > 1400")
         wait_for_paths(m1, vxlan=1400, wireguard=1388)
-        wait_for("the note", lambda: "m1 and w1 (MTU 1388)" in m1.ctl("status").stdout)
+        wait_for(
+            "the note",
+            lambda: "m1 and w1 (MTU 1388)" in str(m1.engine.get("/swarmd/problems")["Notes"]),
+        )
         assert len(m1.page()) == BYTES
         addresses = [
             address.partition("/")[0]

@@ -6,9 +6,10 @@ import pytest
 
 from cli.swarmctl.client import Client
 from cli.swarmctl.first_probes import WAIT_SECONDS_MAX, probe_warnings
+from common.system.stopwatch import Stopwatch
 
 
-class Daemon:
+class Daemon(Stopwatch):
     """Gives these reports in turn, and then repeats the last."""
 
     def __init__(self, reports: list[Any]) -> None:
@@ -16,6 +17,9 @@ class Daemon:
 
     def get(self, _: str) -> Any:
         return self.reports.pop(0) if len(self.reports) > 1 else self.reports[0]
+
+    def read(self) -> float:
+        return self.now
 
     def sleep(self, seconds: float) -> None:
         self.now += seconds
@@ -39,6 +43,6 @@ CASES = {
 @pytest.mark.parametrize(("reports", "expected"), CASES.values(), ids=CASES)
 def test_only_a_join_without_answers_waits_and_warns(reports: list[Any], expected: str) -> None:
     daemon = Daemon(reports)
-    warnings = probe_warnings(cast("Client", daemon), lambda: daemon.now, daemon.sleep)
+    warnings = probe_warnings(cast("Client", daemon), daemon)
     assert [expected in warning for warning in warnings] == ([True] if expected else [])
     assert daemon.now == pytest.approx(WAIT_SECONDS_MAX if expected else 0, rel=0.1, abs=0.05)

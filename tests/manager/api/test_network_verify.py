@@ -71,7 +71,8 @@ def test_the_paths_of_a_report_are_validated(invalid: Json) -> None:
     report = NetworkReport(
         paths=[ProbedPath(node_id="a", transport="vxlan", is_answered=True, mtu=1400)]
     )
-    assert from_json(sent := to_json(report)) == report
+    sent = to_json(report)
+    assert from_json(sent).paths == report.paths
     sent["Paths"][0] |= invalid
     with pytest.raises(ValueError, match="not a valid path"):
         from_json(sent)

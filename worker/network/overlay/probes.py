@@ -7,6 +7,7 @@ A transport is probed through a segment of its own, so the probes depend on no n
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import Final, Never
 
@@ -155,7 +156,8 @@ class Probes:
                     for channel in self._channels.values():
                         channel.round()
                     if (current := self._report(reported)) != reported:
-                        log.info("overlay probes have a new result", extra={"result": current})
+                        found = {key: value for key, value in asdict(current).items() if value}
+                        log.info("overlay probes: %s", found or "no faults")
                         report(reported := current)
                 busy = [item.prober for item in self._channels.values() if item.prober.is_measuring]
                 if busy and now >= step_at:
