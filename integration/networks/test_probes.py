@@ -72,6 +72,10 @@ def test_running_tasks_send_large_responses_through_a_narrow_path_without_icmp()
             "the note",
             lambda: "m1 and w1 (MTU 1388)" in str(m1.engine.get("/swarmd/problems")["Notes"]),
         )
+        wait_for(
+            "the host to adapt",
+            lambda: "1" in w1.inside("cat", "/proc/sys/net/ipv4/tcp_mtu_probing").stdout,
+        )
         assert len(m1.page()) == BYTES
         addresses = [
             address.partition("/")[0]

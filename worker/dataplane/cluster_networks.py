@@ -35,6 +35,10 @@ class OwnNetworks(Protocol):
         """
         ...
 
+    def prepare_for_narrow_path(self) -> None:
+        """Has the host's own TCP connections adapt to a path that loses large packets."""
+        ...
+
 
 class NodeNetworks:
     """Networks of the cluster that are no overlays (macvlan): each node creates them when a container joins."""
@@ -94,7 +98,7 @@ class ClusterNetworks:
         self._dataplane: Dataplane | None = None
         self._former_keys: Collection[str] = ()
         """The keys of the records that the parts had when the last data path ended."""
-        self._node_made = NodeNetworks(own)
+        self._own, self._node_made = own, NodeNetworks(own)
         self.overlays = Overlays(exec_root / "networks", netfilter, encryption.namespace)
         self.virtual = VirtualAddresses(self.overlays.namespace, self._can_be)
         self.driver: Driver = OverlayDriver(self.overlays)
@@ -141,6 +145,8 @@ class ClusterNetworks:
                 probes.close()
 
     def _on_probed(self, report: OverlayReport) -> None:
+        if report.narrow_peer:
+            self._own.prepare_for_narrow_path()
         self.reachability = report
         self.on_reachability()
 

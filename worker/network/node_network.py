@@ -407,6 +407,10 @@ class NodeNetwork:
         """Changes the host's settings that a router needs, until the teardown."""
         sysctls.lengthen_datagram_queues(self._options.sysctls_of_queues)
 
+    def prepare_for_narrow_path(self) -> None:
+        """Changes the host's settings that a narrow path between nodes needs, until the teardown."""
+        sysctls.detect_black_holes(self._options.sysctls_of_tcp)
+
     def _remove_rest(self) -> None:
         with NetlinkSocket() as kernel:
             for index in ports_of_bridges():
@@ -418,6 +422,7 @@ class NodeNetwork:
         sysctls.restore(self._options.sysctls6)
         sysctls.restore(self._options.sysctls_of_tracking)
         sysctls.restore(self._options.sysctls_of_queues)
+        sysctls.restore(self._options.sysctls_of_tcp)
         self._forget_what_was_found()
 
     def _forget_what_was_found(self) -> None:

@@ -53,6 +53,11 @@ class NetworkOptions:
         return self.directory / "sysctls-of-queues.json"
 
     @property
+    def sysctls_of_tcp(self) -> Path:
+        """The former settings of TCP's MTU probing."""
+        return self.directory / "sysctls-of-tcp.json"
+
+    @property
     def networks(self) -> Path:
         """The networks that users have made."""
         return self.directory / "networks"

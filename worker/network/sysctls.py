@@ -14,6 +14,9 @@ FORWARDING = "net/ipv4/ip_forward"
 FORWARDING6 = "net/ipv6/conf/all/forwarding"
 CONNTRACK_LIBERAL = "net/netfilter/nf_conntrack_tcp_be_liberal"
 DATAGRAM_QUEUE, DATAGRAM_QUEUE_MIN = "net/unix/max_dgram_qlen", 512
+MTU_PROBING = "net/ipv4/tcp_mtu_probing"
+BLACK_HOLE_DETECTION = {"net/ipv4/tcp_mtu_probe_floor": "960", MTU_PROBING: "1"}
+"""A TCP connection that hangs tries smaller segments, and larger ones later. An outage must not make them tiny."""
 _CONF, _CONF6 = Path("net/ipv4/conf"), Path("net/ipv6/conf")
 _NO_INTERFACES = frozenset(("all", "default"))
 _BOOT = "kernel/random/boot_id"
@@ -91,6 +94,19 @@ def lengthen_datagram_queues(record: Path, root: Path = PROC_SYS) -> None:
             _write(root, DATAGRAM_QUEUE, str(DATAGRAM_QUEUE_MIN))
     except OSError as error:
         _log.warning("the log of requests will lose lines in bursts", extra={"reason": error})
+
+
+def detect_black_holes(record: Path, root: Path = PROC_SYS) -> None:
+    """Keeps the host's own connections, such as those to the managers, alive on a narrow path without ICMP."""
+    try:
+        if _read(root, MTU_PROBING) == "0":
+            _remember(
+                record, {name: _read(root, name) or "" for name in BLACK_HOLE_DETECTION}, root
+            )
+            for name, value in BLACK_HOLE_DETECTION.items():
+                _write(root, name, value)
+    except OSError as error:
+        _log.warning("connections between nodes may hang on a narrow path", extra={"reason": error})
 
 
 def restore(record: Path, root: Path = PROC_SYS) -> None:

@@ -28,7 +28,7 @@ def narrow_path_notes(nodes: Mapping[str, Node], cluster: Cluster | None) -> Ite
         yield Problem(
             type=ObjectType.SWARM,
             id=cluster.id if cluster else "",
-            name="",
+            name="networks",
             kind="narrow-path",
             state="narrow path",
             severity=Severity.WARNING,

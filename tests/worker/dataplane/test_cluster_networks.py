@@ -16,6 +16,9 @@ class Own:
     def __init__(self) -> None:
         self.configured: list[list[str]] = []
 
+    def prepare_for_narrow_path(self) -> None:
+        raise AssertionError("no path is narrow")
+
     async def follow_cluster(self, networks: Mapping[str, Network]) -> None:
         self.configured.append(sorted(networks))
 

@@ -39,6 +39,19 @@ def test_what_was_is_recorded_and_put_back(root: Path, tmp_path: Path) -> None:
     assert not record.exists()
 
 
+@pytest.mark.parametrize(("mode", "expected"), [("0", ["960", "1"]), ("2", ["48", "2"])])
+def test_mtu_probing_is_enabled_only_if_it_is_off(
+    root: Path, mode: str, expected: list[str]
+) -> None:
+    floor, probing = settings = [root / name for name in sysctls.BLACK_HOLE_DETECTION]
+    floor.write_text("48")
+    probing.write_text(mode)
+    sysctls.detect_black_holes(root / "record", root)
+    assert [path.read_text().strip() for path in settings] == expected
+    sysctls.restore(root / "record", root)
+    assert [path.read_text().strip() for path in settings] == ["48", mode]
+
+
 def test_a_second_start_keeps_the_first_record(root: Path, tmp_path: Path) -> None:
     record = tmp_path / "sysctls.json"
     sysctls.enable_forwarding(record, root)

@@ -2,8 +2,6 @@
 
 import ipaddress
 from collections.abc import Collection, Mapping
-from pathlib import Path
-from typing import Final
 
 from common.errors import InvalidInputError
 from common.network.data_path import mesh_network
@@ -15,10 +13,7 @@ from worker.network.bridge_driver import NAME_PREFIX, link_name
 from worker.network.overlay.overlays import Overlays
 from worker.network.overlay.plan import Plan, packed_mac
 from worker.network.overlay.segment import Segment
-
-_TCP_SETTINGS: Final = {"tcp_mtu_probing": "1", "tcp_mtu_probe_floor": "960"}
-"""MSS clamping comes too late for a connection whose path narrows. With these, it tries smaller segments once it hangs,
-and larger ones afterwards. The floor keeps an outage from making them tiny."""
+from worker.network.sysctls import BLACK_HOLE_DETECTION, PROC_SYS
 
 
 class OverlayDriver:
@@ -118,9 +113,10 @@ def addresses_of(join: Join, plan: Plan) -> list[vxlan.Interface]:
 
 
 def _detect_black_holes(inside: NetworkNamespace) -> None:
+    """MSS clamping comes too late for an open connection whose path narrows."""
     with in_network_namespace(inside.descriptor):
-        for name, value in _TCP_SETTINGS.items():
-            Path("/proc/sys/net/ipv4", name).write_text(value)
+        for name, value in BLACK_HOLE_DETECTION.items():
+            (PROC_SYS / name).write_text(value)
 
 
 def _is_of_the_network(mac: str, plan: Plan) -> bool:
