@@ -8,6 +8,8 @@ from typing import Final
 _EXITED: Final = "task: non-zero exit"
 _START_FAILED: Final = "starting container failed"
 _WAITING: Final = "waiting for task {} to stop"
+OTHER_SERVICE: Final = "a service outside this stack, with the ID "
+"""Credentials that are restricted to a stack read its errors, so these contain no names of other stacks."""
 CUT_OFF: Final = (
     "task: the node was disconnected from the managers for longer than swarmd.disconnect.stop-after"
 )

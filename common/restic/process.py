@@ -35,7 +35,7 @@ _ATTEMPTS_MIN: Final = 3
 """Of one request. They are also the last if the storage is full or denies access."""
 _RETRY_GAP_SECONDS: Final = 180.0
 """Longer than restic's backoff: a later failure belongs to a new request with the same name."""
-_OOM_SCORE: Final = "500"
+_OOM_SCORE: Final = "1000"
 """The memory of restic grows with the repository. It must not inherit swarmd's protection from the OOM killer."""
 _RETRIED_MAX: Final = 1000
 _RETRY: Final = re.compile(r"(.{1,200}?) returned error, retrying after [^:]*: (.*)")

@@ -11,6 +11,7 @@ from common.errors import InvalidInputError
 from common.model.network import OVERLAY, NetworkSpec
 from common.model.task import CloneMode
 from worker.agent.disk import in_own_thread, is_almost_full
+from worker.containers.oom_order import KILLED_FIRST
 from worker.containers.record import ContainerConfig
 from worker.containers.resources import HOST
 from worker.network.builtin import BRIDGE
@@ -18,8 +19,7 @@ from worker.runtime.capabilities import canonical_capability
 
 CPU_SHARES: Final = 2
 IO_WEIGHT: Final = 10
-OOM_SCORE: Final = 1000
-"""The kernel's limits: the lowest weights, and the first to be killed."""
+"""The kernel's lowest weights."""
 NETWORK_CAPABILITIES: Final = ("CAP_NET_ADMIN", "CAP_NET_RAW")
 """With either, a process could get past the rules in its own network namespace."""
 LOOK_SECONDS: Final = 0.25
@@ -37,7 +37,7 @@ def confined(
     reservations = replace(config.resources.reservations, memory_bytes=0)  # they prevent reclaim
     config = replace(
         config,
-        spec=replace(config.spec, oom_score_adj=OOM_SCORE),
+        spec=replace(config.spec, oom_score_adj=KILLED_FIRST),
         resources=replace(config.resources, reservations=reservations),
         # A weight counts only among siblings.
         host=replace(config.host, cpu_shares=CPU_SHARES, blkio_weight=IO_WEIGHT, cgroup_parent=""),

@@ -15,6 +15,7 @@ from typing import Final
 
 from common.aio.backoff import backoff_seconds
 from common.model import task_errors
+from common.model.stack import STACK_LABEL
 from common.model.task import (
     ContainerStatus,
     NetworkAttachment,
@@ -361,10 +362,31 @@ def _ended(view: TaskView, container: Container) -> Decision:
         complete = _become(view, TaskState.COMPLETE, "finished")
         is_restarted = view.task is not None and restarts_after_success(view.task)
         return _with_output(view, complete) if is_restarted else complete
-    cause = container.error or ("out of memory" if container.oom_killed else "")
+    cause = container.error or (
+        _out_of_memory(view.task, container) if container.oom_killed else ""
+    )
     if not cause and container.exit_code not in KILLED:
         cause = summary([line.text for line in view.last_lines or ()])
     return _with_output(view, _fail(view, task_errors.exited(container.exit_code, cause)))
+
+
+def _out_of_memory(task: Task | None, container: Container) -> str:
+    """It contains no measurement, so that repeated failures have the same error."""
+    cause = container.oom_cause
+    if cause is None or task is None:
+        return "out of memory"
+    if cause.limit_bytes:
+        return f"out of memory: the task reached its limit of {cause.limit_bytes >> 20} MiB"
+    is_visible = task.service_labels.get(STACK_LABEL, cause.stack) == cause.stack
+    if not cause.name:
+        user = "builds and programs outside of containers"
+    elif not cause.service_id:
+        user = f"container {cause.name}" if is_visible else "a standalone container"
+    elif is_visible or cause.service_id == task.service_id:
+        user = f"service {cause.name}"
+    else:
+        user = task_errors.OTHER_SERVICE + cause.service_id
+    return f"out of memory: the host ran out; largest user: {user}"
 
 
 def _with_output(view: TaskView, end: Become) -> Decision:

@@ -18,6 +18,7 @@ from worker.build.interfaces import BuildFailedError, BuildOptions
 from worker.build.stage_state import RunCommand
 from worker.containers.assembly import Assembler, EngineBackends
 from worker.containers.bundle import SHM_BYTES, bundle_of
+from worker.containers.oom_order import KILLED_FIRST
 from worker.containers.record import Container, ContainerConfig, HostOptions
 from worker.images.config import ResolvedImage
 from worker.network.attachment import Join, Sandbox
@@ -146,7 +147,11 @@ class CommandRunner:
         config = ContainerConfig(
             name=f"build-{step_id[:12]}",
             spec=ContainerSpec(
-                image="", hostname=HOSTNAME, hosts=tuple(hosts), ulimits=options.ulimits
+                image="",
+                hostname=HOSTNAME,
+                hosts=tuple(hosts),
+                ulimits=options.ulimits,
+                oom_score_adj=KILLED_FIRST,
             ),
             network=network,
             joins=joins,

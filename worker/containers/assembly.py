@@ -31,6 +31,7 @@ from worker.containers.interfaces import (
     Volumes,
 )
 from worker.containers.links import link_hosts
+from worker.containers.oom import OomScores
 from worker.containers.published_ports import NoHostPorts, PortPublisher
 from worker.containers.record import Container, ContainerFile, MountPoint
 from worker.containers.resources import HOST, anonymous_volumes, joined
@@ -76,6 +77,7 @@ class EngineBackends:
     """The agent measures it, so it is zero outside a swarm."""
     check_image: Callable[[str], Awaitable[None]] | None = None
     """Repairs the damaged layers of an image, by its id, or raises ``NotFoundError``."""
+    oom: OomScores | None = None
 
 
 class Assembler:

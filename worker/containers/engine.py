@@ -71,6 +71,7 @@ class LocalEngine:
         self._assembler = Assembler(data_root, exec_root, backends)
         self._runtime, self._clock = backends.runtime, dependencies.clock
         self._background, self._activity = BackgroundTasks(), backends.activity
+        self._oom = backends.oom
         registry = ContainerRegistry(
             self._assembler.records, dependencies.clock, dependencies.events
         )
@@ -101,6 +102,8 @@ class LocalEngine:
             await self.files.recover()
             self._background.spawn(self._assembler.port_publisher.go_on(self._clock))
             self._background.spawn(self._registry.retry_writes())
+            if self._oom is not None:
+                self._background.spawn(self._oom.run())
         except BaseException as error:
             await self._background.close(error)
             raise

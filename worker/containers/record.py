@@ -224,6 +224,18 @@ class MountPoint:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class OomCause:
+    """What ran out when the kernel killed a container."""
+
+    limit_bytes: int = 0
+    """Its own limit; 0 if it was the host's memory. Then the other fields describe the largest user."""
+    name: str = ""
+    """Of a service or a standalone container; "" for the processes outside of containers."""
+    service_id: str = ""
+    stack: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Container:
     """A container of this node. Immutable: each change makes a new value, which is on disk before it is visible."""
 
@@ -267,6 +279,8 @@ class Container:
     """It ran until its host was shut down, or lost its power: its exit code is unknown."""
     has_start_interval: bool = False
     """The start interval of ``healthcheck`` comes from the spec or the image, and is not the default."""
+    oom_cause: OomCause | None = None
+    """With ``oom_killed``, unless swarmd was not running then."""
 
     @property
     def has_process(self) -> bool:

@@ -17,6 +17,7 @@ from worker.build.builder import BuilderPaths, ImageBuilder
 from worker.build.cache import BuildCache, cache_size, disk_bytes
 from worker.containers.assembly import EngineBackends
 from worker.containers.engine import EngineDependencies, LocalEngine
+from worker.containers.oom import OomScores
 from worker.containers.security import Hardware
 from worker.images.store import Image
 from worker.metrics.sampler import Sampler
@@ -81,6 +82,7 @@ class EngineParts:
             activity=self.activity,
             lag=self.lag,
             check_image=self.images.store.repair.check_image,
+            oom=OomScores(lambda: self.containers.all(), self.runtime.cgroups, clock),  # noqa: PLW0108 - set below
         )
         self.containers = LocalEngine(
             str(options.data_root),

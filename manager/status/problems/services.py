@@ -9,6 +9,7 @@ from typing import Final
 from common.model.node import Availability, is_down_or_removed, node_name
 from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState, is_known_to_run, is_serving, may_run
+from common.model.task_errors import OTHER_SERVICE
 from common.services.scaling import autoscale_of, wanted_replicas
 from manager.cluster.reasons import swarmctl
 from manager.orchestrator.dependencies import waits_for
@@ -132,7 +133,9 @@ class ServiceCheck:
         state = f"{self.running}/{desired} running"
         for kind, reasons in sorted(self._affected.items()):
             ordered = sorted(reasons.items(), key=lambda item: item[1].first)
-            lines = tuple(f"{self._names(slots)}: {reason}" for reason, slots in ordered)
+            lines = tuple(
+                f"{self._names(slots)}: {self._with_name(reason)}" for reason, slots in ordered
+            )
             yield self._problem(kind, state, lines)
         if self._stays_at_maximum():
             reason = (
@@ -207,6 +210,12 @@ class ServiceCheck:
     def _names(self, slots: _Affected) -> str:
         names = [f"{self._service.spec.name}.{number or node}" for number, node in slots.first]
         return listed(names, slots.count)
+
+    def _with_name(self, reason: str) -> str:
+        """Names the other stack's service in a task's error, for a client that may see it."""
+        start, _, service_id = reason.partition(OTHER_SERVICE)
+        other = self._state.services.get(service_id)
+        return f"{start}service {other.spec.name}" if other else reason
 
     def _problem(self, kind: str, state: str, reasons: tuple[str, ...]) -> Problem:
         is_out = self.desired > 0 and not self._stable and kind not in STARTING_KINDS

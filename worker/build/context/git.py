@@ -27,6 +27,7 @@ from common.errors import (
     UnavailableError,
 )
 from worker.build.context.download import http_url, proxy_of, without_password
+from worker.containers.oom_order import KILLED_FIRST
 
 if TYPE_CHECKING:
     from worker.images.registry.address_filter import AddressFilter
@@ -240,6 +241,8 @@ class _Repository:
         process = await asyncio.create_subprocess_exec(
             "sh",
             "-c",
+            # The repository decides how much memory git needs, so it must not inherit swarmd's protection.
+            f"echo {KILLED_FIRST} >/proc/self/oom_score_adj; "
             f'ulimit -f {PACK_BYTES_MAX // 512}; exec git "$@"',
             "git",
             *place,

@@ -4,7 +4,7 @@ import os
 
 from worker.kernel import syscalls
 from worker.kernel.cgroup.device_rules import DEFAULT_DEVICE_RULES
-from worker.kernel.cgroup.interface import Limits
+from worker.kernel.cgroup.interface import Limits, read_text
 from worker.kernel.user_namespaces import make_user_namespace
 from worker.runtime.init.child import become_first_process, become_further_process
 from worker.runtime.init.hooks import ON_HOST, START_CONTAINER, serve_host_hooks
@@ -226,6 +226,9 @@ class Launcher:
         pipes, execution = made
         try:
             pidfd = pipes.take(syscalls.pidfd_open(held.pid))
+            if not process["oom_score_adj"]:  # swarmd ranks the container while it runs
+                score = int(read_text(f"/proc/{held.pid}/oom_score_adj"))
+                process["oom_score_adj"] = max(score, 0)
             reading, report_fd = pipes.pipe()
             execution.report = Report(reading)
             context = LaunchContext(
