@@ -83,6 +83,8 @@ class Network(Stored):
     """VXLAN id (RFC 7348), as requested or from 4096; written by the allocator, 0 until then or without one."""
     err: str = ""
     """Why the allocator could not assign a subnet yet; "" once it has."""
+    retired_subnets: tuple[str, ...] = ()
+    """Subnets of ``ingress`` that overlapped a node's route, and are used last. Stored with the feature ``hosts``."""
 
     @property
     def is_allocated(self) -> bool:

@@ -181,6 +181,8 @@ class NodeDescription:
     host: HostReport = field(default=HostReport(), metadata=NOT_IN_JSON)
     host_routes: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """The subnets that the host has routes to, apart from swarmd's own. New networks avoid them."""
+    overlapping_bridges: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """The subnets of its local bridge networks that overlap one of those routes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -151,6 +151,8 @@ class AddressBook:
         given: list[Interface] = []
         for version in sorted(versions & {pool.subnet.version for pool in pools}):
             family = [pool for pool in pools if pool.subnet.version == version]
+            if known.retired_subnets:
+                family.sort(key=lambda pool: str(pool.subnet) in known.retired_subnets)
             own = next((address for address in had if address.version == version), None)
             interface = _pick(family, own, _wanted(requested, version), known)
             self._held.setdefault(holder, {})[network.id, interface.ip] = None

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from common.errors import InvalidInputError
+from common.features import HOSTS, is_enabled
 from common.model.cluster import Cluster
 from common.model.network import OVERLAY, Network
 from common.model.node import Node
@@ -16,12 +17,14 @@ from common.model.task import Task
 from common.network.driver_options import VNI_MAX, requested_vnis
 from manager.allocator.address_book import has_released
 from manager.allocator.ingress import awaits_ingress, missing_ingress
+from manager.allocator.node_routes import routes_of
 from manager.allocator.subnet_book import SubnetBook
 from manager.allocator.subnets import (
     Pools,
     SubnetsError,
     allocate_subnets,
     further_subnet,
+    moved_off_routes,
     runs_low,
 )
 from manager.store.changes import Update
@@ -44,8 +47,9 @@ _VNI_COUNT = VNI_MAX - VNI_MIN + 1
 class NetworkLoop:
     """Allocates the subnets and the VXLAN id of each network.
 
-    They never change, but that the ingress network gets a further subnet before its addresses run out. A removed
-    network keeps its subnets while it has tasks; afterwards waiting networks are retried.
+    They never change, but that the ingress network gets a further subnet before its addresses run out, or when
+    it overlaps a node's route. A removed network keeps its subnets while it has tasks; afterwards waiting networks are
+    retried.
     """
 
     name = "networks"
@@ -74,13 +78,13 @@ class NetworkLoop:
         for network in (*self._given.values(), *state.networks.values()):
             self._note_network(network)
         waiting = [one.id for one in state.networks.values() if not one.is_allocated]
-        return [FIRST_INGRESS, *waiting, *self._low(state)]
+        return [FIRST_INGRESS, *waiting, *self._low(state), *_hiding(state)]
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """A new network; all waiting networks, when a network or its last task is removed or the pools change.
 
-        The ingress network, when its addresses run low. Any change of a node, too, while the first ingress network is
-        still to be created.
+        The ingress network, when its addresses run low or it overlaps a route. Any change of a node, too, while the
+        first ingress network is still to be created.
         """
         match changed.new or changed.old:
             case Task() as task:
@@ -93,9 +97,12 @@ class NetworkLoop:
             case Node(id=node_id):
                 node = state.nodes.get(node_id)
                 self._book.keep_free(node_id, _underlay(node) if node else ())
-                return (FIRST_INGRESS,) if awaits_ingress(state) else ()
+                hiding = () if _routes(changed.old) == _routes(changed.new) else _hiding(state)
+                return (FIRST_INGRESS,) if awaits_ingress(state) else hiding
             case Cluster():
-                return (FIRST_INGRESS,) if changed.old is None else list(self._blocked)
+                return (
+                    (FIRST_INGRESS,) if changed.old is None else [*self._blocked, *_hiding(state)]
+                )
             case _:
                 return ()
 
@@ -149,9 +156,11 @@ class NetworkLoop:
             cluster_id=cluster.id,
             pools=cluster.default_addr_pool,
             subnet_size=cluster.subnet_size,
+            routes=routes_of(state.nodes.values()),
         )
         if network.is_allocated:
-            return self._extend(network, pools)
+            moved = self._move(network, pools) if is_enabled(cluster, HOSTS) else None
+            return moved or self._extend(network, pools)
         try:
             given = self._given.get(key) or self._allocate(network, pools)
         except (SubnetsError, VniError) as error:
@@ -178,6 +187,14 @@ class NetworkLoop:
             self._note_network(network)
             raise
         return replace(network, subnets=subnets, vni=vni)
+
+    def _move(self, network: Network, pools: Pools) -> Decision | None:
+        if (moved := moved_off_routes(network, pools, self._book.all)) is None:
+            return None
+        name, subnet = network.spec.name, moved.subnets[-1].subnet
+        log.info("network %s overlaps a route of a node: new tasks use %s", name, subnet)
+        self._note_network(moved)
+        return Decision(changes=(Update(object=moved),))
 
     def _extend(self, network: Network, pools: Pools) -> Decision:
         """Adds a subnet to the ingress network if its addresses run low."""
@@ -219,6 +236,16 @@ def _underlay(node: Node) -> Sequence[tuple[Subnet, str]]:
     texts = filter(None, (node.status.addr, node.description.data_path_address))
     subnets = dict.fromkeys(filter(None, map(_as_subnet, texts)))
     return tuple((subnet, f"the address of node {node.id}") for subnet in subnets)
+
+
+def _hiding(state: State) -> Sequence[str]:
+    """The ingress network, if there is any route that it could hide."""
+    ingress = state.ingress_network()
+    return (ingress.id,) if ingress and any(map(_routes, state.nodes.values())) else ()
+
+
+def _routes(item: object) -> Sequence[str]:
+    return item.description.host_routes if isinstance(item, Node) else ()
 
 
 def _task(item: object) -> Task | None:

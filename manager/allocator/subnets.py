@@ -2,11 +2,13 @@
 
 import hashlib
 import ipaddress
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from common.model.network import IpamConfig, Network, NetworkSpec
 from common.network.addresses import ip_address, ip_network
+from common.network.host_routes import overlapping
+from manager.allocator.node_routes import free_subnet
 from manager.store.taken import Subnet, Taken, parsed
 
 IPV6_SUBNET_SIZE = 64
@@ -20,6 +22,10 @@ LOW_SHARE = 0.75
 """The share of addresses in use from which the ingress network gets a further subnet."""
 FURTHER_SIZE_MIN = 16
 """The prefix length of the largest further subnet of a network."""
+RETIRED_MAX = 4
+"""With this many retired subnets the ingress network stays, so that a node cannot chase it through the pools."""
+SPARE_BITS = 8
+"""Only a pool of 2**8 subnets or more can spare one for a move."""
 
 
 class SubnetsError(Exception):
@@ -35,6 +41,8 @@ class Pools:
     """In CIDR notation, IPv4 or IPv6."""
     subnet_size: int
     """The prefix length of IPv4 subnets."""
+    routes: Collection[Subnet] = ()
+    """Of the nodes; avoided where possible."""
 
 
 def allocate_subnets(
@@ -62,9 +70,9 @@ def allocate_subnets(
             found.append(_complete(config, subnet))
     families = {ipaddress.ip_network(config.subnet).version for config in found}
     if spec.ipv4_enabled and IPV4 not in families:
-        found.append(_from_pools(_of_family(pools, IPV4), IPV4, pools.subnet_size, taken))
+        found.append(_from_pools(pools, IPV4, pools.subnet_size, taken))
     if spec.ipv6_enabled and IPV6 not in families:
-        found.append(_from_pools(_of_family(pools, IPV6), IPV6, IPV6_SUBNET_SIZE, taken))
+        found.append(_from_pools(pools, IPV6, IPV6_SUBNET_SIZE, taken))
     return tuple(found)
 
 
@@ -74,12 +82,30 @@ def further_subnet(network: Network, pools: Pools, taken: Taken) -> IpamConfig |
     It is smaller where the pools have nothing that large.
     """
     last = min(ipaddress.ip_network(config.subnet).prefixlen for config in of_ipv4(network))
+    found = []
     for size in range(max(last - 1, FURTHER_SIZE_MIN), pools.subnet_size + 1):
-        for pool in _of_family(pools, IPV4):
-            subnet = taken.first_free(pool, size) if size >= pool.prefixlen else None
-            if subnet is not None:
-                return _complete(IpamConfig(), subnet)
-    return None
+        large = [pool for pool in _of_family(pools, IPV4) if size >= pool.prefixlen]
+        if subnet := free_subnet(large, size, taken, pools.routes):
+            found.append(subnet)
+    found.sort(key=lambda subnet: overlapping(subnet, pools.routes) is not None)
+    return _complete(IpamConfig(), found[0]) if found else None
+
+
+def moved_off_routes(network: Network, pools: Pools, taken: Taken) -> Network | None:
+    """The ingress network with a further subnet in place of those that overlap a route; None if it stays as it is.
+
+    Running tasks keep their addresses, so ports and routes are not interrupted.
+    """
+    if not _may_grow(network) or len(network.retired_subnets) >= RETIRED_MAX:
+        return None
+    hiding = [str(subnet) for subnet in _current(network) if overlapping(subnet, pools.routes)]
+    size = pools.subnet_size
+    large = [pool for pool in _of_family(pools, IPV4) if pool.prefixlen + SPARE_BITS <= size]
+    subnet = free_subnet(large, size, taken, pools.routes) if hiding else None
+    if subnet is None or overlapping(subnet, pools.routes):
+        return None
+    subnets = (*network.subnets, _complete(IpamConfig(), subnet))
+    return replace(network, subnets=subnets, retired_subnets=(*network.retired_subnets, *hiding))
 
 
 def runs_low(network: Network, used: int) -> bool:
@@ -88,11 +114,19 @@ def runs_low(network: Network, used: int) -> bool:
     Only the ingress network may: its tasks talk to hosts alone, never to each other. One whose subnet the user chose
     keeps to that.
     """
+    room = sum(subnet.num_addresses - NEVER_ALLOCATED for subnet in _current(network))
+    return _may_grow(network) and used >= room * LOW_SHARE
+
+
+def _may_grow(network: Network) -> bool:
     if not network.spec.ingress or any(config.subnet for config in network.spec.ipam.configs):
         return False
-    subnets = [parsed(config.subnet) for config in of_ipv4(network)]
-    room = sum(subnet.num_addresses - NEVER_ALLOCATED for subnet in subnets)
-    return 0 < len(subnets) < SUBNETS_PER_NETWORK_MAX and used >= room * LOW_SHARE
+    return 0 < len(of_ipv4(network)) < SUBNETS_PER_NETWORK_MAX
+
+
+def _current(network: Network) -> list[Subnet]:
+    subnets = (config.subnet for config in of_ipv4(network))
+    return [parsed(subnet) for subnet in subnets if subnet not in network.retired_subnets]
 
 
 def of_ipv4(network: Network) -> Sequence[IpamConfig]:
@@ -195,12 +229,11 @@ def _of_family(pools: Pools, version: int) -> list[Subnet]:
     return found
 
 
-def _from_pools(pools: Sequence[Subnet], version: int, size: int, taken: Taken) -> IpamConfig:
-    for pool in pools:
-        subnet = taken.first_free(pool, max(size, pool.prefixlen))
-        if subnet is not None:
-            return _complete(IpamConfig(), subnet)
-    known = ", ".join(map(str, pools)) or "none configured"
+def _from_pools(pools: Pools, version: int, size: int, taken: Taken) -> IpamConfig:
+    family = _of_family(pools, version)
+    if subnet := free_subnet(family, size, taken, pools.routes):
+        return _complete(IpamConfig(), subnet)
+    known = ", ".join(map(str, family)) or "none configured"
     raise SubnetsError(f"no free IPv{version} subnet in the default address pools ({known})")
 
 

@@ -441,6 +441,10 @@ class OwnNetworks(Protocol):
         """
         ...
 
+    def overlaps(self, network_id: str) -> Sequence[str]:
+        """A warning for each requested subnet of a bridge network that overlaps a route of the host."""
+        ...
+
     async def remove(self, network_id: str) -> None:
         """Removes a network.
 

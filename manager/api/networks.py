@@ -43,6 +43,7 @@ from common.model.task import SHORT_ID_LENGTH, Task
 from common.network.driver_options import BRIDGE_DRIVER, VNI_OPTION, ignored_options, requested_vnis
 from common.specs.network_spec import cluster_spec_of
 from common.system.clock import Clock
+from manager.allocator.node_routes import overlaps, routes_of
 from manager.allocator.subnets import SubnetsError, check_ipam, subnet_conflict
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import LocalEngine, SwarmNode
@@ -143,6 +144,9 @@ class Networks:
         self._check_name(request, wire.name)
         if not wire.is_of_the_cluster:
             new_id = await self._engine.own_networks.create(wire)
+            warning = "; ".join(
+                filter(None, (*self._engine.own_networks.overlaps(new_id), warning))
+            )
             return json_response({"Id": new_id, "Warning": warning}, status=201)
         if self._node.manager is None:
             raise ForbiddenError(
@@ -164,9 +168,9 @@ class Networks:
             ) from None
         await until(store, lambda state: _is_settled(state, network.id))
         made = store.state.networks.get(network.id, network)
-        if made.err:
-            waits = f"network {spec.name} has no subnet yet: {made.err}"
-            warning = f"{waits}; {warning}" if warning else waits
+        waits = made.err and f"network {spec.name} has no subnet yet: {made.err}"
+        hidden = overlaps(made, routes_of(store.state.nodes.values())).values()
+        warning = "; ".join(filter(None, (waits, *hidden, warning)))
         return json_response({"Id": network.id, "Warning": warning}, status=201)
 
     async def remove(self, request: web.Request) -> web.Response:

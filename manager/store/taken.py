@@ -12,6 +12,8 @@ from common.model.network import Network
 Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
 SUBNETS_REMEMBERED = 20_000
 """The cache size for parsed subnets."""
+SEARCHES_REMEMBERED = 1024
+"""The routes of nodes split the pools into parts, which change with them."""
 _Key = tuple[int, int]
 """First address and prefix length."""
 
@@ -85,6 +87,8 @@ class Taken:
             first, length = found
             end = max(first + (1 << (bits - length)), number + step)
             number = end if end % step == 0 else (end // step + 1) * step
+        if len(self._searched) >= SEARCHES_REMEMBERED:
+            self._searched.clear()
         self._searched[pool, size] = number
         return type(pool)((number, size)) if number <= last else None
 

@@ -138,6 +138,9 @@ class FakeOwnNetworks:
         self.made.append(own_network(wire.name))
         return str(self.made[-1]["Id"])
 
+    def overlaps(self, network_id: str) -> list[str]:
+        return []
+
     async def remove(self, network_id: str) -> None:
         self.made = [one for one in self.made if one["Id"] != network_id]
 

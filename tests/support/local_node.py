@@ -66,6 +66,9 @@ class NodeNetwork:
     def find(self, reference: str) -> Network | None:
         return find_network(self.all, reference)
 
+    def host_routes(self) -> tuple[()]:
+        return ()
+
     def has_name(self, name: str) -> bool:
         return any(one.spec.name == name for one in self.all)
 

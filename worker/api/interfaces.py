@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from ipaddress import IPv4Network, IPv6Network
 from typing import Protocol
 
 from common.events import EventLog
@@ -32,6 +33,10 @@ class NodeNetworks(Protocol):
         Raises:
             InvalidInputError: the reference is ambiguous.
         """
+        ...
+
+    def host_routes(self) -> Sequence[IPv4Network | IPv6Network]:
+        """The routes of the host, apart from those to its own networks."""
         ...
 
     def host_address(self) -> str:

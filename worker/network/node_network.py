@@ -32,6 +32,7 @@ from worker.network.cluster_attachments import ClusterAttachments
 from worker.network.connect import NetworkConnector
 from worker.network.drivers import AttachableNetworks, Driver, SandboxHook
 from worker.network.firewall.host_firewall import HostFirewall
+from worker.network.host_routes import host_routes
 from worker.network.local_networks import LocalNetworks
 from worker.network.options import NetworkOptions
 from worker.network.resolv_conf import read_resolver
@@ -157,6 +158,10 @@ class NodeNetwork:
     def task_sources(self) -> Iterable[IPv4Network | IPv6Network]:
         """As ``LocalNetworks.task_sources``; none before the start."""
         return () if self._open is None else self._open.local.task_sources()
+
+    def host_routes(self) -> Sequence[IPv4Network | IPv6Network]:
+        """The routes of the host, apart from those to its own networks."""
+        return host_routes({bridge.index for bridge in self.bridges()})
 
     def host_address(self) -> str:
         """By which every container reaches the host: its address on the default bridge."""

@@ -114,11 +114,13 @@ def interface(name: str = "", index: int = 0) -> Interface | None:
             raise
 
 
-def routes(version: int = 4) -> Sequence[Route]:
+def routes(version: int = 4, limit: int | None = None) -> Sequence[Route]:
     """The routes of all tables, of IPv4 or IPv6, but for those to a single address of the host's own."""
     family = _FAMILIES[version]
     with NetlinkSocket() as kernel:
-        bodies = kernel.dump(Message(_RTM_GETROUTE, RTMSG.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)))
+        bodies = kernel.dump(
+            Message(_RTM_GETROUTE, RTMSG.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)), limit
+        )
     return [found for body in bodies if body[0] == family and (found := route_of(body)) is not None]
 
 

@@ -184,16 +184,16 @@ class NetlinkSocket:
             return body
         raise OSError(0, "empty netlink reply")
 
-    def dump(self, message: Message) -> list[bytes]:
-        """Returns all objects that a query selects.
+    def dump(self, message: Message, limit: int | None = None) -> list[bytes]:
+        """Returns all objects that a query selects, or the first ``limit``; then the socket must be closed.
 
         Raises:
             InterruptedError: they change all the time.
             OSError: the kernel's error.
         """
-        return until_whole(partial(self._dump, message))
+        return until_whole(partial(self._dump, message, limit))
 
-    def _dump(self, message: Message) -> list[bytes]:
+    def _dump(self, message: Message, limit: int | None) -> list[bytes]:
         self._send([message], NLM_F_DUMP)
         found: list[bytes] = []
         is_whole = True
@@ -208,6 +208,8 @@ class NetlinkSocket:
                 if kind == _NLMSG_ERROR:
                     raise OSError(_errno(body), os.strerror(_errno(body)))
                 found.append(body)
+                if len(found) == limit:
+                    return found
 
     def _send(self, requests: Sequence[Message], last_flags: int) -> None:
         packed = bytearray()
