@@ -18,7 +18,7 @@ def test_ingress_avoids_a_route_and_leaves_a_later_one() -> None:
         host.inside("ip", "route", "add", "10.0.0.0/16", "dev", "lo", "table", "77")
         host.init()
         host.import_hello("1")
-        host.create_hello(*NOT_PULLED, "--update-order", "start-first", "--update-monitor", "100ms")
+        host.create_hello(*NOT_PULLED, "--update-monitor", "100ms")
         [config] = host.engine.get("/networks/ingress")["IPAM"]["Config"]
         assert config["Subnet"] == "10.255.0.0/24"
         assert " via " in route_of_task("10.0.0.9")

@@ -11,6 +11,7 @@ from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState, is_known_to_run, is_serving, may_run
 from common.model.task_errors import OTHER_SERVICE
 from common.services.scaling import autoscale_of, wanted_replicas
+from common.text.wording import named
 from manager.cluster.reasons import swarmctl
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.slots import age, is_wanted
@@ -215,7 +216,7 @@ class ServiceCheck:
         """Names the other stack's service in a task's error, for a client that may see it."""
         start, _, service_id = reason.partition(OTHER_SERVICE)
         other = self._state.services.get(service_id)
-        return f"{start}service {other.spec.name}" if other else reason
+        return start + named("service", [other.spec.name]) if other else reason
 
     def _problem(self, kind: str, state: str, reasons: tuple[str, ...]) -> Problem:
         is_out = self.desired > 0 and not self._stable and kind not in STARTING_KINDS

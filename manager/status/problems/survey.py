@@ -31,6 +31,7 @@ from manager.status.problems.problem import (
 )
 from manager.status.problems.services import ServiceCheck
 from manager.status.problems.stacks import stack_problems
+from manager.status.problems.subnets import subnet_notes
 from manager.status.problems.volumes import copy_problems, failover_problems, last_copy_problems
 from manager.status.problems.webhook import webhook_problems
 from manager.store.filtered import unfiltered
@@ -85,6 +86,7 @@ class Survey:
             self._add(quorum_problems(state.cluster(), self._managers, has_quorum=self._has_quorum))
         if only is None:
             yield from self._check_nodes()
+            yield from map(self._add, subnet_notes(state))
             yield from self._check_access()
             for webhook in state.webhooks.values():
                 self._add(webhook_problems(webhook))

@@ -123,7 +123,7 @@ def test_a_retired_subnet_is_noted_while_it_has_tasks(address, is_noted):
     ("route", "spec", "advice"),
     [
         ("10.0.0.0/9", {"labels": {STACK_LABEL: "shop"}}, "subnet: 10.255.0.0/24"),
-        ("10.0.0.0/8", {"ingress": True}, "net -d overlay --ingress --subnet 172.16.0.0/24`"),
+        ("10.0.0.0/8", {"ingress": True}, "net -d overlay --ingress --subnet 172.16.255.0/24`"),
         ("10.9.0.0/24", {"driver": Driver(name="overlay", options={"encrypted": ""})}, "encrypted"),
     ],
 )
