@@ -56,7 +56,7 @@ class Lifecycle:
     ) -> None:
         self._registry, self._assembler, self._background = registry, assembler, background
         self._runtime, self._images = backends.runtime, backends.images
-        self._activity = backends.activity
+        self._activity, self._oom = backends.activity, backends.oom
         self._probe_backends = ProbeBackends(
             runtime=backends.runtime,
             network=backends.network_probe,
@@ -174,6 +174,8 @@ class Lifecycle:
             await self._start_failed(live, starting, failure)
             raise failure from error
         self._registry.observe(live, replace(starting, state=ContainerState.RUNNING, pid=pid))
+        if self._oom is not None:
+            self._oom.started(live.container)
         self.watch_run(live)
         self._registry.log_event(live.container, "start")
 
@@ -250,11 +252,12 @@ class Lifecycle:
         """
         ended = await self._wait_exit(live.container.id)
         self.stop_healthcheck(live)
+        cause = await self._oom.cause(live.container) if self._oom and ended.oom_killed else None
         disconnect = None
         if not live.container.config.task_id:
             disconnect = self._background.spawn(self._disconnect_or_log(live.container.id))
             await asyncio.wait([disconnect], timeout=DISCONNECT_SECONDS_MAX)
-        self.record_end(live, after_exit(live.container, ended))
+        self.record_end(live, replace(after_exit(live.container, ended), oom_cause=cause))
         live.ended.set()
         await _done(disconnect)
         await self.teardown_or_log(live.container.id)
@@ -404,6 +407,7 @@ def _starting(container: Container, sandbox: Sandbox | None, *, now: float) -> C
         restart_at=0.0,
         exit_code=0,
         oom_killed=False,
+        oom_cause=None,
         error="",
         ended_with_host=False,
         attachment=sandbox.attachment if sandbox else Attachment(network=container.config.network),

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from common.aio.doorbell import Doorbell
 from common.model.node import SOURCE_ADDRESSES_MAX, NodeAddresses, NodeDescription, TlsInfo
 from common.model.resources import GenericResource
+from common.network.host_routes import HOST_ROUTES_MAX, overlapping
 from common.system.clock import Clock
 from common.system.quarantine import Quarantine
 from worker.agent.damage import DamageWatch
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from worker.agent.volume_disks import VolumeDisks
 
 _ADDRESSES_SECONDS: Final = 5.0
-"""For how long the host's addresses are cached: every container that starts asks for the description."""
+"""For how long the host's addresses and routes are cached: every container that starts asks for the description."""
 
 
 class Description:
@@ -35,8 +36,10 @@ class Description:
     _data_path_address = _snapshot_fault = _audit_fault = ""
     _trust: TlsInfo | None = None
     _node_addresses = NodeAddresses()
-    _sources: tuple[float, tuple[str, ...]] | None = None
-    """With the time at which they were read."""
+    _read_at: float | None = None
+    _sources: tuple[str, ...] = ()
+    _routes: tuple[str, ...] = ()
+    _overlapping_bridges: tuple[str, ...] = ()
     volume_disks: "VolumeDisks | None" = None
     """None until a volume of this node is claimed."""
 
@@ -59,6 +62,7 @@ class Description:
         machine = describe(self._version, self._labels, self._generic_resources)
         has_restic, restic = self._restic.report()
         disks = self.volume_disks
+        self._read_network()
         return replace(
             machine,
             has_restic=has_restic,
@@ -78,15 +82,23 @@ class Description:
             is_shutting_down=self._is_shutting_down,
             wants_sync=self._wants_sync,
             is_exiting=self._is_exiting,
-            source_addresses=self._source_addresses(),
+            source_addresses=self._sources,
+            host_routes=self._routes,
+            overlapping_bridges=self._overlapping_bridges,
         )
 
-    def _source_addresses(self) -> tuple[str, ...]:
+    def _read_network(self) -> None:
         now = self._clock.monotonic()
-        if self._sources is None or now - self._sources[0] >= _ADDRESSES_SECONDS:
-            bridges = {bridge.index for bridge in self._networks.local.bridges()}
-            self._sources = now, source_addresses(bridges)
-        return self._sources[1]
+        if self._read_at is not None and now - self._read_at < _ADDRESSES_SECONDS:
+            return
+        bridges = self._networks.local.bridges()
+        indexes = {bridge.index for bridge in bridges}
+        routes = self._networks.local.host_routes()
+        self._read_at, self._sources = now, source_addresses(indexes)
+        self._routes = tuple(map(str, routes))
+        subnets = (subnet.network for bridge in bridges for subnet in bridge.subnets)
+        found = sorted(str(subnet) for subnet in subnets if overlapping(subnet, routes))
+        self._overlapping_bridges = tuple(found[:HOST_ROUTES_MAX])
 
     def redescribe(
         self, labels: Mapping[str, str], generic_resources: Sequence[GenericResource]
@@ -98,6 +110,7 @@ class Description:
     def show_data_path(self, address: str) -> None:
         """Sets the address to which other nodes send overlay packets; "": the agent's source address."""
         self._data_path_address = address
+        self._read_at = None  # `swarm init` allocates ingress by the next description
         self.changed.ring()
 
     def show_addresses(self, addresses: NodeAddresses) -> None:
