@@ -264,17 +264,19 @@ class Supervisor:
                 lambda: self._record(held, code, oom_killed=oom_killed, at_ns=at_ns),
             )
             return
-        self._let_go(held)
+        # swarmd reads the cause of an OOM kill from the cgroup, and then asks for the cleanup.
+        self._let_go(held, keeps_cgroup=oom_killed and not self._host_shutdown.has_begun)
         for waiter in held.waiters:
             self._answer_wait(waiter, held.id)
         if self._host_shutdown.has_begun:
             self.end_if_idle()
 
-    def _let_go(self, held: RunningContainer) -> None:
+    def _let_go(self, held: RunningContainer, *, keeps_cgroup: bool = False) -> None:
         del self.held[held.id]
         self._leases.forget(held.id)
         self._markers.clear(held.id)
-        self._leftovers.remove(held.id)
+        if not keeps_cgroup:
+            self._leftovers.remove(held.id)
 
     def _answer_wait(self, request: "Request", container_id: str) -> None:
         found = read_exit(self._exec_root, container_id)
