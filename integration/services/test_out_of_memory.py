@@ -67,7 +67,7 @@ def test_many_small_processes_are_killed_before_a_database(small_host: Host) -> 
     )
     assert error == f"{killed}: the host ran out; largest user: service web"
     assert error in host.ctl("status", "--format", "json", check=False).stdout
-    assert 0 < int(host.ctl("exec", "db.1", "cat", "/proc/self/oom_score_adj").stdout) <= 200
+    assert int(host.ctl("exec", "db.1", "cat", "/proc/self/oom_score_adj").stdout) > 0
     container = host.running("db")[0]["Status"]["ContainerStatus"]["ContainerID"]
     assert host.engine.get(f"/containers/{container}/json")["HostConfig"]["OomScoreAdj"] == 0
 

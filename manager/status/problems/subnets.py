@@ -1,7 +1,7 @@
 """Networks that overlap a route of a node. These are notes: the addresses that they hide may be unused."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from typing import Final
 
 from common.model.network import Network
@@ -15,7 +15,7 @@ from manager.cluster.reasons import swarmctl
 from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.filtered import FilteredState
 from manager.store.state import State
-from manager.store.taken import Subnet, parsed
+from manager.store.taken import Subnet, Taken, in_use, parsed
 
 _SPARE_POOLS: Final = ("172.16.0.0/16", "fd00:ffff::/32")
 """For suggestions if the swarm's pools are routed. Local bridges use neither by default."""
@@ -28,20 +28,24 @@ _note = partial(
 def subnet_notes(state: State) -> Iterator[Sequence[Problem]]:
     """The notes of one network or node at a time."""
     routes = routes_of(state.nodes.values())
-    for network in list(state.networks.values()) if routes else ():
-        yield tuple(_network_notes(state, network, routes))
+    networks = list(state.networks.values()) if routes else []
+    taken = cache(lambda: Taken(used for network in networks for used in in_use(network)))
+    for network in networks:
+        yield tuple(_network_notes(state, network, routes, taken))
     for node in () if isinstance(state, FilteredState) else list(state.nodes.values()):
         if node.description.overlapping_bridges:
             yield tuple(_bridge_notes(node))
 
 
-def _network_notes(state: State, network: Network, routes: _Routes) -> Iterator[Problem]:
+def _network_notes(
+    state: State, network: Network, routes: _Routes, taken: Callable[[], Taken]
+) -> Iterator[Problem]:
     if not (found := overlaps(network, routes)):
         return
     name = network.spec.name
     if current := [subnet for subnet in found if str(subnet) not in network.retired_subnets]:
         subnet, command = current[0], swarmctl("network inspect", name)
-        advice = _how_to_recreate(state, network, _suggestion(state, subnet, routes))
+        advice = _how_to_recreate(state, network, _suggestion(state, subnet, routes, taken()))
     elif users := _services_in(state, network, [*found]):
         subnet, command = next(iter(found)), swarmctl("service update --force", users[0])
         advice = f"new tasks get another subnet, so run `{command}`"
@@ -70,12 +74,16 @@ def _services_in(state: State, network: Network, subnets: Sequence[Subnet]) -> l
     )
 
 
-def _suggestion(state: State, subnet: Subnet, routes: _Routes) -> str:
+def _suggestion(state: State, subnet: Subnet, routes: _Routes, taken: Taken) -> str:
+    """Adds it to ``taken``, so that the next note suggests another."""
     cluster = state.cluster()
     pools = map(parsed, (*(cluster.default_addr_pool if cluster else ()), *_SPARE_POOLS))
     family = [pool for pool in pools if pool.version == subnet.version]
-    free = free_subnet(family, subnet.prefixlen, state.subnets, routes)
-    return "SUBNET" if free is None or overlapping(free, routes) else str(free)
+    free = free_subnet(family, subnet.prefixlen, taken, routes)
+    if free is None or overlapping(free, routes):
+        return "SUBNET"
+    taken.add(free, "a suggestion")
+    return str(free)
 
 
 def _how_to_recreate(state: State, network: Network, subnet: str) -> str:

@@ -131,6 +131,12 @@ def test_the_note_says_how_to_recreate_a_network(route, spec, advice):
     assert advice in notes(state_of([CLUSTER, node(host_routes=(route,)), network(**spec)]))
 
 
+def test_two_notes_suggest_different_subnets():
+    both = [network(f"net{at}", subnets=[f"10.0.{at}.0/24"]) for at in (1, 2)]
+    text = notes(state_of([CLUSTER, PRIVATE, *both]))
+    assert (text.count("10.255.0.0/24"), text.count("10.255.1.0/24")) == (1, 1)
+
+
 def test_a_macvlan_network_may_overlap():
     lan = network(subnets=["10.0.0.0/16"], driver=Driver(name="macvlan"))
     assert notes(state_of([CLUSTER, PRIVATE, lan])) == ""
