@@ -89,6 +89,11 @@ class Code(Enum):
     DEPENDENCY_DOWN = Wording("it depends on {services}, which stays down")
     NOT_SETTLED = Wording("the drill has reached its limit before the swarm settled")
 
+    # Why a deploy or a drill finds running tasks unreachable
+    NO_PATH_BETWEEN = Wording("{services} cannot reach each other {detail}", "status")
+    NO_PATH_TO_OTHERS = Wording("{services} reaches no other service {detail}", "status")
+    NO_PATH_FROM_INGRESS = Wording("requests cannot reach {services} {detail}", "status")
+
     # An incident: how to recover a lost volume
     RECOVER = Wording("run `{command}`", _RECOVER)
     ADMIN_RECOVERS = Wording("an administrator can run `{command}`", _RECOVER)

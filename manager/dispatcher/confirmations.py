@@ -10,7 +10,7 @@ from typing import Final, Never
 
 from common.aio.doorbell import Doorbell
 from common.errors import NotLeaderError
-from common.model.node import Node, NodeState, is_down, is_down_or_removed, node_name
+from common.model.node import Node, NodeState, is_down, node_name
 from common.model.service import Service
 from common.model.task import is_serving, may_run
 from common.protocol.network_records import EndpointRecord
@@ -77,7 +77,7 @@ class NodeConfirmations:
     def node_changed(self, node_id: str) -> None:
         """Stops waiting for a node once the store has it as down, so that the next decision sees its tasks as lost."""
         node = self._store.state.nodes.get(node_id)
-        if is_down_or_removed(node):
+        if node is None or is_down(node) or node.description.host.faults:
             self.rounds.confirm(node_id)
 
     def resync(self) -> None:
@@ -203,10 +203,11 @@ def _scope(service: Service, state: State, records: RecordTable) -> Scope:
 def _may_answer(node: Node) -> bool:
     """A node that has joined but never registered serves nothing, and has no heartbeat deadline to end the wait.
 
-    It is UNKNOWN like a node after a leader change, but without a message.
+    It is UNKNOWN like a node after a leader change, but without a message. A node whose data path has failed cannot
+    confirm; ``manager.services.reachability`` decides whether the deployment works without it.
     """
     is_new = node.status.state is NodeState.UNKNOWN and not node.status.message
-    return not is_down(node) and not is_new
+    return not (is_down(node) or is_new or node.description.host.faults)
 
 
 def _name(state: State, node_id: str) -> str:

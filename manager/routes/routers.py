@@ -5,11 +5,13 @@ from typing import Final, NamedTuple
 
 from common.features import PROTECTION, ROUTES, supports
 from common.model.endpoint import Protocol, PublishMode
-from common.model.node import Node, is_down
+from common.model.node import Availability, Node, is_down
 from common.model.routes import ROUTING_ID, Routing
 from common.model.service import Service
-from common.model.task import may_run
+from common.model.task import Task, keeps_running, may_run
+from common.routes.labels import routed_ports
 from common.services.constraints import node_satisfies, parse_constraints
+from manager.cluster.connectivity import unable_nodes
 from manager.store.indexes import host_ports_of, ports_of
 from manager.store.state import State
 
@@ -124,6 +126,31 @@ def selected_nodes(state: State, routing: Routing | None = None) -> list[Node]:
     """The nodes that are not down and that the settings select; by default the stored ones."""
     nodes = (one for one in state.nodes.values() if not is_down(one))
     return [node for node in nodes if is_selected(state, node, routing)]
+
+
+def withdrawn_routers(state: State) -> set[str]:
+    """The ids of the routers that clients should avoid, because they cannot serve the ingress network.
+
+    None is withdrawn unless another one serves, nor one with a routed task that no other router could replace.
+    """
+    ingress = state.ingress_network()
+    unable = unable_nodes(state, (ingress.id,) if ingress else ())
+    if not unable or not any(
+        node.id not in unable
+        and node.spec.availability is not Availability.DRAIN
+        and is_serving(state, node)
+        and is_selected(state, node)
+        and not is_down(node)
+        for node in state.nodes.values()
+    ):
+        return set()
+
+    def is_irreplaceable(task: Task) -> bool:
+        replicas = filter(keeps_running, state.tasks_of_service(task.service_id))
+        is_routed = keeps_running(task) and bool(routed_ports(task.service_labels))
+        return is_routed and all(replica.node_id in unable for replica in replicas)
+
+    return {key for key in unable if not any(map(is_irreplaceable, state.tasks_of_node(key)))}
 
 
 def down_routers(state: State) -> list[str]:

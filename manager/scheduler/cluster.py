@@ -4,19 +4,23 @@ It is never rebuilt: each committed change updates one node. A proposed assignme
 that the next decision need not wait for the log; ``forget`` reverts it if it was refused.
 
 Nodes with recent failures of a service version come last for its next tasks; so does a node that rejected one, from
-the first time on.
+the first time on. Nodes that cannot serve a network of the task come after those.
 """
 
 from collections import deque
 from collections.abc import Mapping, Sequence
 
+from common.cache import BoundedCache
 from common.model.node import Node, is_down
 from common.model.resources import GenericResource
 from common.model.task import ReplaceReason, Task, TaskState, was_refused
+from manager.cluster.connectivity import unable_nodes
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.pools import Changelog, Pool, Pools
 from manager.scheduler.requirements import Requirement, Requirements
 from manager.store.changes import AssignTask
+from manager.store.indexes import SUSPECT, networks_of_task
+from manager.store.state import State
 
 FAILURES_MAX = 5
 """Failures within the window that make a node rank last (SwarmKit's ``maxFailures``)."""
@@ -24,6 +28,8 @@ FAILURE_WINDOW_SECONDS = 300.0
 """SwarmKit's ``monitorFailures``."""
 REMEMBERED_MAX = 100_000
 """The most recorded failures; the oldest are dropped."""
+NETWORK_SETS_MAX = 64
+"""The size of the cache of ``Cluster.unable``."""
 
 ServiceVersion = tuple[str, int]
 """The id of a service and the version of its spec."""
@@ -87,7 +93,10 @@ def _place(task: Task | None) -> Place | None:
 class Cluster:
     """All nodes with their load, and the indexes that the scheduler needs."""
 
-    def __init__(self) -> None:
+    def __init__(self, state: State | None = None) -> None:
+        """Which nodes cannot serve a network is read from ``state``; without it all can."""
+        self._state = state
+        self._unable = BoundedCache[tuple[str, ...], Mapping[NodeLoad, int]](NETWORK_SETS_MAX)
         self._loads: dict[str, NodeLoad] = {}
         self._service_tasks: dict[str, dict[NodeLoad, int]] = {}
         self._expected: dict[str, AssignTask] = {}
@@ -134,6 +143,19 @@ class Cluster:
         failing = self.failures.failing(version, now)
         return {**self._disk_faults, **failing} if self._disk_faults else failing
 
+    def unable(self, task: Task) -> Mapping[NodeLoad, int]:
+        """The nodes that cannot serve a network of the task, with a weight above any number of failures."""
+        if self._state is None or not self._state.nodes_by_report.of(SUSPECT):
+            return _NONE
+        networks = tuple(networks_of_task(task))
+        if (found := self._unable.get(networks)) is None:
+            found = self._unable[networks] = {
+                load: REMEMBERED_MAX + obstacle.kind
+                for node_id, obstacle in unable_nodes(self._state, networks).items()
+                if (load := self.node(node_id))
+            }
+        return found
+
     # -------------------------------------------------------------------------------- changes
 
     def node_changed(self, old: Node | None, new: Node | None) -> None:
@@ -148,6 +170,7 @@ class Cluster:
             # Its tasks go where a drill has said, which knows the state but not its history.
             self._pools.clear()
         load.set_node(new)
+        self._unable.clear()
         self._disk_faults.pop(load, None)
         if new is not None and new.description.disk_fault:
             self._disk_faults[load] = FAILURES_MAX

@@ -87,11 +87,10 @@ def _ranking(group: Group, cluster: Cluster, now: float) -> Ranking:
     if outgoing := group.outgoing:
         staying = ((load, count - outgoing.get(load, 0)) for load, count in service_tasks.items())
         service_tasks = {load: count for load, count in staying if count > 0}
-    return Ranking(
-        filters=filters,
-        service_tasks=service_tasks,
-        failing=cluster.failing((service_id, version), now),
-    )
+    failing = cluster.failing((service_id, version), now)
+    if group.tasks and (unable := cluster.unable(group.tasks[0])):
+        failing = {**failing, **unable}
+    return Ranking(filters=filters, service_tasks=service_tasks, failing=failing)
 
 
 def _among(

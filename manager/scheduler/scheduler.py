@@ -58,7 +58,7 @@ class Scheduler:
 
     def __init__(self, state: State | None = None, cluster: Cluster | None = None) -> None:
         """Volumes and the tasks that are being replaced are read from ``state``; without it they are ignored."""
-        self.cluster = cluster or Cluster()
+        self.cluster = cluster or Cluster(state)
         self._state = state = state or State()
         self._room: FailoverRoom | None = None
         self._with_volumes = VolumeTasks(state, self.cluster)

@@ -62,7 +62,8 @@ class Successors:
         slots = sleeping_slots(service) if service else ()
         if not slots or group.requirement.site.volumes.nodes is not None:
             return None
-        nodes = {slot.number: slot.node_id for slot in slots}
+        unable = {load.id for load in self._cluster.unable(group.tasks[0])}
+        nodes = {slot.number: slot.node_id for slot in slots if slot.node_id not in unable}
         known = ((task, nodes[task.slot]) for task in group.tasks if task.slot in nodes)
         return self._assign(group, known, now)
 

@@ -13,6 +13,7 @@ from common.model.config import Config
 from common.model.endpoint import Protocol, PublishMode
 from common.model.meta import Stored
 from common.model.network import Network
+from common.model.node import Node
 from common.model.restore import VolumeRestore
 from common.model.secret import Secret
 from common.model.service import Service
@@ -332,6 +333,18 @@ def networks_of(service: Service) -> Iterable[str]:
     """The ids of the networks in a service spec; names of node-local networks match no object."""
     spec = service.spec
     return [network.target for network in (*spec.task_template.networks, *spec.networks)]
+
+
+TROUBLED, SUSPECT = "troubled", "suspect"
+
+
+def report_keys(node: Node) -> Iterator[str]:
+    """``TROUBLED`` if it reports any trouble of its data path; ``SUSPECT`` too if the fault may be its own."""
+    report, faults = node.description.overlay, node.description.host.faults
+    if faults or report.is_isolated or report.is_encrypted_isolated:
+        yield SUSPECT
+    if faults or report.unreachable or report.encrypted_unreachable or report.encrypted_awaited:
+        yield TROUBLED
 
 
 def hosts_of(service: Service) -> Iterable[str]:

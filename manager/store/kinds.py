@@ -99,6 +99,7 @@ class SwarmTables(Tables):
         self.clusters = declare(Cluster, "cluster", None, REBUILD, REVERT)
 
         self.nodes = declare(Node, "node", None, DROP, REVERT)
+        self.nodes_by_report = by_keys(Node, indexes.report_keys)
 
         self.services = declare(Service, "service", None, REBUILD, REVERT)
         self.service_names = index(Service, indexes.Names[Service]())

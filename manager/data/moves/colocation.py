@@ -19,6 +19,7 @@ from manager.data.moves.planner import (
     recent_failure,
     refusals_text,
 )
+from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change
 from manager.store.decision import Decision, NewId
 from manager.store.indexes import group_key
@@ -227,11 +228,19 @@ def _with_target(state: State, plan: Colocation, nodes: Iterable[Node], now: flo
     if len(targets) > 1:
         return replace(plan, blocked="they are moving to different nodes")
     sizes = {part.node_id: _size(state, part) for part in parts}
+    unable = nodes_to_avoid(state, (service for part in parts for service in part.services))
 
-    def rank(node: Node) -> tuple[bool, int, int, int, str]:
+    def rank(node: Node) -> tuple[bool, bool, int, int, int, str]:
         known_bytes, filled = sizes.get(node.id, (0, -1))
         tasks = len(state.tasks_of_node(node.id))
-        return not can_be_lost(state, node), -known_bytes, -filled, tasks, node.id
+        return (
+            node.id in unable,
+            not can_be_lost(state, node),
+            -known_bytes,
+            -filled,
+            tasks,
+            node.id,
+        )
 
     whole, refusals = joined(parts), []
     for node in sorted((one for one in nodes if not targets or one.id in targets), key=rank):

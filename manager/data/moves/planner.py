@@ -12,6 +12,7 @@ from common.model.volume import MoveCause, MovePhase, VolumeMove
 from manager.cluster.quorum import can_be_lost
 from manager.data.moves import transitions
 from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
+from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change, Update
 from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
@@ -265,14 +266,16 @@ def _by_load(state: State, group: VolumeGroup) -> list[Node]:
     """
     is_protected = any(one.protection for one in group.services)
     keeping = {one.target_id for one in standbys_of(state, group.copies[0]) if one.is_complete}
+    unable = nodes_to_avoid(state, group.services)
 
-    def load(node: Node) -> tuple[bool, bool, bool, bool, int, str]:
+    def load(node: Node) -> tuple[bool, bool, bool, bool, bool, int, str]:
         tasks = sum(map(may_run, state.tasks_of_node(node.id)))
         moves = state.volumes.moves_of_node(node.id)
         incoming = sum(move.is_active and move.target_id == node.id for move in moves)
         copies = filter(None, (state.volumes.copy(name, node.id) for name in group.names))
         is_taken = any(not one.stale and has_data(one) for one in copies)
         return (
+            node.id in unable,
             is_protected and not can_be_lost(state, node),
             is_protected and node.id in keeping,
             base_for_move(state, group, node.id) is None,

@@ -17,6 +17,7 @@ from common.text.wording import and_more, named
 from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
 from manager.data.moves.planner import Refusal, can_use_other_copies, refusals_text
 from manager.data.recovery.sources import Sources, standby_among
+from manager.services.reachability import nodes_to_avoid
 from manager.store.state import State
 from manager.volumes.claims import (
     LiveUser,
@@ -55,7 +56,14 @@ class Targets:
         """
         state, group = self._state, _group(losses)
         nodes = [only] if only else [n for n in state.nodes.values() if n.id != group.node_id]
-        nodes.sort(key=lambda node: (node.id != preferred, self._rank(node, group, sources)))
+        unable = nodes_to_avoid(state, group.services)
+        nodes.sort(
+            key=lambda node: (
+                node.id != preferred,
+                node.id in unable,
+                self._rank(node, group, sources),
+            )
+        )
         refusals, has_own_copy = [], False
         standby = standby_among(sources)
         for node in nodes:

@@ -10,6 +10,7 @@ from common.model.volume import StaleReason, VolumeCopy
 from manager.data.recovery.retirement import detach, retire, retire_unwanted
 from manager.data.standbys import targets
 from manager.data.standbys.adaptation import adapted_standby, without_leavers
+from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -165,9 +166,10 @@ def _best(
     state: State, group: VolumeGroup, current: Sequence[Standby], now: float, new_id: NewId
 ) -> Standby | None:
     """An existing or a new standby on the best node; None if no node is suitable."""
+    unable = nodes_to_avoid(state, group.services)
 
-    def zones(standby: Standby) -> int:
-        return targets.shared_zones(state, group, state.nodes[standby.target_id])
+    def drawbacks(node_id: str) -> tuple[bool, int]:
+        return node_id in unable, targets.shared_zones(state, group, state.nodes[node_id])
 
     usable = (
         one
@@ -175,10 +177,11 @@ def _best(
         if not targets.is_failing(one)
         and not targets.why_cannot_take_over(state, group, state.nodes[one.target_id])
     )
-    best, avoided = min(usable, key=zones, default=None), avoided_nodes(current, now)
-    if (best is None or zones(best)) and not targets.why_no_source(state, group):
+    best = min(usable, key=lambda standby: drawbacks(standby.target_id), default=None)
+    avoided = avoided_nodes(current, now)
+    if (best is None or any(drawbacks(best.target_id))) and not targets.why_no_source(state, group):
         node = targets.best_target(state, group, {*avoided, *(one.target_id for one in current)})
-        if node and (best is None or targets.shared_zones(state, group, node) < zones(best)):
+        if node and (best is None or drawbacks(node.id) < drawbacks(best.target_id)):
             return _new(group, node, avoided, new_id())
     if best is None or avoided.keys() == best.avoided.keys():
         return best

@@ -13,6 +13,7 @@ from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
 from manager.data.moves.planner import Refusal, refusals_text
 from manager.data.recovery.targets import why_cannot_activate
 from manager.scheduler.requirements import requirement_from
+from manager.services.reachability import nodes_to_avoid
 from manager.store.state import State
 from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_left_by_move
 from manager.volumes.failovers import essential
@@ -79,7 +80,8 @@ def shared_zones(state: State, group: VolumeGroup, node: Node) -> int:
 def best_target(state: State, group: VolumeGroup, excluded: Collection[str]) -> Node | None:
     """The node for a new standby."""
     nodes = (node for node in _others(state, group) if node.id not in excluded)
-    ranked = sorted(nodes, key=lambda node: _rank(state, group, node))
+    unable = nodes_to_avoid(state, group.services)
+    ranked = sorted(nodes, key=lambda node: (node.id in unable, _rank(state, group, node)))
     return next((node for node in ranked if not _why_unsuitable(state, group, node)), None)
 
 

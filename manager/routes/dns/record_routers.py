@@ -9,7 +9,7 @@ from common.aio.backoff import backoff_seconds
 from common.features import PROTECTION, supports
 from common.labels.table import PUBLIC_ADDRESS
 from common.model.node import Availability, Node, NodeState, is_overdue, is_shutting_down
-from manager.routes.routers import is_serving, may_get_requests, selected_nodes
+from manager.routes.routers import is_serving, may_get_requests, selected_nodes, withdrawn_routers
 from manager.store.state import State
 
 DAMPING_SECONDS: Final = (30.0, 960.0)
@@ -47,7 +47,10 @@ def routers_of(state: State) -> list[Node]:
         for node in nodes
         if node.spec.availability is not Availability.DRAIN and not is_shutting_down(node)
     )
-    return sorted(staying, key=lambda one: (one.created_at, one.id))
+    routers = sorted(staying, key=lambda one: (one.created_at, one.id))
+    withdrawn = withdrawn_routers(state)
+    others = [node for node in routers if node.id not in withdrawn]
+    return others if any(map(public_addresses, others)) else routers
 
 
 def targets_of(state: State, damped: Collection[str] = (), *, is_wildcard: bool = False) -> Targets:

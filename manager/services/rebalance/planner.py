@@ -30,6 +30,7 @@ from manager.orchestrator.tasks import is_dirty
 from manager.scheduler.filters import load_filters, site_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import Requirements
+from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change, Update
 from manager.store.state import State
 
@@ -83,6 +84,7 @@ def plan(
     if why := _why_not_rebalanced(state, service, tasks):
         return Moves(reason=why)
     running = sorted(filter(is_running, tasks), key=lambda task: task.slot)
+    avoided = {*avoided, *nodes_to_avoid(state, (service,))}
     spread = _Spread(state, service, running, avoided, totals)
     limit = max(1, min(MOVES_MAX, NODE_CHECKS_MAX // len(state.nodes)))
     moves: list[Move] = []

@@ -8,6 +8,7 @@ from common.routes.labels import LABEL
 from manager.orchestrator import convergence
 from manager.orchestrator.convergence import Convergence, Goal, worst
 from manager.orchestrator.dependencies import waits_for
+from manager.services.reachability import judge_reachability
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 
@@ -16,6 +17,9 @@ def judge(state: State, release: Release, now: float) -> Convergence:
     """The outcome of the services that a release has written so far."""
     found = [(one.name, judge_member(state, release, one, now)) for one in release.members]
     result = worst([replace(result, service=name) for name, result in found])
+    # An automatic rollback has done its job once the services are as before.
+    if result.outcome is Outcome.SUCCEEDED and release.is_submitted and not release.undoes:
+        result = worst([_reachability(state, member, now) for member in release.members])
     if result.reason:
         return replace(result, reason=f"service {result.service}: {result.reason}")
     return result
@@ -31,6 +35,12 @@ def judge_member(state: State, release: Release, member: Member, now: float) -> 
     if is_going_well and (fault := _route_fault(state, release, service)):
         return Convergence(Outcome.FAILED, fault)
     return result
+
+
+def _reachability(state: State, member: Member, now: float) -> Convergence:
+    service = state.services[member.service_id]
+    result = judge_reachability(state, service, member.submitted_at, now)
+    return replace(result, service=member.name)
 
 
 def _route_fault(state: State, release: Release, service: Service) -> str:

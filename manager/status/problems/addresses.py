@@ -1,15 +1,12 @@
-"""Problems of node addresses, and of overlay traffic between nodes.
+"""Problems of node addresses, and of overlay traffic between nodes."""
 
-A path between two nodes counts as broken only if both are ready and each reports the other. So a node cannot accuse
-another, and an older release, which neither sends nor answers probes, causes no false alarm.
-"""
-
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
-from common.model.node import OVERLAY_PEERS_MAX, Node, NodeState, Role, is_down, node_name
+from common.model.cluster import Cluster
+from common.model.node import Node, NodeState, Role, is_down, node_name
 from common.network.addresses import ip_address
+from manager.cluster.connectivity import broken_paths, isolation, ports_text
 from manager.cluster.reasons import swarmctl
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import (
@@ -22,8 +19,6 @@ from manager.status.problems.problem import (
 )
 
 SET_ADDRESS: Final = "swarmctl swarm set-address"
-WITNESSES_MIN: Final = 2
-"""Peers that must fail to reach a node before it is blamed. With one, either end may be at fault."""
 
 
 class AddressCheck:
@@ -33,8 +28,8 @@ class AddressCheck:
         self, nodes: Mapping[str, Node], cluster: Cluster | None, managers: Managers
     ) -> None:
         self._nodes, self._cluster, self._managers = nodes, cluster, managers
-        self._port = cluster.data_path_port if cluster else DEFAULT_DATA_PATH_PORT
-        self._paths: list[str] = []
+        self._paths: dict[bool, list[str]] = {False: [], True: []}
+        """The broken ones, by whether they are WireGuard's."""
         self._have_managers_moved = bool(managers) and all(
             node_id in nodes and nodes[node_id].description.addresses.former for node_id in managers
         )
@@ -57,8 +52,13 @@ class AddressCheck:
 
     def swarm_problems(self) -> Iterator[Problem]:
         """Broken paths between nodes that reach others."""
-        if self._paths:
-            paths = listed(sorted(self._paths, key=natural), len(self._paths))
+        reasons: list[str] = []
+        for encrypted, paths in self._paths.items():
+            if paths:
+                shown = listed(sorted(paths, key=natural), len(paths))
+                reasons.append(f"no {'encrypted ' * encrypted}overlay traffic between {shown}")
+        if reasons:
+            transports = [encrypted for encrypted, paths in self._paths.items() if paths]
             yield Problem(
                 type=ObjectType.SWARM,
                 id=self._cluster.id if self._cluster else "",
@@ -67,7 +67,7 @@ class AddressCheck:
                 state="overlay partitioned",
                 severity=Severity.CRITICAL,
                 command=swarmctl("network verify"),
-                reasons=(f"no overlay traffic between {paths}", self._advice("the node")),
+                reasons=(*reasons, self._advice(transports, "the node")),
             )
 
     def _unrecorded_address(self, node: Node) -> Iterator[Problem]:
@@ -94,12 +94,25 @@ class AddressCheck:
             yield node_problem(node, "address", "address lost", reason)
 
     def _overlay(self, node: Node) -> Iterator[Problem]:
-        peers = self._cut_off_peers(node)
-        if self._is_blamed(node):
-            names = sorted(map(node_name, peers), key=natural)
+        witnesses: dict[bool, list[Node]] = {}
+        for encrypted, paths in self._paths.items():
+            found = broken_paths(self._nodes, node, encrypted=encrypted)
+            peers = [peer for peer in found if peer.status.state is NodeState.READY]
+            if peers and isolation(self._nodes, node, encrypted=encrypted):
+                witnesses[encrypted] = peers
+                continue
+            paths.extend(
+                " and ".join(sorted((_with_address(node), _with_address(peer)), key=natural))
+                for peer in peers
+                if node.id < peer.id and not isolation(self._nodes, peer, encrypted=encrypted)
+            )
+        if witnesses:
+            is_only_encrypted = all(witnesses)
+            names = sorted(map(node_name, witnesses[is_only_encrypted]), key=natural)
+            where = _data_path(node) + " on encrypted networks" * is_only_encrypted
             reasons = (
-                f"{listed(names, len(names))} cannot reach it at {_data_path(node)}",
-                self._advice("that node", _suggestion(node)),
+                f"{listed(names, len(names))} cannot reach it at {where}",
+                self._advice(witnesses, "that node", _suggestion(node)),
             )
             yield node_problem(
                 node,
@@ -109,37 +122,13 @@ class AddressCheck:
                 command=swarmctl("network verify"),
                 severity=Severity.CRITICAL,
             )
-            return
-        self._paths += [
-            " and ".join(sorted((_with_address(node), _with_address(peer)), key=natural))
-            for peer in peers
-            if node.id < peer.id and not self._is_blamed(peer)
-        ]
 
-    def _cut_off_peers(self, node: Node) -> list[Node]:
-        peers = (self._nodes.get(node_id) for node_id in dict.fromkeys(_unreachable(node)))
-        return [
-            peer
-            for peer in peers
-            if peer is not None
-            and peer.id != node.id
-            and peer.status.state is NodeState.READY
-            and node.id in _unreachable(peer)
-        ]
-
-    def _is_blamed(self, node: Node) -> bool:
-        is_isolated = node.description.overlay.is_isolated
-        return is_isolated and len(self._cut_off_peers(node)) >= WITNESSES_MIN
-
-    def _advice(self, where: str, address: str = "ADDRESS") -> str:
+    def _advice(self, transports: Iterable[bool], where: str, address: str = "ADDRESS") -> str:
+        ports = (ports_text(self._cluster, encrypted=encrypted) for encrypted in transports)
         return (
-            f"open UDP port {self._port} between the nodes; if an address is wrong, "
+            f"open {' and '.join(ports)} between the nodes; if an address is wrong, "
             f"run `{SET_ADDRESS} --advertise-addr {address}` on {where}"
         )
-
-
-def _unreachable(node: Node) -> tuple[str, ...]:
-    return node.description.overlay.unreachable[:OVERLAY_PEERS_MAX]
 
 
 def _valid(text: str) -> str:

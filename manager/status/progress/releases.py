@@ -24,6 +24,7 @@ from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.error_rate_result import WAITS
 from manager.orchestrator.slots import has_ended, is_running, is_unschedulable, is_wanted
 from manager.orchestrator.tasks import is_dirty
+from manager.services.reachability import network_warnings
 from manager.services.stacks.outcome import goal_of, judge_member
 from manager.status.progress import runs, services
 from manager.status.progress.kind import Deployed, OperationKind, Query
@@ -63,12 +64,12 @@ def status(state: State, query: Query, now: float) -> Status:
         result = _open_state(state, release, rows)
         failures = (f"service {row.name}: {row.error}" for row in rows.values() if row.error)
         reason = "" if result is OperationState.RUNNING else reason or next(failures, "")
-    warnings = release.warnings
+    members = [*filter(None, (state.services.get(one.service_id) for one in release.members))]
+    warnings = release.warnings + network_warnings(state, members)
     if result is not OperationState.RUNNING:  # only now are the images known
-        for member in release.members:
-            if service := state.services.get(member.service_id):
-                warnings += tuple(services.volume_warnings(state, service))
-                warnings += services.error_rate_warnings(service, release.created_at)
+        for service in members:
+            warnings += tuple(services.volume_warnings(state, service))
+            warnings += services.error_rate_warnings(service, release.created_at)
     found = Status(
         "release",
         release.id,
@@ -80,7 +81,6 @@ def status(state: State, query: Query, now: float) -> Status:
     )
     if state.stacks[release.stack].release_ids[-1] != release.id:
         return found
-    members = filter(None, (state.services.get(one.service_id) for one in release.members))
     return after_last_syncs_of(state, found, members, query.since, now, stack=release.stack)
 
 

@@ -19,6 +19,7 @@ from common.services.revisions import (
 from common.services.scaling import autoscale_of, is_asleep
 from manager.orchestrator.convergence import Goal, judge
 from manager.orchestrator.error_rate_result import BOUNDED_WAITS, FOR_RESPONSES, FOR_UPGRADE
+from manager.services.reachability import judge_reachability, network_warnings
 from manager.services.setting_warnings import rollback_warnings
 from manager.status.progress import services
 from manager.status.progress.kind import Deployed, OperationKind, Query
@@ -60,13 +61,18 @@ def status(state: State, query: Query, now: float) -> Status:
     if result is OperationState.RUNNING and services.has_ready_canaries(service, goal, progress):
         result, text = _at_canaries(service, is_goal=bool(query.number("canaries")))
         reason, notes = (text, ()) if result is OperationState.SUCCEEDED else ("", (text,))
-    warnings: tuple[str, ...] = ()
-    if goal.revision is None and (rollout := _unfinished_rollout(service)):
-        if result is OperationState.SUCCEEDED:
-            name = service.spec.name
-            warnings = (f"service {name}: {rollout}; replicas may run an earlier revision",)
-        elif reason:
-            reason += f"; {rollout}"
+    if result is OperationState.SUCCEEDED:
+        convergence = judge_reachability(state, service, query.since, now)
+        result = services.STATES[convergence.outcome]
+        reason = reason if result is OperationState.SUCCEEDED else convergence.reason
+    warnings = network_warnings(state, (service,))
+    rollout = _unfinished_rollout(service) if goal.revision is None else ""
+    if rollout and result is OperationState.SUCCEEDED:
+        warnings += (
+            f"service {service.spec.name}: {rollout}; replicas may run an earlier revision",
+        )
+    elif rollout and reason:
+        reason += f"; {rollout}"
     if goal.revision is not None:
         warnings += tuple(_about_data(state, service, goal.revision, result))
     if result is OperationState.SUCCEEDED:

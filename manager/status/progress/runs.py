@@ -17,6 +17,7 @@ from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import age, has_ended, has_failed, is_running
 from manager.orchestrator.tasks import satisfies_placement
+from manager.services.reachability import network_warnings
 from manager.status.progress import services
 from manager.status.progress.kind import OperationKind, Query
 from manager.store.state import State
@@ -67,6 +68,7 @@ def status(state: State, query: Query, now: float) -> Status:
         result,
         reason,
         rows=tuple(rows),
+        warnings=() if has_succeeded else network_warnings(state, (service,)),
         notes=notes,
         look_again_at=convergence.look_again_at,
     )

@@ -201,7 +201,8 @@ def _other_routers(state: State, node: Node) -> int | None:
     """How many other nodes serve the routes; None if this one does not."""
     if is_down(node) or not routers.is_router(state, node.id):
         return None
-    others = (one for one in routers.selected_nodes(state) if one.id != node.id)
+    excluded = {node.id, *routers.withdrawn_routers(state)}
+    others = (one for one in routers.selected_nodes(state) if one.id not in excluded)
     return sum(routers.is_serving(state, one) for one in others)
 
 

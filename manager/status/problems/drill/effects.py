@@ -18,6 +18,7 @@ from manager.cluster.reasons import Code, Reason
 from manager.data.standbys.failover import failover_plan, wants_failover
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import is_wanted
+from manager.services.reachability import why_unreachable
 from manager.status.problems.drill.report import Fate, ServiceResult, is_protected
 from manager.status.problems.services import ServiceCheck
 from manager.store.indexes import dependencies_of
@@ -157,6 +158,8 @@ class Effects:
         # The replicas on other nodes do not stand in for one with data of its own.
         if reason and (not serving or (affected.users and self._is_protected(service))):
             return replace(result_of(state, service, Fate.STAYS_DOWN), reason=reason)
+        if unreachable := why_unreachable(state, service):
+            return replace(result_of(state, service, Fate.STAYS_DOWN), reason=unreachable.reason)
         fate = Fate.KEEPS_RUNNING if len(serving) > len(new) or not new else Fate.RESTARTS
         found = replace(result_of(state, service, fate), reason=reason)
         found = self._taken_over(found, [(one.node_id, one.running_at) for one in new])

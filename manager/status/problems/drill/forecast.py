@@ -18,7 +18,7 @@ from manager.cluster.quorum import keeps_quorum
 from manager.status.problems.drill import loss
 from manager.status.problems.drill.drill import Drill
 from manager.status.problems.drill.report import NodeResult
-from manager.store.indexes import host_ports_of
+from manager.store.indexes import TROUBLED, host_ports_of, networks_of
 from manager.store.state import State
 from manager.volumes.groups import groups_on
 
@@ -134,6 +134,7 @@ def _matters(state: State, service: Service) -> bool:
         mounts_volumes(template)
         or (template.resources and template.resources.reservations != Resources())
         or host_ports_of(service)
+        or (state.nodes_by_report.of(TROUBLED) and networks_of(service))
         or state.services_depending_on(service.spec.name)
     )
 

@@ -27,7 +27,8 @@ class StateCopy:
         self._objects = [one for table in source.objects().values() for one in table]
         self._by_node = [list(source.tasks_of_node(node_id)) for node_id in source.nodes]
         self._index = source.index
-        self.state, self.cluster = State(), Cluster()
+        self.state = State()
+        self.cluster = Cluster(self.state)
         self._loops: dict[str, Loop[Any]] = {}
         self._keys: dict[str, dict[Hashable, None]] = {}
 

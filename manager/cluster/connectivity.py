@@ -1,0 +1,161 @@
+"""Whether a node can serve an overlay network, by its self-test and the probes of its peers. Pure.
+
+A node may report faults of its own, but cannot accuse another: a path is broken only if both ends report it. So an
+older release, which neither sends nor answers probes, causes no false alarm.
+
+``why_cannot_serve`` only ever ranks a node last. Callers that find no better one use it anyway.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final
+
+from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
+from common.model.network import Network
+from common.model.node import OVERLAY_PEERS_MAX, Node, Role, is_down, node_name
+from common.network.data_path import WIREGUARD_PORTS
+from common.text.wording import and_more
+from manager.store.indexes import SUSPECT
+from manager.store.state import State
+
+WITNESSES_MIN: Final = 2
+"""Peers that must fail to reach a node before it counts as cut off. With one, either end may be at fault."""
+WORKER_WITNESSES_MIN: Final = 3
+"""The same before it is avoided, unless one is a manager: workers could drop its probes to attract its tasks."""
+FAULTS_MAX: Final = 64
+CAUSE_CHARACTERS_MAX: Final = 300
+NAME_CHARACTERS_MAX: Final = 64
+Nodes = Mapping[str, Node]
+
+
+class Kind(IntEnum):
+    """Of an obstacle, the mildest first."""
+
+    BROKEN_PATH = 1
+    CUT_OFF = 2
+    FAULT = 3
+    """Not even the node's own tasks reach each other."""
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """Why traffic does not reach a node."""
+
+    kind: Kind
+    node: Node
+    peers: tuple[Node, ...] = ()
+    is_encrypted: bool = False
+    cause: str = ""
+    """Of a fault, in the node's words."""
+
+    def text(self, cluster: Cluster | None) -> str:
+        """A sentence with the likely remedy."""
+        name = _name(self.node)
+        if self.kind is Kind.FAULT:
+            cause = _printable(self.cause[:CAUSE_CHARACTERS_MAX])
+            return f"the data path of node {name} has failed: {cause}"
+        peers = and_more(sorted(map(_name, self.peers)))
+        ports = ports_text(cluster, encrypted=self.is_encrypted)
+        return f"node {name} cannot reach {peers} over the overlay: open {ports} between the nodes"
+
+
+def why_cannot_serve(nodes: Nodes, node: Node, network: Network) -> Obstacle | None:
+    """Why the node is to be avoided for this network; None if it is not, or nothing is known."""
+    return _fault(node, network) or proven_isolation(nodes, node, encrypted=network.is_encrypted)
+
+
+def why_cannot_reach(nodes: Nodes, node: Node, peer: Node, network: Network) -> Obstacle | None:
+    """Why tasks on these two nodes cannot connect, whichever is at fault. They may be the same node."""
+    if (fault := _fault(node, network) or _fault(peer, network)) or node.id == peer.id:
+        return fault
+    encrypted = network.is_encrypted
+    first, second = sorted((node, peer), key=lambda end: (node_name(end), end.id))
+    for end in (first, second):
+        if found := isolation(nodes, end, encrypted=encrypted):
+            return found
+    if any(end.id == peer.id for end in broken_paths(nodes, node, encrypted=encrypted)):
+        return Obstacle(Kind.BROKEN_PATH, first, (second,), encrypted)
+    return None
+
+
+def unable_nodes(state: State, network_ids: Iterable[str]) -> dict[str, Obstacle]:
+    """By id, the nodes that are up and cannot serve one of these networks. In a healthy swarm it reads none."""
+    suspects = [node for node in state.nodes_by_report.of(SUSPECT) if not is_down(node)]
+    return {
+        node.id: obstacle
+        for network in (overlays(state, network_ids) if suspects else ())
+        for node in suspects
+        if (obstacle := why_cannot_serve(state.nodes, node, network))
+    }
+
+
+def overlays(state: State, network_ids: Iterable[str]) -> Iterator[Network]:
+    """Those of the networks that span nodes, each once."""
+    networks = map(state.networks.get, dict.fromkeys(network_ids))
+    return (network for network in networks if network is not None and network.is_overlay)
+
+
+def broken_paths(nodes: Nodes, node: Node, *, encrypted: bool) -> list[Node]:
+    """The peers that the node reports and that report it; those that are down, with their last report."""
+    peers = filter(None, map(nodes.get, dict.fromkeys(unreachable(node, encrypted=encrypted))))
+    return [
+        peer
+        for peer in peers
+        if peer.id != node.id and node.id in unreachable(peer, encrypted=encrypted)
+    ]
+
+
+def isolation(nodes: Nodes, node: Node, *, encrypted: bool) -> Obstacle | None:
+    """The obstacle if the node reaches no peer, and enough of them confirm that.
+
+    A witness still counts once it is down: among three nodes, nothing else tells then which survivor is cut off.
+    """
+    if not _is_isolated(node, encrypted=encrypted):
+        return None
+    peers = broken_paths(nodes, node, encrypted=encrypted)
+    if len(peers) < WITNESSES_MIN or all(map(is_down, peers)):
+        return None
+    return Obstacle(Kind.CUT_OFF, node, tuple(peers), encrypted)
+
+
+def proven_isolation(nodes: Nodes, node: Node, *, encrypted: bool) -> Obstacle | None:
+    """Likewise, if the witnesses can be trusted and one reaches another node, which shows that the probes work."""
+    found = isolation(nodes, node, encrypted=encrypted)
+    if found is None or all(_is_isolated(peer, encrypted=encrypted) for peer in found.peers):
+        return None
+    has_manager = any(peer.spec.role is Role.MANAGER for peer in found.peers)
+    return found if has_manager or len(found.peers) >= WORKER_WITNESSES_MIN else None
+
+
+def unreachable(node: Node, *, encrypted: bool) -> tuple[str, ...]:
+    """The ids that the node reports. Its report can change the results only for these."""
+    report = node.description.overlay
+    return (report.encrypted_unreachable if encrypted else report.unreachable)[:OVERLAY_PEERS_MAX]
+
+
+def ports_text(cluster: Cluster | None, *, encrypted: bool) -> str:
+    """The ports of a transport."""
+    if encrypted:
+        return f"UDP ports {and_more([str(port) for port in WIREGUARD_PORTS])}"
+    return f"UDP port {cluster.data_path_port if cluster else DEFAULT_DATA_PATH_PORT}"
+
+
+def _is_isolated(node: Node, *, encrypted: bool) -> bool:
+    report = node.description.overlay
+    return report.is_encrypted_isolated if encrypted else report.is_isolated
+
+
+def _fault(node: Node, network: Network) -> Obstacle | None:
+    for fault in node.description.host.faults[:FAULTS_MAX]:
+        if fault.network_id in ("", network.id):
+            return Obstacle(Kind.FAULT, node, cause=fault.cause)
+    return None
+
+
+def _name(node: Node) -> str:
+    return _printable(node_name(node)[:NAME_CHARACTERS_MAX])
+
+
+def _printable(text: str) -> str:
+    return "".join(character if character.isprintable() else " " for character in text)
