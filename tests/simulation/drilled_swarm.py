@@ -25,6 +25,7 @@ from manager.dispatcher.status_reports import registration
 from manager.dispatcher.status_writer import StatusWriter
 from manager.images.catalog import Catalog
 from manager.store.changes import Create
+from tests.simulation.drilled_links import drilled_links
 from tests.stories.volume_commands import mount_of
 from tests.support.builders import node
 from tests.support.fake_standbys import with_standbys
@@ -159,7 +160,7 @@ class Hosts:
     """The agents. A host that dies tells nobody."""
 
     def __init__(self, scenario):
-        self.scenario, self.world, self.standbys = scenario, None, None
+        self.scenario, self.world, self.standbys, self.links = scenario, None, None, None
         self.dead, self.has_quorum = "", True
 
     def __call__(self, task, now):
@@ -233,6 +234,7 @@ async def drilled_swarm(scenario):
     async with (
         world(seed=scenario.seed, behaviour=hosts) as made,
         with_standbys(made) as standbys,
+        drilled_links(scenario, made, standbys) as hosts.links,
     ):
         hosts.world, hosts.standbys = made, standbys
         made.clock.skip(40)
@@ -242,7 +244,7 @@ async def drilled_swarm(scenario):
         made.also_leads = hosts.dispatch
         await made.lead()
         for one in scenario.services:
-            await made.create(one.name, one.spec())
+            await made.create(one.name, hosts.links.attached(one.spec()))
             await made.clock.advance(0.25)
         writing = asyncio.create_task(hosts.write())
         await made.clock.advance(1075 - made.clock.now() - scenario.seed % 5)

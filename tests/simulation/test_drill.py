@@ -96,6 +96,7 @@ async def test_the_answer_of_the_drill_is_what_happens(seed, caplog, record_prop
         record_property(host, [(one.fate.value, repr(one.reason)) for one in predicted.values()])
         try:
             assert results[host].keeps_quorum == hosts.has_quorum
+            hosts.links.check(hosts, predicted, seen)
             compare(scenario, predicted, seen)
         except AssertionError as error:
             error.add_note(f"the loss of {host}; the leader was {scenario.leader}")

@@ -10,6 +10,7 @@ import random
 
 import pytest
 
+from tests.simulation.operated_links import LinkFaults
 from tests.simulation.operated_stack import operated_stack
 from tests.simulation.operated_swarm import operated_swarm
 from tests.simulation.test_seeds import seeds
@@ -29,10 +30,12 @@ def run(seed, directory):
     )
     with new_site(seed, directory) as site, contextlib.suppress(StuckError):
         operator = new_operator(site, random.Random(f"operator {seed}"))
+        links = LinkFaults(site, seed)
         try:
             operator.begin()
             for _ in range(INCIDENTS if seed % 2 == 0 else STACK_INCIDENTS[seed // 2 % 3]):
-                operator.incident()
+                with links.sometimes():
+                    operator.incident()
             operator.end()
         except Exception as error:
             error.add_note("\n".join([f"seed {seed}", *site.oracle.log]))

@@ -33,6 +33,8 @@ class StandbyAgents:
     full: set = field(default_factory=set)
     unreachable: set = field(default_factory=set)
     """Nodes that have a manager, but no stream to another node."""
+    broken_links: set = field(default_factory=set)
+    """Pairs of nodes, as frozen sets, without a stream between them."""
     source_error: str = ""
     activation_error: str = ""
     stored: dict = field(default_factory=lambda: defaultdict(dict))
@@ -109,6 +111,10 @@ class StandbyAgents:
         is_ready = node is not None and node.status.state is NodeState.READY
         return is_ready and node_id not in self.world.disks.silent
 
+    def _is_connected(self, assigned):
+        ends = {assigned.source_id, assigned.target_id}
+        return ends.isdisjoint(self.unreachable) and ends not in self.broken_links
+
     def _keep(self, node_id, standby_id, now):
         """Turns what no activation has installed into volumes."""
         disks = self.world.disks
@@ -124,7 +130,7 @@ class StandbyAgents:
         disk, key = self.world.disks.of(assigned.source_id), assigned.sync_id
         if now < self._since.setdefault(key, now) + STEP_SECONDS:
             return None
-        if {assigned.source_id, assigned.target_id} & self.unreachable:
+        if not self._is_connected(assigned):
             return None  # it works only for a target that has connected
         if any(
             name not in disk or disk[name].created_at != at for name, at in assigned.volumes.items()
@@ -141,11 +147,11 @@ class StandbyAgents:
         )
 
     def _receive(self, assigned, now):
-        key, ends = assigned.sync_id, {assigned.source_id, assigned.target_id}
+        key = assigned.sync_id
         if assigned.target_id in self.full:
             return StandbyProgress(ended_id=key, error="no space left", is_full=True)
         spool = self._spools[assigned.source_id].get(key)
-        if spool is None or ends & self.unreachable:
+        if spool is None or not self._is_connected(assigned):
             is_over = now >= self._since.setdefault(key, now) + IDLE_SECONDS_MAX
             return StandbyProgress(ended_id=key, error="no answer") if is_over else None
         if now < spool[0] + self.send_seconds:

@@ -39,6 +39,8 @@ class Rule(Enum):
     COPY = "a copy lacks its data"
     REHEARSAL = "a bad release has passed its rehearsal"
     LEFTOVER = "something of a rehearsal is left"
+    CUT_OFF = "a host with a broken link is used in place of a healthy one"
+    VERDICT = "the exit code of a deploy does not say whether its tasks reach each other"
 
 
 @dataclass(frozen=True)
