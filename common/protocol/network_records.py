@@ -38,6 +38,10 @@ class NodeRecord:
     """The data path port, which a node without networks needs too; 0 if it probes only through the ingress network."""
     probed_transports: tuple[str, ...] = ()
     """Each ``Transport`` that the node supports and any network of the swarm uses, even without tasks there."""
+    unserved: tuple[str, ...] = ()
+    """The transports and the ids of the networks that it cannot serve."""
+    broken_paths: tuple[str, ...] = ()
+    """Each as ``TRANSPORT/NODE_ID``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

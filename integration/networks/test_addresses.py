@@ -56,12 +56,30 @@ def test_nodes_follow_their_own_addresses_and_that_of_their_only_manager() -> No
         reason = found["w2", "overlay-unreachable"]
         assert "m1, w1 cannot reach it at 10.124.0.200" in reason
         assert m1.ctl("status", check=False).returncode != 0
+        _check_deploys_beside_cut_off_w2(m1)
         w2.ctl(*named_command(reason))
 
         m1.ctl("node", "promote", "w2")
         wait_for("w2 to be a manager", lambda: is_manager(w2), seconds=SECONDS)
         move(w2, 79)
         wait_until_settled(cluster, m1)
+
+
+def _check_deploys_beside_cut_off_w2(m1: Host) -> None:
+    image = m1.running("hello")[0]["Spec"]["ContainerSpec"]["Image"]
+    create = ("service", "create", "--stop-grace-period=1s", "--name")
+    m1.ctl(*create, "spread", "-d", "-p", "8081:80", "--replicas=2", image)
+    m1.ctl(*create, "pinned", "-d", "-p", "8082:80", "--constraint=node.hostname==w2", image)
+    everywhere = m1.ctl(*create, "everywhere", "-p", "8083:80", "--mode=global", image)
+    assert "node w2 cannot reach m1 and w1" in everywhere.stderr
+    for _ in range(6):
+        assert "Hello" in m1.inside("curl", "-sm5", "http://127.0.0.1:8083/").stdout
+    assert "w2" not in m1.ctl("service", "ps", "--format", "{{.Node}}", "spread").stdout
+    pinned = m1.ctl("service", "scale", "pinned=1", check=False)
+    assert pinned.returncode == 1
+    assert "requests cannot reach service pinned" in pinned.stderr
+    assert m1.running("pinned")
+    m1.ctl("service", "rm", "spread", "pinned", "everywhere")
 
 
 def test_a_swarm_of_ipv6_hosts_follows_a_new_address() -> None:

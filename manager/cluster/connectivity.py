@@ -15,6 +15,7 @@ from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
 from common.model.network import Network
 from common.model.node import OVERLAY_PEERS_MAX, Node, Role, is_down, node_name
 from common.network.data_path import WIREGUARD_PORTS
+from common.text.plain_text import one_line
 from common.text.wording import and_more
 from manager.store.indexes import SUSPECT
 from manager.store.state import State
@@ -23,8 +24,6 @@ WITNESSES_MIN: Final = 2
 """Peers that must fail to reach a node before it counts as cut off. With one, either end may be at fault."""
 WORKER_WITNESSES_MIN: Final = 3
 """The same before it is avoided, unless one is a manager: workers could drop its probes to attract its tasks."""
-FAULTS_MAX: Final = 64
-CAUSE_CHARACTERS_MAX: Final = 300
 NAME_CHARACTERS_MAX: Final = 64
 Nodes = Mapping[str, Node]
 
@@ -53,8 +52,7 @@ class Obstacle:
         """A sentence with the likely remedy."""
         name = _name(self.node)
         if self.kind is Kind.FAULT:
-            cause = _printable(self.cause[:CAUSE_CHARACTERS_MAX])
-            return f"the data path of node {name} has failed: {cause}"
+            return f"the data path of node {name} has failed: {self.cause}"
         peers = and_more(sorted(map(_name, self.peers)))
         ports = ports_text(cluster, encrypted=self.is_encrypted)
         return f"node {name} cannot reach {peers} over the overlay: open {ports} between the nodes"
@@ -147,15 +145,11 @@ def _is_isolated(node: Node, *, encrypted: bool) -> bool:
 
 
 def _fault(node: Node, network: Network) -> Obstacle | None:
-    for fault in node.description.host.faults[:FAULTS_MAX]:
+    for fault in node.description.host.faults:
         if fault.network_id in ("", network.id):
             return Obstacle(Kind.FAULT, node, cause=fault.cause)
     return None
 
 
 def _name(node: Node) -> str:
-    return _printable(node_name(node)[:NAME_CHARACTERS_MAX])
-
-
-def _printable(text: str) -> str:
-    return "".join(character if character.isprintable() else " " for character in text)
+    return one_line(node_name(node)[:NAME_CHARACTERS_MAX])

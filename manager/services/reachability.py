@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from common.features import HOSTS, is_enabled, supports
 from common.model.network import Network
-from common.model.node import Node, Role, is_down
+from common.model.node import OVERLAY_PEERS_MAX, Node, Role, is_down
 from common.model.service import Outcome, Service
 from common.model.task import is_serving
 from common.routes.labels import plain_routes
@@ -34,6 +34,8 @@ FIRST_REPORT_SECONDS: Final = 10.0
 """How long after the creation of an encrypted network a node may take to start probing it."""
 WAIT_SECONDS_MAX: Final = 30.0
 """How long after the start of its last task a deploy waits for reports."""
+UNDECIDED_MAX: Final = 3 * OVERLAY_PEERS_MAX
+"""The peers that an honest node can report as silent or awaited."""
 WARNINGS_MAX: Final = 5
 
 
@@ -176,7 +178,7 @@ def _awaits_probes(state: State, service: Service, now: float) -> bool:
             awaited = report.encrypted_awaited if flow.network.is_encrypted else ()
             if awaited is None and flow.network.id in new and _probes_wireguard(state, node):
                 return True
-            if not ends.keys().isdisjoint(awaited or ()):
+            if not ends.keys().isdisjoint((*report.silent, *(awaited or ()))[:UNDECIDED_MAX]):
                 return True
     return False
 

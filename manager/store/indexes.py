@@ -343,7 +343,8 @@ def report_keys(node: Node) -> Iterator[str]:
     report, faults = node.description.overlay, node.description.host.faults
     if faults or report.is_isolated or report.is_encrypted_isolated:
         yield SUSPECT
-    if faults or report.unreachable or report.encrypted_unreachable or report.encrypted_awaited:
+    is_undecided = report.silent or report.encrypted_awaited
+    if faults or report.unreachable or report.encrypted_unreachable or is_undecided:
         yield TROUBLED
 
 

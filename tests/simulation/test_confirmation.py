@@ -18,6 +18,7 @@ from manager.store.changes import Update
 from tests.manager.services.stacks.test_releases import Shop, spec
 from tests.simulation.dispatch_fleet import STEP_SECONDS, Agent
 from tests.simulation.test_dispatch import DOWN_SECONDS_MAX, Stage, stage
+from tests.support.connectivity import NO_MODULE, described
 
 PUBLISHED = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080),))
 QUICK = UpdateConfig(parallelism=0, monitor_seconds=0.5, order=UpdateOrder.START_FIRST)
@@ -114,6 +115,17 @@ async def test_a_node_that_never_confirms_fails_the_release_by_name(shop):
     assert shop.update().message == f"update completed, but {named}"
     assert shop.outcome() is Outcome.FAILED
     assert history_of(shop.state, "shop")[-1].reason.startswith(named)
+
+
+async def test_a_release_does_not_wait_for_a_node_that_reports_a_failed_data_path(shop):
+    stuck = shop.agent(has_tasks=False)
+    stuck.applied = 10**9
+    await shop.deploy(web("web:2"), seconds=10)
+    assert shop.outcome() is Outcome.PENDING
+    failed = described(shop.state.nodes[stuck.node_id], host=NO_MODULE)
+    await shop.cluster.store.propose([Update(object=failed)])
+    await shop.advance(10)
+    assert shop.outcome() is Outcome.SUCCEEDED
 
 
 async def test_the_services_of_a_release_cost_each_of_many_nodes_one_message():

@@ -1,7 +1,7 @@
 """Pure: the managers' records, changed so that unreachable nodes are used last.
 
 Tasks on a suspected node get no new connections as long as another task of their service serves. Existing connections
-go on, since it may be a false alarm.
+go on, since it may be a false alarm. The same holds for nodes that the managers know to be unreachable from here.
 """
 
 from collections import defaultdict
@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from itertools import islice
 
-from common.network.data_path import stand_in_text
+from common.network.data_path import Transport, stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, NodeRecord, Record
 
 ASKED_TASKS_MAX = 2
@@ -45,6 +45,8 @@ class EffectiveRecords:
         self._tasks: defaultdict[str, dict[str, str]] = defaultdict(dict)
         """By node, and by key: where this host reaches the task, "" where it does not."""
         self._peers: Mapping[str, Sequence[str]] | None = None
+        self._impaired: dict[str, NodeRecord] = {}
+        """By id, the nodes that cannot serve a network or have a broken path."""
 
     def update(self, received: Mapping[str, Record], changed: Collection[str]) -> frozenset[str]:
         """Applies changed records; returns the keys of all effective records that differ."""
@@ -57,7 +59,11 @@ class EffectiveRecords:
         for key, record in present.items():
             if isinstance(record, EndpointRecord) and record.is_serving and record.service_id:
                 touched.add(self._add(key, record))
-        return frozenset(changed) | self._apply_suspicion(touched if self._suspected else ())
+        if self._note_impaired(changed):
+            touched = set(self._serving)
+        elif not (self._suspected or self._impaired):
+            touched = set()
+        return frozenset(changed) | self._apply_suspicion(touched)
 
     def suspect(self, nodes: Collection[str]) -> frozenset[str]:
         """Sets the suspected nodes; returns the keys of all effective records that differ."""
@@ -80,6 +86,32 @@ class EffectiveRecords:
         self._peers = found
         return found
 
+    def _note_impaired(self, changed: Collection[str]) -> bool:
+        """Returns whether any service may be affected."""
+        is_news = False
+        for key in changed:
+            kind, _, node_id = key.partition("/")
+            if kind == "node":
+                before, node = self._impaired.pop(node_id, None), self.records.get(key)
+                if isinstance(node, NodeRecord) and (node.unserved or node.broken_paths):
+                    self._impaired[node_id] = node
+                is_news |= before != self._impaired.get(node_id)
+            is_news |= kind == "network" and bool(self._impaired)
+        return is_news
+
+    def _is_cut_off(self, task: EndpointRecord) -> bool:
+        if not self._impaired or task.node_id == self._node_id:
+            return False
+        record = self.records.get(f"network/{task.network_id}")
+        is_encrypted = isinstance(record, NetworkRecord) and record.network.is_encrypted
+        transport = Transport.WIREGUARD if is_encrypted else Transport.VXLAN
+        return any(
+            transport in end.unserved
+            or task.network_id in end.unserved
+            or f"{transport}/{self._node_id}" in end.broken_paths
+            for end in filter(None, map(self._impaired.get, (task.node_id, self._node_id)))
+        )
+
     def _add(self, key: str, record: EndpointRecord) -> _ServiceKey:
         place = self._served[key] = record.network_id, record.service_id
         self._serving[place][key] = record
@@ -101,13 +133,17 @@ class EffectiveRecords:
         return place
 
     def _apply_suspicion(self, places: Iterable[_ServiceKey]) -> frozenset[str]:
-        """Marks the tasks of these services on suspected nodes, if another task serves."""
+        """Marks the tasks of these services on suspected or cut-off nodes, if a better one serves."""
         changed = set()
         for place in places:
             tasks = self._serving.get(place, {})
-            is_other = any(task.node_id not in self._suspected for task in tasks.values())
+            ranks = {
+                key: (self._is_cut_off(task), task.node_id in self._suspected)
+                for key, task in tasks.items()
+            }
+            best = min(ranks.values(), default=None)
             for key, task in tasks.items():
-                shown = as_suspected(task) if is_other and task.node_id in self._suspected else task
+                shown = task if ranks[key] == best else as_suspected(task)
                 if self.records[key] != shown:
                     self.records[key] = shown
                     changed.add(key)

@@ -55,10 +55,11 @@ from manager.dispatcher.assignments.diffs import (
     is_usable,
     split_records,
 )
+from manager.dispatcher.assignments.node_paths import affected_peers, with_connectivity
 from manager.dispatcher.status_reports import WIREGUARD_KEYS_BYTES_MAX
 from manager.routes.canaries import is_weighted_canary
 from manager.routes.proxies import source_addresses
-from manager.routes.routers import choice_of, is_router
+from manager.routes.routers import choice_of, is_router, withdrawn_routers
 from manager.store.indexes import hosts_of
 from manager.store.kinds import StoredObject
 from manager.store.state import State
@@ -108,6 +109,8 @@ class RecordTable:
         """The host names with a route that awaits its service."""
         self._wildcards: dict[str, str] = {}
         """The stack of each wildcard that has one, as last seen."""
+        self._withdrawn: set[str] = set()
+        """The routers that cannot serve the ingress network, as last seen."""
         self._features: Collection[str] = ()
         self._users: dict[Transport, set[str]] = {transport: set() for transport in Transport}
         """The networks that use each transport."""
@@ -185,8 +188,15 @@ class RecordTable:
 
         The store may be ahead of these changes: records are computed from the present state.
         """
+        has_nodes = False
         for item in items:
             self._look_again(item.new or item.old)
+            if isinstance(item.new or item.old, Node):
+                has_nodes = True
+                for node_id in affected_peers(item):
+                    self._see_node(node_id)
+        if has_nodes or not self._hosts_of.keys().isdisjoint(self._undecided):
+            self._see_withdrawn()
         self._see_probing()
         self._see_expectations()
         touched, self._touched = self._touched, {}
@@ -196,7 +206,7 @@ class RecordTable:
         state = self._state
         match seen:
             case Node(id=node_id):
-                self._renew("node", node_id, _of_node(state.nodes.get(node_id), *self._probing))
+                self._see_node(node_id)
                 self._see_known_tasks(state.tasks_of_node(node_id))
                 if self._drain_has_changed(node_id):
                     self._see_routers()
@@ -293,7 +303,12 @@ class RecordTable:
             self._probing = cluster.data_path_port, used
         if is_new or before != self._probing:
             for node in self._state.nodes.values():
-                self._renew("node", node.id, _of_node(node, *self._probing))
+                self._see_node(node.id)
+
+    def _see_node(self, node_id: str) -> None:
+        nodes = self._state.nodes
+        records = _of_node(nodes.get(node_id), *self._probing)
+        self._renew("node", node_id, (with_connectivity(record, nodes) for record in records))
 
     def _see_service(self, service_id: str) -> None:
         service = self._state.services.get(service_id)
@@ -365,11 +380,18 @@ class RecordTable:
 
     def _see_routers(self) -> None:
         is_needed = self._hosts_of or self._awaiting
-        self._renew("routers", "", route_records.of_routers(self._state) if is_needed else ())
+        self._withdrawn = withdrawn_routers(self._state)
+        records = route_records.of_routers(self._state, self._withdrawn) if is_needed else ()
+        self._renew("routers", "", records)
+
+    def _see_withdrawn(self) -> None:
+        if ROUTERS in self._by_network and withdrawn_routers(self._state) != self._withdrawn:
+            self._see_routers()
 
     def _drain_has_changed(self, node_id: str) -> bool:
         record, node = self.of(ROUTERS).get(ROUTER_KEY), self._state.nodes.get(node_id)
         is_drained = node is not None and node.spec.availability is Availability.DRAIN
+        is_drained = is_drained or node_id in self._withdrawn
         return isinstance(record, RouterRecord) and is_drained != (node_id in record.drained_nodes)
 
     def _see_known_tasks(self, tasks: Iterable[Task]) -> None:
@@ -435,7 +457,7 @@ def _features_of(state: State) -> Collection[str]:
     return cluster.features if cluster else ()
 
 
-def _of_node(node: Node | None, probe_port: int, transports: Iterable[str]) -> Iterator[Record]:
+def _of_node(node: Node | None, probe_port: int, transports: Iterable[str]) -> Iterator[NodeRecord]:
     if node is None or not node.number:
         return
     address = _underlay_address(node.description.data_path_address or node.status.addr)

@@ -41,14 +41,14 @@ NO_SERVICE: Final = "none"
 OLD_ROUTER_PAGE: Final = "This site needs a newer release of swarmd on this router."
 
 
-def of_routers(state: State) -> Iterator[Record]:
-    """The settings of all routers."""
+def of_routers(state: State, withdrawn: Iterable[str] = ()) -> Iterator[Record]:
+    """The settings of all routers. The ``withdrawn`` ones fail their health checks, as if they were drained."""
     routing, nodes = routing_of(state), state.nodes.values()
     drained = (node.id for node in nodes if node.spec.availability is Availability.DRAIN)
     yield RouterRecord(
         trusted_proxies=routing.trusted_proxies,
         has_access_log=routing.has_access_log,
-        drained_nodes=tuple(sorted(drained)),
+        drained_nodes=tuple(sorted({*drained, *withdrawn})),
         proxy_protocol_peers=routing.proxy_protocol_peers,
         compresses=routing.compresses,
     )

@@ -1,12 +1,14 @@
 """Problems of node addresses, and of overlay traffic between nodes."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from common.model.cluster import Cluster
 from common.model.node import Node, NodeState, Role, is_down, node_name
+from common.model.task import may_run
 from common.network.addresses import ip_address
-from manager.cluster.connectivity import broken_paths, isolation, ports_text
+from manager.cluster.connectivity import broken_paths, isolation, overlays, ports_text
 from manager.cluster.reasons import swarmctl
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import (
@@ -17,6 +19,9 @@ from manager.status.problems.problem import (
     natural,
     node_problem,
 )
+from manager.store.filtered import unfiltered
+from manager.store.indexes import networks_of_task
+from manager.store.state import State
 
 SET_ADDRESS: Final = "swarmctl swarm set-address"
 
@@ -25,8 +30,14 @@ class AddressCheck:
     """Checks one node after the other; then ``swarm_problems`` lists the broken paths that are no node's fault."""
 
     def __init__(
-        self, nodes: Mapping[str, Node], cluster: Cluster | None, managers: Managers
+        self,
+        nodes: Mapping[str, Node],
+        cluster: Cluster | None,
+        managers: Managers,
+        needs_wireguard: Callable[[Node], bool] = lambda _: True,
     ) -> None:
+        """All nodes probe WireGuard. For one that does not need it, closed ports are only a note."""
+        self._needs_wireguard, self._is_needed_path_broken = needs_wireguard, False
         self._nodes, self._cluster, self._managers = nodes, cluster, managers
         self._paths: dict[bool, list[str]] = {False: [], True: []}
         """The broken ones, by whether they are WireGuard's."""
@@ -65,9 +76,10 @@ class AddressCheck:
                 name="",
                 kind="overlay-partition",
                 state="overlay partitioned",
-                severity=Severity.CRITICAL,
+                severity=Severity.CRITICAL if self._is_needed_path_broken else Severity.WARNING,
                 command=swarmctl("network verify"),
                 reasons=(*reasons, self._advice(transports, "the node")),
+                is_note=not self._is_needed_path_broken,
             )
 
     def _unrecorded_address(self, node: Node) -> Iterator[Problem]:
@@ -101,11 +113,12 @@ class AddressCheck:
             if peers and isolation(self._nodes, node, encrypted=encrypted):
                 witnesses[encrypted] = peers
                 continue
-            paths.extend(
-                " and ".join(sorted((_with_address(node), _with_address(peer)), key=natural))
-                for peer in peers
-                if node.id < peer.id and not isolation(self._nodes, peer, encrypted=encrypted)
-            )
+            for peer in peers:
+                if node.id < peer.id and not isolation(self._nodes, peer, encrypted=encrypted):
+                    ends = node, peer
+                    paths.append(" and ".join(sorted(map(_with_address, ends), key=natural)))
+                    is_needed = not encrypted or all(map(self._needs_wireguard, ends))
+                    self._is_needed_path_broken |= is_needed
         if witnesses:
             is_only_encrypted = all(witnesses)
             names = sorted(map(node_name, witnesses[is_only_encrypted]), key=natural)
@@ -114,14 +127,16 @@ class AddressCheck:
                 f"{listed(names, len(names))} cannot reach it at {where}",
                 self._advice(witnesses, "that node", _suggestion(node)),
             )
-            yield node_problem(
+            is_note = is_only_encrypted and not self._needs_wireguard(node)
+            problem = node_problem(
                 node,
                 "overlay-unreachable",
                 "overlay unreachable",
                 *reasons,
                 command=swarmctl("network verify"),
-                severity=Severity.CRITICAL,
+                severity=Severity.WARNING if is_note else Severity.CRITICAL,
             )
+            yield replace(problem, is_note=is_note)
 
     def _advice(self, transports: Iterable[bool], where: str, address: str = "ADDRESS") -> str:
         ports = (ports_text(self._cluster, encrypted=encrypted) for encrypted in transports)
@@ -129,6 +144,14 @@ class AddressCheck:
             f"open {' and '.join(ports)} between the nodes; if an address is wrong, "
             f"run `{SET_ADDRESS} --advertise-addr {address}` on {where}"
         )
+
+
+def has_encrypted_traffic(view: State, node: Node) -> bool:
+    """Whether the ingress network, or a network of one of its tasks, is encrypted."""
+    state = unfiltered(view)
+    tasks = filter(may_run, state.tasks_of_node(node.id))
+    network_ids = (state.ingress.id, *(key for task in tasks for key in networks_of_task(task)))
+    return any(network.is_encrypted for network in overlays(state, network_ids))
 
 
 def _valid(text: str) -> str:

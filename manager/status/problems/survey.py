@@ -12,7 +12,7 @@ from common.services.standby_labels import interval_of
 from manager.routes.routers import routing_of
 from manager.services.held_ports import HeldPorts
 from manager.status.problems.access import api_port_problems, credential_problems
-from manager.status.problems.addresses import AddressCheck
+from manager.status.problems.addresses import AddressCheck, has_encrypted_traffic
 from manager.status.problems.damage import damage_problems
 from manager.status.problems.hosts import data_path_problems, port_problems
 from manager.status.problems.limits import service_limit_problems, swarm_limit_notes
@@ -134,7 +134,9 @@ class Survey:
         nodes = list(state.nodes.values())
         newest = newest_version(nodes)
         self.nodes = len(nodes)
-        addresses = AddressCheck(state.nodes, state.cluster(), managers)
+        addresses = AddressCheck(
+            state.nodes, state.cluster(), managers, lambda node: has_encrypted_traffic(state, node)
+        )
         for node in nodes:
             self._add(addresses.node_problems(node, has_quorum=self._has_quorum))
             self._add(data_path_problems(state, node))

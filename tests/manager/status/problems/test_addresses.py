@@ -15,6 +15,7 @@ from common.model.node import (
 )
 from manager.status.problems.addresses import AddressCheck
 from manager.status.problems.problem import Problem
+from tests.support.connectivity import probing
 
 
 def node(name: str, unreachable: str = "", state: NodeState = NodeState.READY, **addresses) -> Node:
@@ -29,9 +30,9 @@ def node(name: str, unreachable: str = "", state: NodeState = NodeState.READY, *
     return Node(id=name, description=description, status=NodeStatus(state=state, addr=address))
 
 
-def check(*nodes: Node, managers=None, has_quorum: bool = True) -> list[Problem]:
+def check(*nodes: Node, managers=None, has_quorum: bool = True, **options) -> list[Problem]:
     by_id = {name: node(name) for name in "abcd"} | {one.id: one for one in nodes}
-    checking = AddressCheck(by_id, None, managers or {})
+    checking = AddressCheck(by_id, None, managers or {}, **options)
     found = [
         problem
         for one in by_id.values()
@@ -68,6 +69,15 @@ CASES = {
 @pytest.mark.parametrize(("nodes", "expected"), CASES.values(), ids=CASES)
 def test_problems(nodes, expected) -> None:
     assert [(problem.name, problem.kind) for problem in check(*nodes)] == expected
+
+
+@pytest.mark.parametrize(("broken", "kind"), [("ab", PARTITION[1]), ("ab ac ad", UNREACHABLE)])
+def test_closed_wireguard_ports_are_named(broken, kind) -> None:
+    nodes = probing("abcd", broken, encrypted=True)
+    (problem,), (unused,) = check(*nodes), check(*nodes, needs_wireguard=lambda end: end.id != "a")
+    assert (problem.kind, problem.is_note, unused.is_note) == (kind, False, True)
+    assert "encrypted" in problem.reasons[0]
+    assert problem.reasons[1].startswith("open UDP ports 51840 and 51841 between")
 
 
 def test_the_command_has_the_address_from_which_the_node_connects() -> None:
