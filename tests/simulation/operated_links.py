@@ -8,6 +8,7 @@ import random
 from tests.simulation.broken_links import REPORTED_AFTER_ROUNDS, Links
 from tests.support.careless_operator import Terminal
 from tests.support.operator_oracle import Rule
+from tests.support.stack_oracle import DATA, StackOracle
 
 SHARE = 0.3
 """Of the incidents."""
@@ -50,10 +51,11 @@ class LinkFaults(Terminal):
 
     def _receivers(self):
         """The hosts beside the database's that get the rows which it writes from now on."""
-        site = self._site
-        last = max(max(rows, default=0) for rows in site.disks().values())
+        site, oracle, since = self._site, self._oracle, self._site.now()
         site.wait(SYNC_SECONDS)
-        fresh = {host for host, rows in site.disks().items() if max(rows, default=0) > last}
+        ledger = oracle.ledgers[DATA] if isinstance(oracle, StackOracle) else oracle
+        new = {row for row, at in ledger.rows.items() if at > since}
+        fresh = {host for host, rows in site.disks().items() if new & rows}
         return sorted(fresh - {self._oracle.writer})
 
     def _check_deploy(self):
