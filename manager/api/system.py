@@ -12,7 +12,6 @@ from common.events import EventLog
 from common.system.clock import Clock
 from manager.api.interfaces import LocalEngine, LocalState, RunningManager, SwarmNode
 from manager.api.manager_access import has_leader
-from manager.api.parse import no_effect
 from manager.api.render.cluster import render_cluster_info
 from manager.api.render.system import render_info, render_version
 from manager.security.audit.log import AuditLog
@@ -120,6 +119,8 @@ def _cluster_facts(manager: RunningManager) -> Json:
     cluster = state.cluster()
     if cluster is not None:
         result["Cluster"] = render_cluster_info(cluster)
+        from manager.api.parse import no_effect  # noqa: PLC0415 - only for `info`
+
         warnings += (f"WARNING: {text}" for text in no_effect.of_swarm(cluster.spec))
     if warnings:
         result["Warnings"] = warnings

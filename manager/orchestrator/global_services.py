@@ -7,7 +7,6 @@ from common.model.service import Global
 from common.services.revisions import current_revision, is_under_way
 from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.restart import is_settled
-from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (
     node_of,
     reconcile_slot,
@@ -45,6 +44,8 @@ def decide(
             break
     is_cut = len(busy) >= CHANGED_PER_LOOK_MAX
     if node_ids is None and not is_cut:
+        from manager.orchestrator.rollout import advance  # noqa: PLC0415 - only on a leader
+
         decisions.append(advance(view, _updatable(slots.values(), view), busy, now, new_id))
     continues = is_cut or (busy and is_under_way(view.service))
     return merged([*decisions, Decision(look_again_at=now if continues else None)])

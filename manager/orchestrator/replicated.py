@@ -11,7 +11,6 @@ from common.services.disconnect import must_end_first
 from common.services.revisions import is_under_way
 from common.services.scaling import sleeping_slots, wanted_replicas
 from manager.orchestrator.restart import is_settled
-from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (
     reconcile_slot,
     slot_of,
@@ -91,6 +90,8 @@ def decide(view: ServiceView, now: float, new_id: NewId) -> Decision:
         look_again_at=now if is_cut or ((busy or filled) and is_rolling) else None,
     )
     busy.update(slot.key for slot in filled)
+    from manager.orchestrator.rollout import advance  # noqa: PLC0415 - only on a leader
+
     return merged(
         [removal, *fills, *tended.values(), advance(view, (*kept, *steady), busy, now, new_id)]
     )

@@ -33,7 +33,6 @@ from manager.volumes.claims import (
     why_unusable,
 )
 from manager.volumes.groups import can_meet
-from manager.volumes.losses import awaited_text, is_awaited
 from manager.volumes.standbys import needs_recovery
 
 
@@ -75,6 +74,8 @@ def affinity_of_claim(
     must_wait = is_node_lost(state, claimed.node_id) and needs_recovery(state, claimed)
     waits = _why_clone_waits(state, claimed) if claimed.clone_id else ""
     if waits or (must_wait and is_abandoned(state, claimed)):
+        from manager.volumes.losses import awaited_text  # noqa: PLC0415 - only with volumes
+
         waits = waits or awaited_text(state, claimed)
         return Affinity(name=volume.name, bond=Bond.CLAIMED, waits=waits)
     if has_options(claimed) or is_abandoned(state, claimed) or was_never_created(state, claimed):
@@ -128,6 +129,8 @@ def affinity_without_claim(
     if volume.options_digest:
         return Affinity(name=volume.name, bond=Bond.EXTERNAL)
     affinity = _among_available(state, service, spec, volume)
+    from manager.volumes.losses import awaited_text, is_awaited  # noqa: PLC0415 - only with volumes
+
     for lost in state.volumes.named(volume.name):
         if is_awaited(state, lost) and not _has_other_data(state, spec, volume, affinity, lost):
             waits = awaited_text(state, lost)

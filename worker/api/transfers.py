@@ -24,7 +24,6 @@ from common.images.registry_auth import (
     decode_credentials,
 )
 from common.system.clock import Clock
-from worker.api.image_list import boolean_filter
 from worker.api.policy import policy_of
 from worker.api.progress import respond_with_progress
 from worker.api.render.image import render_platform
@@ -184,6 +183,8 @@ def requested_platforms(request: web.Request, parameter: str = "platform") -> Se
 
 def _search_filter(wanted: Filters) -> Callable[[dict[str, Any]], bool]:
     stars = max(map(_number, wanted.get("stars")), default=0)
+    from worker.api.image_list import boolean_filter  # noqa: PLC0415 - only for this request
+
     flags = {name: boolean_filter(wanted, f"is-{name}") for name in ("official", "automated")}
     return lambda item: (
         int(item.get("star_count") or 0) >= stars

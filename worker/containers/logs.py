@@ -14,7 +14,6 @@ from common.system.clock import Clock
 from worker.containers.log_drivers import LOCAL
 from worker.containers.log_search import DISORDER_NS, end_until, first_since
 from worker.runtime.bundle import LogOptions
-from worker.runtime.supervisor.log_file import DROPPED_BIT, dropped_note
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -228,6 +227,8 @@ class LogReader:
             status = os.stat(self._path)  # noqa: PTH116 - the path is a string
         except FileNotFoundError:
             return None
+        from worker.runtime.supervisor.log_file import DROPPED_BIT, dropped_note  # noqa: PLC0415 - only to read a log
+
         if not status.st_mode & DROPPED_BIT:
             return None
         at_ns = max(status.st_ctime_ns, self._last_ns + 1)  # file times lag behind the clock

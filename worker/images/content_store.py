@@ -41,7 +41,6 @@ from worker.images.integrity import (
 from worker.images.limits import DEFAULT_LIMITS
 from worker.images.pending_tags import PendingTag
 from worker.images.spool import in_thread
-from worker.images.unpack import LIST_BYTES_MAX, mark_opaque
 from worker.images.unpacker.process import LayerFile, UnpackedLayer, Unpackers
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.kernel.fs.paths import sync_filesystem
@@ -218,6 +217,8 @@ class Workspace:
         (self._seen / name).rename(place / FILES)
         if not stat.S_ISDIR((place / FILES).lstat().st_mode):
             raise SystemFailureError("the unpacker did not return a directory")
+        from worker.images.unpack import LIST_BYTES_MAX, mark_opaque  # noqa: PLC0415 - only for a new layer
+
         for kind in ("opaque", IMPLICIT):
             listed = (self._seen / f"{name}.{kind}").rename(place / kind).lstat()
             if not stat.S_ISREG(listed.st_mode) or listed.st_size > LIST_BYTES_MAX:

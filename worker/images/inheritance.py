@@ -17,7 +17,6 @@ from typing import Final
 from common.system.descriptors import closing_fd
 from worker.images.archive import BadArchiveError
 from worker.images.entry import is_kept_xattr
-from worker.images.unpack import OPAQUE_XATTR
 from worker.kernel.fs.paths import NO_LINKS, open_in_root
 
 DIRECTORIES_MAX: Final = 100_000
@@ -68,6 +67,8 @@ class _Stack:
     def _look_up(self, path: bytes, candidates: Iterable[int]) -> _Directory:
         layers: list[int] = []
         visible = None
+        from worker.images.unpack import OPAQUE_XATTR  # noqa: PLC0415 - only for a new layer
+
         for layer in candidates:
             try:
                 with _opened(self._roots[layer], path) as directory:

@@ -14,7 +14,6 @@ from common.model.node import node_name
 from common.model.task import Task, TaskState
 from common.protocol.messages import LogLine, LogRequest, RemovedTasks
 from common.system.clock import Clock
-from manager.dispatcher.logbroker.follow import NodeFollower
 from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import WatchLaggedError
@@ -173,6 +172,8 @@ class _Reading:
                     # A manager of 0.2.0 or earlier takes an empty batch for the end of the stream.
                     if accepted := tuple(filter(accept, lines)):
                         await self._queue.put(accepted)
+
+        from manager.dispatcher.logbroker.follow import NodeFollower  # noqa: PLC0415 - only for logs
 
         try:
             if self._selection.follow:

@@ -8,7 +8,6 @@ from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
 from common.model.task import Task
 from manager.orchestrator.convergence import Convergence
-from manager.services.stacks.outcome import judge
 from manager.store.decision import Decision, NewId, soonest
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -82,6 +81,8 @@ class ReleaseLoop:
 
 def _convergence(state: State, release: Release, lease_ends_at: float, now: float) -> Convergence:
     """Unless it is atomic, a failed service does not keep the client from submitting the others."""
+    from manager.services.stacks.outcome import judge  # noqa: PLC0415 - only with stacks
+
     convergence = judge(state, release, now)
     has_failed = convergence.outcome is Outcome.FAILED
     if release.is_submitted or (has_failed and release.is_atomic):

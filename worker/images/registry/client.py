@@ -28,7 +28,6 @@ from worker.images.registry.authorization import Access
 from worker.images.registry.blob_push import Content, PushedAs
 from worker.images.registry.catalog import Catalog
 from worker.images.registry.challenge import pull_scope, push_scope
-from worker.images.registry.download import Download
 from worker.images.registry.errors import InvalidAnswerError, RateLimitedError
 from worker.images.registry.hosts import PULL, PUSH, RESOLVE, Host
 from worker.images.registry.requests import LIMITED_SECONDS_MAX, Requests, manifest_url
@@ -205,6 +204,8 @@ class Registries:
             RegistryError: they cannot be had, or the registry gives more or fewer.
         """
         access = _pulling(name, credentials)
+        from worker.images.registry.download import Download  # noqa: PLC0415 - only for a pull
+
         async with self._downloads:
             download = Download(self._requests, name, blob, access, offset)
             async with aclosing(download.parts(mirrors=mirrors)) as parts:
