@@ -207,16 +207,22 @@ class SessionLoop:
 
 
 class _Outage:
-    """Logs once that no manager can be reached, and once that the connection is back."""
+    """Logs each reason why no manager can be reached once, and that the connection is back."""
+
+    REASONS_MAX = 5
+    """Further ones are logged at debug level. The first is often just a restart, and a later one the cause."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._since: float | None = None
+        self._reasons: set[str] = set()
 
     def note(self, reason: str) -> None:
         """No session came about."""
         if self._since is None:
-            self._since = self._clock.monotonic()
+            self._since, self._reasons = self._clock.monotonic(), set()
+        if reason not in self._reasons and len(self._reasons) < self.REASONS_MAX:
+            self._reasons.add(reason)
             _log.warning("cannot reach any manager: %s", reason)
         else:
             _log.debug("cannot reach any manager yet: %s", reason)

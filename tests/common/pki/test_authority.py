@@ -12,9 +12,18 @@ from cryptography.x509.oid import NameOID
 
 from common.errors import InvalidInputError, SystemFailureError
 from common.model.node import Role
-from common.pki.authority import Root, new_request, new_root, requested_key, sign, trust_in
+from common.pki.authority import (
+    Root,
+    cross_sign,
+    new_request,
+    new_root,
+    requested_key,
+    sign,
+    trust_in,
+)
 from common.pki.identity import PeerIdentity, identity_in
 from tests.support.pki import NOW, root_of
+from tests.support.stepped_clock import YEAR
 
 WHO = PeerIdentity(node_id="node1", role=Role.WORKER, cluster_id="cluster1")
 DAY = 24 * 3600.0
@@ -152,3 +161,9 @@ def test_what_every_start_loads_does_not_load_what_only_signing_needs() -> None:
     )
     done = subprocess.run([sys.executable, "-c", loading], capture_output=True, check=True)
     assert done.stdout == b"False\n"
+
+
+def test_a_root_from_a_fast_clock_is_valid_after_the_correction() -> None:
+    root = new_root(NOW + YEAR)
+    for pem in (root.certificate, cross_sign(new_root(NOW), root.certificate, NOW + YEAR)):
+        assert x509.load_pem_x509_certificate(pem).not_valid_before_utc.timestamp() < NOW

@@ -52,6 +52,7 @@ from worker.agent.session import (
     OPEN_SECONDS_MAX,
     SessionDependencies,
     SessionLoop,
+    _Outage,
 )
 from worker.containers.logs import LogRecord
 
@@ -457,3 +458,11 @@ async def test_a_log_that_cannot_be_read_says_why(world: World) -> None:
         world.containers.log_error = UnavailableError("the disk is gone")
         (end,) = await world.say(LogRequest(request_id="r", task_ids=("a",)))
         assert end == LogEnd(request_id="r", error="task a: the disk is gone")
+
+
+def test_a_later_cause_of_an_outage_is_logged_too(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("WARNING")
+    outage = _Outage(FakeClock())
+    for reason in ("refused", "clock", "refused", "clock", *"abcde"):
+        outage.note(reason)
+    assert [line.split()[-1] for line in caplog.messages] == ["refused", "clock", *"abc"]
