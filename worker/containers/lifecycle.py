@@ -204,7 +204,7 @@ class Lifecycle:
 
     def watch_run(self, live: LiveContainer) -> None:
         """Waits for its exit in the background, and runs its healthcheck."""
-        live.ended, live.monitor = asyncio.Event(), None
+        live.ended = asyncio.Event()
         live.watcher = self._background.spawn(self._watch(live))
         if live.container.state is ContainerState.RUNNING:
             self.start_healthcheck(live)
@@ -278,6 +278,7 @@ class Lifecycle:
             after = ended
         else:
             after = with_restart(ended, now=now)
+        live.monitor = None
         self._registry.observe(live, after)
         live.is_auto_removing = after.state is ContainerState.EXITED and _is_auto_removed(after)
         if ended.oom_killed:

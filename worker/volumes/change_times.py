@@ -12,7 +12,6 @@ import stat
 import time
 from typing import Final, NamedTuple
 
-from common.errors import ConflictError
 from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.filesystems import tracks_mapped_writes
@@ -60,16 +59,6 @@ def next_tick() -> int:
     while (tick_ns := time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)) <= began_ns <= time.time_ns():
         time.sleep(_POLL_SECONDS)
     return tick_ns
-
-
-def check_not_set_back(frozen_ns: int) -> None:
-    """Ends a freeze that began at this ``next_tick``.
-
-    Raises:
-        ConflictError: a write during the freeze could have an earlier change time.
-    """
-    if time.time_ns() < frozen_ns:
-        raise ConflictError("the clock was set back during the freeze")
 
 
 def boot_time_ns() -> int:

@@ -14,8 +14,8 @@ from common.errors import ConflictError
 from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.pending_writes import PendingWrites
-from worker.volumes.change_times import check_not_set_back, next_tick
-from worker.volumes.transfer.inodes import DIRECTORY, HELD, reopen, shown
+from worker.volumes.change_times import next_tick
+from worker.volumes.transfer.inodes import DIRECTORY, HELD, check_not_set_back, reopen, shown
 
 
 def drain(directories: Sequence[str]) -> int:

@@ -15,11 +15,11 @@ from typing import Final, NamedTuple
 from typing_extensions import override
 from xxhash import xxh3_128
 
-from worker.volumes.change_times import check_not_set_back
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, SegmentSummary, segments
 from worker.volumes.transfer.index import NAMES_IN_MEMORY_MAX, TOP, Entry, Index
+from worker.volumes.transfer.inodes import check_not_set_back
 from worker.volumes.transfer.parallel_content import summaries
 from worker.volumes.transfer.sender import DIRECTORY_STAMP, Directory, Operations, Reflinks, Sender
 from worker.volumes.transfer.snapshots import Snapshots

@@ -4,6 +4,7 @@ import errno
 import os
 import stat
 import struct
+import time
 from collections.abc import Mapping
 from typing import Final
 
@@ -207,3 +208,13 @@ def data_bytes_of(status: os.stat_result) -> int:
     if not stat.S_ISREG(status.st_mode):
         return 0
     return min(status.st_size, status.st_blocks * 512) // (status.st_nlink or 1)
+
+
+def check_not_set_back(frozen_ns: int) -> None:
+    """Ends a freeze that began at this ``next_tick``.
+
+    Raises:
+        ConflictError: a write during the freeze could have an earlier change time.
+    """
+    if time.time_ns() < frozen_ns:
+        raise ConflictError("the clock was set back during the freeze")
