@@ -96,6 +96,7 @@ RULES: Final = (
         network/addresses/*  network/gateway/*  network/networks/*/addresses/*
         agent/assignments  agent/last-answer  swarm/certificates/joined  disk-probe  reserve/*  swarm/raft/reserve
         swarm/raft/watermark  agent/boot-id  volumes/.index-*/**  task-logs/**
+        images/ages  build/ages  task-logs.ages  swarm/snapshots.ages
         """,
     ),
     *_rules(

@@ -37,7 +37,7 @@ class Ages:
     """The ages of a set of timestamps. A file carries them across restarts and reboots."""
 
     def __init__(self, path: Path, clock: BootClock | None = None) -> None:
-        self._path, self._clock = path, clock or SystemBootClock()
+        self.path, self._clock = path, clock or SystemBootClock()
         self._saved_at = -math.inf
 
     def of(self, *timestamps: float) -> float:
@@ -52,11 +52,11 @@ class Ages:
         ages = {timestamp: now - seen_at for timestamp, seen_at in self._seen_at.items()}
         try:
             if before and not ages:
-                await asyncio.to_thread(self._path.unlink, missing_ok=True)
+                await asyncio.to_thread(self.path.unlink, missing_ok=True)
             elif ages and now >= self._saved_at + SAVE_SECONDS:
                 await self._save(now)
         except (SwarmdError, OSError) as error:  # a full disk must not stop the deletions
-            _log.warning("cannot write %s: %s", self._path, error)
+            _log.warning("cannot write %s: %s", self.path, error)
         return ages
 
     async def _save(self, now: float) -> None:
@@ -67,17 +67,18 @@ class Ages:
             timestamps=tuple(self._seen_at),
             seen_at=tuple(self._seen_at.values()),
         )
-        await asyncio.to_thread(replace_durably, self._path, encode(stored))
+        await asyncio.to_thread(replace_durably, self.path, encode(stored))
 
     @cached_property
     def _seen_at(self) -> dict[float, float]:
         """By the clock of this boot; negative for those of an earlier one."""
         try:
-            stored = decode(_Stored, self._path.read_bytes())
+            stored = decode(_Stored, self.path.read_bytes())
             shift = 0.0 if stored.boot_id == self._clock.boot_id() else stored.saved_at
-            return dict(zip(stored.timestamps, (at - shift for at in stored.seen_at), strict=True))
+            pairs = zip(stored.timestamps, stored.seen_at, strict=True)
+            return {timestamp: at - shift for timestamp, at in pairs if math.isfinite(at - shift)}
         except FileNotFoundError:
             return {}
         except (SwarmdError, OSError, ValueError) as error:
-            _log.warning("ignoring %s: %s", self._path, error)
+            _log.warning("ignoring %s: %s", self.path, error)
             return {}

@@ -52,7 +52,7 @@ ABSENT = {
     "agent/last-answer", "images/partial/*", "images/unflushed/**", "build/mounts/*/unflushed", "build/containers/**",
     "containers/*/still", "containers/*/work/**", "disk-probe", "restic-cache/**", "damaged/**",
     "reserve/*", "swarm/raft/reserve", "network/addresses/*", "access-log/*",
-    "volumes/.standbys/**", "volumes/.index-*/**", "task-logs/**",
+    "volumes/.standbys/**", "volumes/.index-*/**", "task-logs/**", "task-logs.ages", "swarm/snapshots.ages",
 }  # fmt: skip
 """Kinds that the data root may lack: they exist only during an operation, after hours, or with further set-up."""
 

@@ -235,6 +235,7 @@ class NodePaths:
             self.forget_all_but_snapshots()
         finally:
             _remove(self.snapshots.path)
+            _remove(self.snapshots.ages.path)
 
     def forget_all_but_snapshots(self) -> None:
         """Removes the Raft log and the certificates.
@@ -255,6 +256,7 @@ class NodePaths:
             SystemFailureError: something could not be removed.
         """
         _remove(self.snapshots.path)
+        _remove(self.snapshots.ages.path)
         _remove(self.log)
         self.node_keys.log_key.forget()
 
@@ -264,10 +266,13 @@ def _write(path: Path, data: bytes) -> None:
         replace_durably(path, data)
 
 
-def _remove(directory: Path) -> None:
+def _remove(path: Path) -> None:
     try:
-        shutil.rmtree(directory)
+        if path.is_file():
+            path.unlink()
+        else:
+            shutil.rmtree(path)
     except FileNotFoundError:
         return
     except OSError as error:
-        raise SystemFailureError(f"cannot remove {directory}: {error.strerror or error}") from error
+        raise SystemFailureError(f"cannot remove {path}: {error.strerror or error}") from error

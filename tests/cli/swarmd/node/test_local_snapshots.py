@@ -166,3 +166,13 @@ async def test_a_clock_that_was_a_year_ahead_keeps_the_same_snapshots(manager: M
             taken += set(manager.snapshots.names()).difference(taken)
             assert len(taken) == step // 2 + 1
             assert manager.snapshots.names() == sorted(taken[-5:])
+
+
+@pytest.mark.parametrize("forget", [NodePaths.forget, NodePaths.forget_log])
+async def test_the_ages_go_with_the_snapshots(manager: Manager, tmp_path: Path, forget) -> None:
+    for _ in range(2):
+        manager.clock.skip(1)
+        await manager.take()
+    assert manager.snapshots.ages.path.exists()
+    forget(manager.paths)
+    assert not [*tmp_path.glob("swarm/snapshots*")]
