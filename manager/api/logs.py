@@ -403,9 +403,14 @@ class _Follower:
     ) -> None:
         self._manager, self._wanted, self._output, self._clock = manager, wanted, output, clock
         self._selection = _selection(output.options)
-        now_ns = in_nanoseconds(clock.now())
-        present = wanted.tasks(manager.store.state)
-        self._positions = Positions(present, self._selection.since_ns, now_ns, self._selection.tail)
+        state, now_ns = manager.store.state, in_nanoseconds(manager.store.now())
+        self._positions = Positions(
+            wanted.tasks(state),
+            self._selection.since_ns,
+            now_ns,
+            self._selection.tail,
+            lambda task_id: state.time.offset_of(state.tasks[task_id].node_id),
+        )
         self._resumes = False
 
     def after_history(self) -> Callable[[LogLine], bool]:

@@ -37,9 +37,7 @@ class Cleanup:
         await self._expire(backup)
         if is_restoring(state):
             return ""
-        # restic dates snapshots by the calendar, but a step ahead must not age them.
-        now = self._clock.now() + min(state.time.offset_seconds, 0.0)
-        garbage = Garbage(state.backups.values(), now)
+        garbage = Garbage(state.backups.values(), state.time, self._clock.now())
         # A failed upload leaves data without a snapshot.
         has_failed = backup.outcome is BackupOutcome.FAILED
         spoiled = {one.series for one in saved_by_nodes(backup) if has_failed or one.error}

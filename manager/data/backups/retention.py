@@ -7,6 +7,7 @@ from itertools import pairwise
 from typing import Final, Protocol
 
 from common.model.backup import Backup, BackupOutcome, BackupSpec, Retention
+from common.model.swarm_time import SwarmTime
 from common.restic.manifest import backup_tag
 from common.services.schedule import time_zone
 from manager.data.backups.dumps import last_of_dumps
@@ -112,14 +113,13 @@ def series_to_clean(state: State) -> list[str]:
 class Garbage:
     """Finds snapshots that no backup needs: those of expired and failed backups, and first passes."""
 
-    def __init__(self, backups: Collection[Backup], now: float) -> None:
+    def __init__(self, backups: Collection[Backup], time: SwarmTime, now: float) -> None:
         # Also those whose manifest has disappeared: it may come back, and restic alone can restore their volumes.
         kept = (one for one in backups if one.snapshot_id and not one.is_expired)
         self._needed = {pair for one in kept for pair in snapshots_of(one)}
         self._known = {backup_tag(backup.id) for backup in backups}
         self._expired = {pair for one in backups if one.is_expired for pair in snapshots_of(one)}
-        self._now = now
-        self._is_after_leap = _has_leap(sorted(backups, key=lambda backup: -backup.started_at)[:2])
+        self._time, self._now = time, now
 
     def among(self, series: str, snapshots: Iterable[Snapshot]) -> list[str]:
         """The ids to remove from a repository. Snapshots that swarmd has not written stay."""
@@ -132,7 +132,9 @@ class Garbage:
 
     def _is_left_over(self, snapshot: Snapshot) -> bool:
         tags = [tag for tag in snapshot.tags if tag.startswith(backup_tag(""))]
-        is_old = snapshot.time < self._now - ORPHAN_SECONDS and not self._is_after_leap
+        # restic dates it by a calendar that may have been set since: this is the latest moment that can be meant.
+        made_at = snapshot.time - min(period.offset_seconds for period in self._time.periods)
+        is_old = self._time.after_at_least(made_at, ORPHAN_SECONDS) < self._now
         return bool(tags) and (is_old or not self._known.isdisjoint(tags))
 
 

@@ -37,7 +37,7 @@ class NodeFollower:
         Raises:
             NotLeaderError: another manager leads (by now).
         """
-        now_ns = in_nanoseconds(self._clock.now())
+        now_ns = in_nanoseconds(self._clock.now() + self._state.time.skews.get(self._node_id, 0.0))
         positions = Positions(request.task_ids, request.since_ns, now_ns, request.tail)
         requests, attempts = [request], 0
         while requests:

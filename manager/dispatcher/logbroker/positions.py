@@ -4,7 +4,7 @@ A node can only be asked for the lines since a timestamp, and that does not iden
 share it, and a clock can be set back. So the node replays some lines, which are skipped up to the last delivered one.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -53,14 +53,24 @@ class _Cursor:
 class Positions:
     """The cursors of the followed tasks."""
 
-    def __init__(self, task_ids: Iterable[str], since_ns: int, began_at_ns: int, tail: int) -> None:
+    def __init__(
+        self,
+        task_ids: Iterable[str],
+        since_ns: int,
+        began_at_ns: int,
+        tail: int,
+        skew_of: Callable[[str], float] = lambda _: 0.0,
+    ) -> None:
         """``tail`` applies to ``task_ids``: without a line yet, they resume at ``began_at_ns``.
 
-        Tasks that appear later are read from ``since_ns``.
+        Tasks that appear later are read from ``since_ns``. ``skew_of`` gives the seconds by which the clock of a task's
+        node is ahead.
         """
         self._since_ns, self._tail = since_ns, tail
         self._tail_left = dict.fromkeys(task_ids, tail) if tail >= 0 else {}
-        self._starts = dict.fromkeys(self._tail_left, max(since_ns, began_at_ns))
+        self._starts = {
+            key: max(since_ns, began_at_ns + round(skew_of(key) * 1e9)) for key in self._tail_left
+        }
         self._cursors: dict[str, _Cursor] = {}
         self._has_resumed = False
 

@@ -14,6 +14,7 @@ from common.model.backup import (
     Retention,
     VolumeBackup,
 )
+from common.model.swarm_time import Period, SwarmTime
 from manager.data.backups.retention import FAILED_KEPT, Garbage, expiring
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -92,8 +93,14 @@ def test_deciding_again_changes_nothing_and_the_newest_complete_backup_stays(see
     assert [name for name in names if name[0] == "c"][-1] in once
 
 
-@pytest.mark.parametrize(("last", "removed"), [("c100", []), ("c200", ["s"]), ("c9000", [])])
-def test_a_leap_does_not_age_the_snapshot_of_an_unknown_backup(last, removed) -> None:
+@pytest.mark.parametrize(
+    ("days", "offset", "gap", "removed"),
+    [(6, 0, 0, []), (8, 0, 0, ["s"]), (6, 365, 0, []), (371, 0, 365, []), (373, 0, 365, ["s"])],
+)
+def test_a_leap_does_not_age_the_snapshot_of_an_unknown_backup(days, offset, gap, removed) -> None:
     snapshot = SimpleNamespace(id="s", time=MONDAY, tags=("backup=unknown",))
-    garbage = Garbage([backup("c1"), backup(last)], backup(last).started_at)
+    leap = Period(
+        began_at=MONDAY + (1 + gap) * 86400, offset_seconds=offset * 86400, gap_seconds=gap * 86400
+    )
+    garbage = Garbage([], SwarmTime(periods=(Period(began_at=0), leap)), MONDAY + days * 86400)
     assert garbage.among("a", [snapshot]) == removed

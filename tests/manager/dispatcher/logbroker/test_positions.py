@@ -74,3 +74,9 @@ def test_a_shared_request_brings_no_line_from_before_the_tail() -> None:
 def test_a_later_task_is_read_whole_although_its_clock_is_behind() -> None:
     positions, log = Positions([], 0, BEGAN_NS, 0), write(BEGAN_NS - 1, "ab")
     assert list(filter(positions.accept, replay(positions, log))) == log
+
+
+def test_a_task_without_a_line_resumes_by_the_clock_of_its_node():
+    positions = Positions("ab", 0, 500 * 10**9, 0, {"a": -120, "b": 0}.get)
+    log = [*write(379 * 10**9, "x"), *write(381 * 10**9, "y"), *write(499 * 10**9, "z", "b")]
+    assert [line.data for line in replay(positions, log) if positions.accept(line)] == [b"y"]
