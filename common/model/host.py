@@ -22,7 +22,7 @@ class DataPathFault:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HeldPort:
+class BlockedPort:
     """A port of a service that the node cannot publish, as a rule because another program has it."""
 
     protocol: Protocol
@@ -37,7 +37,7 @@ class HostReport:
     faults: tuple[DataPathFault, ...] = ()
     errors: tuple[str, ...] = ()
     """Lasting failures to apply changes, in spite of which the node serves its networks."""
-    held_ports: tuple[HeldPort, ...] = ()
+    blocked_ports: tuple[BlockedPort, ...] = ()
 
     def bounded(self) -> "HostReport":
         """With short lists and short printable texts. The last entry of a list that was cut says so."""
@@ -49,10 +49,12 @@ class HostReport:
                 )
             ),
             errors=tuple(_causes(self.errors)),
-            held_ports=tuple(
-                replace(held, cause=cause)
-                for held, cause in zip(
-                    self.held_ports, _causes([held.cause for held in self.held_ports]), strict=False
+            blocked_ports=tuple(
+                replace(blocked, cause=cause)
+                for blocked, cause in zip(
+                    self.blocked_ports,
+                    _causes([blocked.cause for blocked in self.blocked_ports]),
+                    strict=False,
                 )
             ),
         )

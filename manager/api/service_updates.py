@@ -19,7 +19,7 @@ from manager.orchestrator.history import digest_of, rolled_back_digest
 from manager.orchestrator.label_settings import Merged, change_warnings, merged, overruled_warnings
 from manager.orchestrator.spec_changes import image_of
 from manager.orchestrator.tasks import satisfies_placement
-from manager.services.held_ports import HeldPorts
+from manager.services.blocked_ports import BlockedPorts
 from manager.services.setting_warnings import ineffective_warnings
 from manager.services.stacks.history import file_settings_of, pending_release_id
 from manager.services.stacks.removals import records_of
@@ -124,7 +124,7 @@ def written_warnings(state: State, service: Service) -> list[str]:
         *_without_nodes(state, service),
         *service_warnings(state, service),
         *first_warnings(
-            HeldPorts(unfiltered(state).nodes.values()).warnings(service), WARNINGS_MAX
+            BlockedPorts(unfiltered(state).nodes.values()).warnings(service), WARNINGS_MAX
         ),
         *route_warnings(service),
         *old_router_warnings(state, service.spec),

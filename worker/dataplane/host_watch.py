@@ -1,4 +1,4 @@
-"""Keeps the node's report about its host current: the self-test, lasting failures of the data path, and held ports."""
+"""Keeps the node's report about its host current: the self-test, lasting failures of the data path, and blocked ports."""
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
@@ -6,7 +6,7 @@ from typing import Final, Never
 
 from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError
-from common.model.host import DataPathFault, HeldPort, HostReport
+from common.model.host import BlockedPort, DataPathFault, HostReport
 from common.system.clock import Clock
 from worker.balancer.table import PortFault
 from worker.dataplane.reconciler import Failure
@@ -70,8 +70,8 @@ class HostWatch:
             errors=tuple(
                 f"{failure.part}: {failure.cause}" for failure in failures if not failure.network_id
             ),
-            held_ports=tuple(
-                HeldPort(protocol=fault.protocol, port=fault.port, cause=fault.reason)
+            blocked_ports=tuple(
+                BlockedPort(protocol=fault.protocol, port=fault.port, cause=fault.reason)
                 for of_owner in self._ports.values()
                 for fault in of_owner
             ),

@@ -9,7 +9,7 @@ from common.model.service import Service
 from common.text.warning_lists import first_warnings
 from common.text.wording import named
 from manager.cluster.reasons import swarmctl
-from manager.services.held_ports import HeldPorts
+from manager.services.blocked_ports import BlockedPorts
 from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem
 from manager.store.filtered import unfiltered
 from manager.store.state import State
@@ -41,9 +41,9 @@ def data_path_problems(state: State, node: Node) -> Iterator[Problem]:
         )
 
 
-def port_problems(held: HeldPorts, service: Service) -> Iterator[Problem]:
+def port_problems(blocked: BlockedPorts, service: Service) -> Iterator[Problem]:
     """A warning only: the service's tasks run, and other nodes may publish the port."""
-    if reasons := held.reasons(service):
+    if reasons := blocked.reasons(service):
         yield Problem(
             type=ObjectType.SERVICE,
             id=service.id,

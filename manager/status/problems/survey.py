@@ -10,7 +10,7 @@ from common.model.stack import STACK_LABEL
 from common.services.scaling import is_asleep
 from common.services.standby_labels import interval_of
 from manager.routes.routers import routing_of
-from manager.services.held_ports import HeldPorts
+from manager.services.blocked_ports import BlockedPorts
 from manager.status.problems.access import api_port_problems, credential_problems
 from manager.status.problems.addresses import AddressCheck
 from manager.status.problems.damage import damage_problems
@@ -72,7 +72,7 @@ class Survey:
         """The lost nodes, each with the listed problems and notes that follow from it. None for some services only."""
         self._restarts: dict[str, dict[str, set[str]]] = {}
         self._is_of_some = False
-        self._held_ports = HeldPorts(unfiltered(state).nodes.values())
+        self._blocked_ports = BlockedPorts(unfiltered(state).nodes.values())
         self.nodes = self.services = self.running_tasks = 0
         """What was checked."""
         self.replicas: dict[str, tuple[int, int]] = {}
@@ -238,7 +238,7 @@ class Survey:
         check = ServiceCheck(service, self._state, self._now)
         yield from check.steps()
         problems = [*check.problems(), *service_limit_problems(service)]
-        self._add([*problems, *port_problems(self._held_ports, service)])
+        self._add([*problems, *port_problems(self._blocked_ports, service)])
         is_explained = any(one.severity is Severity.CRITICAL for one in problems)
         if (failure := self._state.route_failures.get(service.id)) and not is_explained:
             from manager.status.problems.failing_routes import failing_problems  # noqa: PLC0415 - rarely needed

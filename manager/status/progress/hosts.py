@@ -7,7 +7,7 @@ from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.operation import Status
 from common.text.warning_lists import first_warnings
-from manager.services.held_ports import HeldPorts
+from manager.services.blocked_ports import BlockedPorts
 
 WARNINGS_MAX: Final = 10
 
@@ -26,6 +26,6 @@ def with_host_warnings(
         if node.status.state is NodeState.READY
         for error in node.description.host.errors[:1]
     )
-    held = HeldPorts(nodes)
-    warnings += (warning for service in deployed for warning in held.warnings(service))
+    blocked = BlockedPorts(nodes)
+    warnings += (warning for service in deployed for warning in blocked.warnings(service))
     return status._replace(warnings=(*status.warnings, *first_warnings(warnings, WARNINGS_MAX)))

@@ -6,13 +6,13 @@ import pytest
 
 from common.encoding.codec import encode
 from common.model.endpoint import Endpoint, PortConfig, Protocol
-from common.model.host import ENTRIES_MAX, DataPathFault, HeldPort, HostReport
+from common.model.host import ENTRIES_MAX, BlockedPort, DataPathFault, HostReport
 from common.model.network import Network, NetworkSpec
 from common.model.node import Node, NodeDescription, NodeState, NodeStatus
 from common.operation import OperationState, Status
 from manager.dispatcher.dispatcher import DESCRIPTION_BYTES_MAX
 from manager.dispatcher.status_reports import registration
-from manager.services.held_ports import HeldPorts
+from manager.services.blocked_ports import BlockedPorts
 from manager.status.problems.hosts import data_path_problems, port_problems
 from manager.status.progress.hosts import with_host_warnings
 
@@ -34,8 +34,8 @@ def fault(network_id=""):
     return (DataPathFault(cause="why", network_id=network_id),)
 
 
-def held(port=8080, protocol=Protocol.TCP):
-    return (HeldPort(protocol=protocol, port=port, cause="in use"),)
+def blocked(port=8080, protocol=Protocol.TCP):
+    return (BlockedPort(protocol=protocol, port=port, cause="in use"),)
 
 
 CASES = {
@@ -56,12 +56,12 @@ def test_faults_of_the_data_path(given, expected):
 
 def test_a_held_port_names_the_ready_nodes_that_lack_it():
     nodes = [
-        node("w2", held_ports=held()),
-        node("w1", held_ports=held()),
-        node("w3", held_ports=held(81) + held(protocol=Protocol.UDP)),
-        node("w4", NodeState.DOWN, held_ports=held()),
+        node("w2", blocked_ports=blocked()),
+        node("w1", blocked_ports=blocked()),
+        node("w3", blocked_ports=blocked(81) + blocked(protocol=Protocol.UDP)),
+        node("w4", NodeState.DOWN, blocked_ports=blocked()),
     ]
-    [problem] = port_problems(HeldPorts(nodes), WEB)
+    [problem] = port_problems(BlockedPorts(nodes), WEB)
     assert (problem.severity, *problem.reasons) == ("warning", "nodes w1 and w2: in use")
     warning = "service web is not published on nodes w1 and w2: in use"
     status = with_host_warnings(DEPLOYED, nodes, [WEB], is_confined=False)
@@ -81,7 +81,7 @@ def test_a_hostile_report_is_bounded_before_it_is_stored():
     hostile = node(
         faults=(DataPathFault(cause=text, network_id=text),) * count,
         errors=(text,) * count,
-        held_ports=(HeldPort(protocol=Protocol.TCP, port=-1, cause=text),) * count,
+        blocked_ports=(BlockedPort(protocol=Protocol.TCP, port=-1, cause=text),) * count,
     )
     update = registration("w1", hostile.description, "").change(
         SimpleNamespace(nodes={"w1": node()})
@@ -89,5 +89,5 @@ def test_a_hostile_report_is_bounded_before_it_is_stored():
     stored = update.object.description.host
     assert len(encode(stored)) < DESCRIPTION_BYTES_MAX / 2
     assert stored.faults[0].cause.isprintable()
-    assert stored.held_ports[-1].cause.startswith("(7 more are not reported)")
+    assert stored.blocked_ports[-1].cause.startswith("(7 more are not reported)")
     assert stored.bounded() == stored

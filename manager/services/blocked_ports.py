@@ -8,7 +8,7 @@ from common.model.service import Service
 from common.text.wording import named
 
 
-class HeldPorts:
+class BlockedPorts:
     """The reports of the nodes that are ready, by port."""
 
     def __init__(self, nodes: Iterable[Node]) -> None:
@@ -16,9 +16,9 @@ class HeldPorts:
         """Of the nodes, by port and cause."""
         for node in nodes:
             if node.status.state is NodeState.READY:
-                for held in node.description.host.held_ports:
-                    causes = self._names.setdefault((held.protocol, held.port), {})
-                    causes.setdefault(held.cause, []).append(node_name(node))
+                for blocked in node.description.host.blocked_ports:
+                    causes = self._names.setdefault((blocked.protocol, blocked.port), {})
+                    causes.setdefault(blocked.cause, []).append(node_name(node))
 
     def reasons(self, service: Service) -> list[str]:
         """Where and why ports of this service are not published."""
