@@ -1,4 +1,4 @@
-"""Keeps the node's report about its host current: the self-test, lasting failures of the data path, and blocked ports."""
+"""Keeps the node's report about its host current: the self-test, lasting data path failures, and blocked ports."""
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
