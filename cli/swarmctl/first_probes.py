@@ -1,8 +1,9 @@
 """Waits for the first overlay probes of a node that has just joined."""
 
+from http import HTTPStatus
 from typing import Final
 
-from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_endpoint
+from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from common.network.data_path import WIREGUARD_PORTS, Transport
 from common.system.stopwatch import Stopwatch
 
@@ -19,7 +20,7 @@ def probe_warnings(client: Client, stopwatch: Stopwatch | None = None) -> list[s
         try:
             paths = client.get("/swarmd/networks/report").get("Paths", [])  # not from 0.4.0
         except (ApiError, CannotConnectError) as error:
-            is_docker = isinstance(error, ApiError) and is_unknown_endpoint(error)
+            is_docker = isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND
             return [] if is_docker else [f"cannot check the overlay network: {error}"]
         answered: dict[bool, bool] = {}
         for path in paths or ():

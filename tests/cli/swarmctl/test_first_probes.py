@@ -3,6 +3,7 @@
 from typing import Any, cast
 
 import pytest
+from typing_extensions import override
 
 from cli.swarmctl.client import Client
 from cli.swarmctl.first_probes import WAIT_SECONDS_MAX, probe_warnings
@@ -18,9 +19,11 @@ class Daemon(Stopwatch):
     def get(self, _: str) -> Any:
         return self.reports.pop(0) if len(self.reports) > 1 else self.reports[0]
 
+    @override
     def read(self) -> float:
         return self.now
 
+    @override
     def sleep(self, seconds: float) -> None:
         self.now += seconds
 

@@ -38,7 +38,9 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_a_node_probes_what_it_supports_and_the_swarm_uses(case) -> None:
+def test_a_node_probes_what_it_supports_and_the_swarm_uses(
+    case: tuple[str, str, bytes, list[Network], object],
+) -> None:
     enabled, supported, key, networks, expected = case
     description = NodeDescription(features=(supported,), wireguard_key=key)
     node = Node(id="n", number=1, description=description, status=NodeStatus(addr="192.0.2.1"))

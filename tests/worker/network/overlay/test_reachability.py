@@ -111,7 +111,9 @@ def test_peers_are_few_and_probe_each_other(size: int) -> None:
         (3, True, {"ingress": "abc"}),
     ],
 )
-def test_a_node_is_probed_only_where_it_answers(own: int, has_ingress: bool, expected) -> None:
+def test_a_node_is_probed_only_where_it_answers(
+    own: int, has_ingress: bool, expected: dict[str, str]
+) -> None:
     nodes = [record(1, *BOTH), record(2, *BOTH), record(3, "vxlan"), record(4)]
     found = probed_nodes(nodes[own], nodes, has_ingress=has_ingress)
     assert {name: "".join(others) for name, (others, _) in found.items()} == expected
