@@ -5,7 +5,9 @@ backup exists only if its manifest does.
 """
 
 import json
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
+from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -24,6 +26,7 @@ IMAGE_FILE: Final = "image.tar"
 """One image as an OCI archive, which ``swarmctl load`` reads."""
 MANIFEST_TAG: Final = "manifest"
 """The restic tag of the snapshots of manifests."""
+_AFTER_TAG: Final = re.compile(r"after=([0-9]{1,12})")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +49,8 @@ class Manifest:
     """The password of the repository of each volume and dump, by series."""
     excluded: tuple[Excluded, ...] = ()
     dumps: tuple[DumpBackup, ...] = ()
+    calendar_offset_seconds: float = 0.0
+    """Its timestamps are in swarm time, like those of the state. This gives calendar time."""
 
     @property
     def outcome(self) -> BackupOutcome:
@@ -61,9 +66,20 @@ def backup_tag(backup_id: str) -> str:
     return f"backup={backup_id}"
 
 
+def manifest_rank(time: float, tags: Iterable[str]) -> float:
+    """Sorts the snapshots of manifests in the order of their writing, even if a clock was set back in between."""
+    return max([time, *(int(found[1]) for found in map(_AFTER_TAG.fullmatch, tags) if found)])
+
+
+def after_tag(ranks: Iterable[float]) -> str:
+    """The restic tag that ranks a new manifest after the existing ones."""
+    return f"after={int(max(ranks, default=0)) + 1}"
+
+
 def pack_manifest(manifest: Manifest) -> bytes:
     """The bytes of the file."""
-    document = engine_json.render(manifest) | {"Outcome": manifest.outcome.value}
+    # Without the context, in which timestamps are converted for display.
+    document = Context().run(engine_json.render, manifest) | {"Outcome": manifest.outcome.value}
     return json.dumps(document, indent=2).encode() + b"\n"
 
 

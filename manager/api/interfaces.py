@@ -187,6 +187,10 @@ class ReadOnlyStore(Protocol):
 class SnapshotStore(ReadOnlyStore, Protocol):
     """A store that can be saved as a whole."""
 
+    def now(self) -> float:
+        """Swarm time."""
+        ...
+
     def snapshot(self) -> Iterator[bytes]:
         """The whole state in parts; iterate in a thread."""
         ...
@@ -439,6 +443,10 @@ class OwnNetworks(Protocol):
         Raises:
             SwarmdError: the network cannot be created.
         """
+        ...
+
+    def overlaps(self, network_id: str) -> Sequence[str]:
+        """A warning for each requested subnet of a bridge network that overlaps a route of the host."""
         ...
 
     async def remove(self, network_id: str) -> None:

@@ -25,9 +25,11 @@ from manager.dispatcher.status_reports import registration
 from manager.dispatcher.status_writer import StatusWriter
 from manager.images.catalog import Catalog
 from manager.store.changes import Create
+from tests.simulation.drilled_links import drilled_links
 from tests.stories.volume_commands import mount_of
 from tests.support.builders import node
 from tests.support.fake_standbys import with_standbys
+from tests.support.host_clocks import HostClocks
 from tests.support.routes import SERVING
 from tests.support.world import steady, world
 
@@ -159,7 +161,7 @@ class Hosts:
     """The agents. A host that dies tells nobody."""
 
     def __init__(self, scenario):
-        self.scenario, self.world, self.standbys = scenario, None, None
+        self.scenario, self.world, self.standbys, self.links = scenario, None, None, None
         self.dead, self.has_quorum = "", True
 
     def __call__(self, task, now):
@@ -175,7 +177,7 @@ class Hosts:
         """What the leader's dispatcher does for heartbeats."""
         made = self.world
         writer = StatusWriter(made.store)
-        liveness = Liveness(made.store, writer, made.clock, (), lambda _: None)
+        liveness = Liveness(made.store, writer, made.leader_clock, (), lambda _: None)
         async with asyncio.TaskGroup() as group:
             group.create_task(writer.run())
             await asyncio.sleep(0)
@@ -212,7 +214,9 @@ class Hosts:
 
     async def kill(self, host):
         made, managers = self.world, self.scenario.managers
-        self.dead = host
+        self.dead, rng = host, random.Random(f"clocks {self.scenario.seed} {host}")
+        if not any(service.name.endswith("cron") for service in self.scenario.services):
+            made.host_clocks.step_some(rng, self.scenario.hosts)  # it would make a job due
         made.disks.silent.add(host)
         self.standbys.unreachable.add(host)
         self.has_quorum = 2 * len(set(managers) - {host}) > len(managers)
@@ -220,6 +224,7 @@ class Hosts:
             await made.abdicate()
             await made.clock.advance(1)
             if self.has_quorum:
+                made.host_clocks.leader = min(set(managers) - {host})
                 await made.lead()
 
 
@@ -233,16 +238,20 @@ async def drilled_swarm(scenario):
     async with (
         world(seed=scenario.seed, behaviour=hosts) as made,
         with_standbys(made) as standbys,
+        drilled_links(scenario, made, standbys) as hosts.links,
     ):
         hosts.world, hosts.standbys = made, standbys
         made.clock.skip(40)
         made.disks.copy_seconds = 2.0
         await made.upgrade()
         await made.store.propose([Create(object=one) for one in _objects(scenario)])
-        made.also_leads = hosts.dispatch
+        made.also_leads, clocks = hosts.dispatch, HostClocks(made, scenario.leader)
         await made.lead()
+        await made.clock.advance(0)
+        # By whole minutes, so that the jobs stay due at the same moment.
+        clocks.step_some(random.Random(f"clocks {scenario.seed}"), scenario.hosts)
         for one in scenario.services:
-            await made.create(one.name, one.spec())
+            await made.create(one.name, hosts.links.attached(one.spec()))
             await made.clock.advance(0.25)
         writing = asyncio.create_task(hosts.write())
         await made.clock.advance(1075 - made.clock.now() - scenario.seed % 5)

@@ -61,6 +61,16 @@ def next_tick() -> int:
     return tick_ns
 
 
+def boot_time_ns() -> int:
+    """When the host booted, by the wall clock. It decreases only if that is set back."""
+    return time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+
+
+def was_set_back(booted_ns: int) -> bool:
+    """Since that ``boot_time_ns``. Later writes may then look older than a barrier, even if the clock has caught up."""
+    return boot_time_ns() < booted_ns - MARGIN_NS // 2
+
+
 def settle(directory: str, previous_ns: int = 0) -> int:
     """Waits for pending writes before a pass; returns the time for ``touch_suspects``, in nanoseconds. Blocks.
 

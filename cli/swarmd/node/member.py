@@ -162,7 +162,7 @@ class Member:
     def failure(self) -> str:
         """Why this worker cannot take part in the swarm; "" if it can. Managers renew their own certificate."""
         failure = self.renewal.failure() if self.manager is None else ""
-        return f"{failure}: {LEAVE}" if failure else ""
+        return f"{failure}: check this host's clock, and if it is right, {LEAVE}" if failure else ""
 
     def is_promotion_cancelled(self) -> bool:
         """Whether this node was demoted before its promotion was complete."""
@@ -244,7 +244,7 @@ class Member:
             ),
             group.create_task(follow_api_port(manager, self.membership, deps.api, deps.clock)),
             group.create_task(
-                follow_webhook(manager, self.membership.node_id, deps.clock, deps.rng)
+                follow_webhook(manager, self.membership.node_id, manager.clock, deps.rng)
             ),
             group.create_task(manager.run()),
             group.create_task(

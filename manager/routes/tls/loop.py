@@ -7,8 +7,10 @@ from typing import Any, Final, Never
 
 from common.model.routes import AcmeOrder, RouteHost, Routing, UserCertificate
 from common.system.clock import Clock
+from manager.cluster.clock.clocks import calendar_clock
 from manager.cluster.control_loop import Loop, run_together
 from manager.routes.acme_limits import kept_until
+from manager.routes.acme_steps import without_impossible_waits
 from manager.routes.certificates import plan, usable_ca
 from manager.routes.routers import routing_of
 from manager.routes.tls.http_challenge import HttpChallenges
@@ -39,10 +41,11 @@ async def run_certificates(
     http = HttpChallenges(store, confirmations)
     network = network or Network()
     dns = LazyDns(store, clock, new_id, network)
-    jobs = Jobs(store, clock, new_id, network, http, dns)
+    calendar = calendar_clock(clock, store.state)
+    jobs = Jobs(store, calendar, new_id, network, http, dns)
     loops: Iterable[Loop[Any]] = (CertificateLoop(jobs.queue), OrderExpiryLoop(), http)
     async with asyncio.TaskGroup() as group:
-        group.create_task(run_together(loops, store, clock, new_id))
+        group.create_task(run_together(loops, store, calendar, new_id))
         group.create_task(jobs.run())
         group.create_task(dns.run())
     raise AssertionError("they run until they are cancelled")
@@ -86,7 +89,7 @@ class CertificateLoop:
                 return self._create_ca(state, now, new_id)
             certificate = issue(ca, key, now)
         new = replace(
-            host,
+            without_impossible_waits(host, now),
             certificate=certificate,
             shares_certificate=wanted.is_shared,
             acme_thumbprint=wanted.thumbprint,
@@ -131,6 +134,8 @@ class OrderExpiryLoop:
         """Decides about one order."""
         if (order := state.acme_orders.get(key)) is None:
             return Decision()
+        if order.started_at > now + QUEUED_SECONDS:  # the clocks were set back
+            return Decision(changes=(Update(object=replace(order, started_at=now)),))
         if now < kept_until(order):
             return Decision(look_again_at=kept_until(order))
         return Decision(changes=(Delete(table="acme_order", id=key),))

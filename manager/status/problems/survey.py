@@ -10,9 +10,12 @@ from common.model.stack import STACK_LABEL
 from common.services.scaling import is_asleep
 from common.services.standby_labels import interval_of
 from manager.routes.routers import routing_of
+from manager.services.held_ports import HeldPorts
 from manager.status.problems.access import api_port_problems, credential_problems
-from manager.status.problems.addresses import AddressCheck
+from manager.status.problems.addresses import AddressCheck, has_encrypted_traffic
+from manager.status.problems.clocks import clock_problems
 from manager.status.problems.damage import damage_problems
+from manager.status.problems.hosts import data_path_problems, port_problems
 from manager.status.problems.limits import service_limit_problems, swarm_limit_notes
 from manager.status.problems.nodes import (
     Managers,
@@ -32,6 +35,7 @@ from manager.status.problems.problem import (
 )
 from manager.status.problems.services import ServiceCheck
 from manager.status.problems.stacks import stack_problems
+from manager.status.problems.subnets import subnet_notes
 from manager.status.problems.volumes import copy_problems, failover_problems, last_copy_problems
 from manager.status.problems.webhook import webhook_problems
 from manager.store.filtered import unfiltered
@@ -58,6 +62,7 @@ class Survey:
     ) -> None:
         """If a drill takes more than ``drill_steps_max``, the survey uses the results of the previous one."""
         self._state, self._managers, self._now = state, managers, now
+        self._calendar_now = now + state.time.offset_seconds
         self._has_quorum, self._drill_steps_max = has_quorum, drill_steps_max
         self.unknown_kinds: set[str] = set()
         """It could not check for these."""
@@ -71,6 +76,7 @@ class Survey:
         """The lost nodes, each with the listed problems and notes that follow from it. None for some services only."""
         self._restarts: dict[str, dict[str, set[str]]] = {}
         self._is_of_some = False
+        self._held_ports = HeldPorts(unfiltered(state).nodes.values())
         self.nodes = self.services = self.running_tasks = 0
         """What was checked."""
         self.replicas: dict[str, tuple[int, int]] = {}
@@ -86,6 +92,8 @@ class Survey:
             self._add(quorum_problems(state.cluster(), self._managers, has_quorum=self._has_quorum))
         if only is None:
             yield from self._check_nodes()
+            self._add(clock_problems(state))
+            yield from map(self._add, subnet_notes(state))
             yield from self._check_access()
             for webhook in state.webhooks.values():
                 self._add(webhook_problems(webhook))
@@ -131,9 +139,12 @@ class Survey:
         nodes = list(state.nodes.values())
         newest = newest_version(nodes)
         self.nodes = len(nodes)
-        addresses = AddressCheck(state.nodes, state.cluster(), managers)
+        addresses = AddressCheck(
+            state.nodes, state.cluster(), managers, lambda node: has_encrypted_traffic(state, node)
+        )
         for node in nodes:
             self._add(addresses.node_problems(node, has_quorum=self._has_quorum))
+            self._add(data_path_problems(state, node))
             self._add(node_problems(node, state.tasks_of_node(node.id), managers))
             self._add(damage_problems(node))
             self._add(upgrade_problems(node, newest, state.cluster(), managers))
@@ -149,7 +160,7 @@ class Survey:
             if (node := state.nodes.get(node_id)) is not None:
                 self._add(api_port_problems(node, cluster))
         for credential in list(state.credentials.values()):
-            self._add(credential_problems(credential, cluster, self._now))
+            self._add(credential_problems(credential, cluster, self._calendar_now))
             yield
 
     def _check_backups(self) -> Iterator[None]:
@@ -192,7 +203,7 @@ class Survey:
             return
         from manager.status.problems.routes import RouteCheck  # noqa: PLC0415 - only with routes
 
-        check = RouteCheck(self._state, self._now)
+        check = RouteCheck(self._state, self._calendar_now)
         self._add(check.router_problems())
         for service in routed:
             self._add(check.service_problems(service))
@@ -236,7 +247,7 @@ class Survey:
         check = ServiceCheck(service, self._state, self._now)
         yield from check.steps()
         problems = [*check.problems(), *service_limit_problems(service)]
-        self._add(problems)
+        self._add([*problems, *port_problems(self._held_ports, service)])
         is_explained = any(one.severity is Severity.CRITICAL for one in problems)
         if (failure := self._state.route_failures.get(service.id)) and not is_explained:
             from manager.status.problems.failing_routes import failing_problems  # noqa: PLC0415 - rarely needed

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from common.errors import NotFoundError
-from common.model.engine_json import rfc3339_seconds
 from common.model.node import Node, is_down
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release
@@ -19,11 +18,13 @@ from common.operation import OperationState, Row, Status
 from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import current_revision, is_rollback
+from manager.cluster.clock.display import shown_date_seconds
 from manager.orchestrator.convergence import Goal, moved_at, tasks_of_last_run
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.error_rate_result import WAITS
 from manager.orchestrator.slots import has_ended, is_running, is_unschedulable, is_wanted
 from manager.orchestrator.tasks import is_dirty
+from manager.services.reachability import network_warnings
 from manager.services.stacks.outcome import goal_of, judge_member
 from manager.status.progress import runs, services
 from manager.status.progress.kind import Deployed, OperationKind, Query
@@ -63,12 +64,12 @@ def status(state: State, query: Query, now: float) -> Status:
         result = _open_state(state, release, rows)
         failures = (f"service {row.name}: {row.error}" for row in rows.values() if row.error)
         reason = "" if result is OperationState.RUNNING else reason or next(failures, "")
-    warnings = release.warnings
+    members = [*filter(None, (state.services.get(one.service_id) for one in release.members))]
+    warnings = release.warnings + network_warnings(state, members)
     if result is not OperationState.RUNNING:  # only now are the images known
-        for member in release.members:
-            if service := state.services.get(member.service_id):
-                warnings += tuple(services.volume_warnings(state, service))
-                warnings += services.error_rate_warnings(service, release.created_at)
+        for service in members:
+            warnings += tuple(services.volume_warnings(state, service))
+            warnings += services.error_rate_warnings(service, release.created_at)
     found = Status(
         "release",
         release.id,
@@ -80,7 +81,6 @@ def status(state: State, query: Query, now: float) -> Status:
     )
     if state.stacks[release.stack].release_ids[-1] != release.id:
         return found
-    members = filter(None, (state.services.get(one.service_id) for one in release.members))
     return after_last_syncs_of(state, found, members, query.since, now, stack=release.stack)
 
 
@@ -194,7 +194,9 @@ class _Service:
             return f"{doing}{progress.done} of {progress.total} tasks", progress, logs
         if kind_of(service) is Kind.SCHEDULED:
             at = service.job_status.next_run_at
-            text = f"scheduled, next run at {rfc3339_seconds(at)}" if at else "scheduled, suspended"
+            text = (
+                f"scheduled, next run at {shown_date_seconds(at)}" if at else "scheduled, suspended"
+            )
             return text, services.Progress(0, 0, ()), ()
         tasks, has_succeeded = (
             tasks_of_last_run(state, service),

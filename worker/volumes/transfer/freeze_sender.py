@@ -19,6 +19,7 @@ from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, SegmentSummary, segments
 from worker.volumes.transfer.index import NAMES_IN_MEMORY_MAX, TOP, Entry, Index
+from worker.volumes.transfer.inodes import check_not_set_back
 from worker.volumes.transfer.parallel_content import summaries
 from worker.volumes.transfer.sender import DIRECTORY_STAMP, Directory, Operations, Reflinks, Sender
 from worker.volumes.transfer.snapshots import Snapshots
@@ -73,6 +74,7 @@ class FreezeSender(Sender):
             self._changed, self._selected = changed, _with_ancestors(changed)
         # Its digest is incomplete. A target uses only that of the last pass.
         self.run_pass(is_final=True, is_frozen=True)
+        check_not_set_back(frozen_ns)
 
     def run_thawed_pass(self) -> bytes:
         """Completes the frozen pass without reading the tree; returns the digest."""
@@ -100,7 +102,7 @@ class FreezeSender(Sender):
     def _note_visited(self, parent: Directory, entry: Entry, status: os.stat_result) -> None:
         super()._note_visited(parent, entry, status)
         if stat.S_ISDIR(status.st_mode):
-            is_reliable = status.st_ctime_ns < self._settled_before_ns
+            is_reliable = self._can_settle(status)
         else:  # the rename of a directory can make another hard link the first, and changes no stamp of it
             is_reliable = entry.is_settled and status.st_nlink == 1
         self._cache.add(parent.path, entry.name, status if is_reliable else None)
