@@ -29,7 +29,7 @@ Nodes = Mapping[str, Node]
 
 
 class Kind(IntEnum):
-    """Of an obstacle, the mildest first."""
+    """Of an impairment, the mildest first."""
 
     BROKEN_PATH = 1
     CUT_OFF = 2
@@ -38,7 +38,7 @@ class Kind(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Obstacle:
+class Impairment:
     """Why traffic does not reach a node."""
 
     kind: Kind
@@ -58,12 +58,12 @@ class Obstacle:
         return f"node {name} cannot reach {peers} over the overlay: open {ports} between the nodes"
 
 
-def why_cannot_serve(nodes: Nodes, node: Node, network: Network) -> Obstacle | None:
+def why_cannot_serve(nodes: Nodes, node: Node, network: Network) -> Impairment | None:
     """Why the node is to be avoided for this network; None if it is not, or nothing is known."""
     return _fault(node, network) or proven_isolation(nodes, node, encrypted=network.is_encrypted)
 
 
-def why_cannot_reach(nodes: Nodes, node: Node, peer: Node, network: Network) -> Obstacle | None:
+def why_cannot_reach(nodes: Nodes, node: Node, peer: Node, network: Network) -> Impairment | None:
     """Why tasks on these two nodes cannot connect, whichever is at fault. They may be the same node."""
     if (fault := _fault(node, network) or _fault(peer, network)) or node.id == peer.id:
         return fault
@@ -73,18 +73,18 @@ def why_cannot_reach(nodes: Nodes, node: Node, peer: Node, network: Network) -> 
         if found := isolation(nodes, end, encrypted=encrypted):
             return found
     if any(end.id == peer.id for end in broken_paths(nodes, node, encrypted=encrypted)):
-        return Obstacle(Kind.BROKEN_PATH, first, (second,), encrypted)
+        return Impairment(Kind.BROKEN_PATH, first, (second,), encrypted)
     return None
 
 
-def unable_nodes(state: State, network_ids: Iterable[str]) -> dict[str, Obstacle]:
+def unable_nodes(state: State, network_ids: Iterable[str]) -> dict[str, Impairment]:
     """By id, the nodes that are up and cannot serve one of these networks. In a healthy swarm it reads none."""
     suspects = [node for node in state.nodes_by_report.of(SUSPECT) if not is_down(node)]
     return {
-        node.id: obstacle
+        node.id: impairment
         for network in (overlays(state, network_ids) if suspects else ())
         for node in suspects
-        if (obstacle := why_cannot_serve(state.nodes, node, network))
+        if (impairment := why_cannot_serve(state.nodes, node, network))
     }
 
 
@@ -104,8 +104,8 @@ def broken_paths(nodes: Nodes, node: Node, *, encrypted: bool) -> list[Node]:
     ]
 
 
-def isolation(nodes: Nodes, node: Node, *, encrypted: bool) -> Obstacle | None:
-    """The obstacle if the node reaches no peer, and enough of them confirm that.
+def isolation(nodes: Nodes, node: Node, *, encrypted: bool) -> Impairment | None:
+    """The impairment if the node reaches no peer, and enough of them confirm that.
 
     A witness still counts once it is down: among three nodes, nothing else tells then which survivor is cut off.
     """
@@ -114,10 +114,10 @@ def isolation(nodes: Nodes, node: Node, *, encrypted: bool) -> Obstacle | None:
     peers = broken_paths(nodes, node, encrypted=encrypted)
     if len(peers) < WITNESSES_MIN or all(map(is_down, peers)):
         return None
-    return Obstacle(Kind.CUT_OFF, node, tuple(peers), encrypted)
+    return Impairment(Kind.CUT_OFF, node, tuple(peers), encrypted)
 
 
-def proven_isolation(nodes: Nodes, node: Node, *, encrypted: bool) -> Obstacle | None:
+def proven_isolation(nodes: Nodes, node: Node, *, encrypted: bool) -> Impairment | None:
     """Likewise, if the witnesses can be trusted and one reaches another node, which shows that the probes work."""
     found = isolation(nodes, node, encrypted=encrypted)
     if found is None or all(_is_isolated(peer, encrypted=encrypted) for peer in found.peers):
@@ -144,10 +144,10 @@ def _is_isolated(node: Node, *, encrypted: bool) -> bool:
     return report.is_encrypted_isolated if encrypted else report.is_isolated
 
 
-def _fault(node: Node, network: Network) -> Obstacle | None:
+def _fault(node: Node, network: Network) -> Impairment | None:
     for fault in node.description.host.faults:
         if fault.network_id in ("", network.id):
-            return Obstacle(Kind.FAULT, node, cause=fault.cause)
+            return Impairment(Kind.FAULT, node, cause=fault.cause)
     return None
 
 

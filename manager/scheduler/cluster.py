@@ -150,8 +150,8 @@ class Cluster:
         networks = tuple(networks_of_task(task))
         if (found := self._unable.get(networks)) is None:
             found = self._unable[networks] = {
-                load: REMEMBERED_MAX + obstacle.kind
-                for node_id, obstacle in unable_nodes(self._state, networks).items()
+                load: REMEMBERED_MAX + impairment.kind
+                for node_id, impairment in unable_nodes(self._state, networks).items()
                 if (load := self.node(node_id))
             }
         return found

@@ -14,7 +14,7 @@ from common.services.jobs import stack_of
 from common.text.warning_lists import first_warnings
 from manager.allocator.service_networks import uses_ingress
 from manager.cluster.connectivity import (
-    Obstacle,
+    Impairment,
     broken_paths,
     overlays,
     unable_nodes,
@@ -43,7 +43,7 @@ class Unreachable(NamedTuple):
     """Connections that fail."""
 
     reason: Reason
-    obstacle: Obstacle
+    impairment: Impairment
 
 
 class _Flow(NamedTuple):
@@ -56,17 +56,17 @@ class _Flow(NamedTuple):
     needs_all_clients: bool = True
 
 
-def nodes_to_avoid(state: State, services: Iterable[Service]) -> dict[str, Obstacle]:
+def nodes_to_avoid(state: State, services: Iterable[Service]) -> dict[str, Impairment]:
     """By id, the nodes that cannot serve a network of these services."""
     return unable_nodes(state, (key for service in services for key in _networks(state, service)))
 
 
 def why_unreachable(state: State, service: Service) -> Unreachable | None:
-    """The first connections to or from the service that no load balancer can route around an obstacle."""
+    """The first connections to or from the service that no load balancer can route around an impairment."""
     for flow in _flows(state, service) if state.nodes_by_report.of(TROUBLED) else ():
-        if obstacle := _obstacle(state, flow):
-            detail = f"on network {flow.network.spec.name}: {obstacle.text(state.cluster())}"
-            return Unreachable(replace(flow.reason, detail=detail), obstacle)
+        if impairment := _impairment(state, flow):
+            detail = f"on network {flow.network.spec.name}: {impairment.text(state.cluster())}"
+            return Unreachable(replace(flow.reason, detail=detail), impairment)
     return None
 
 
@@ -75,7 +75,7 @@ def judge_reachability(view: State, service: Service, since: float, now: float) 
     state = unfiltered(view)
     if found := why_unreachable(state, service):
         result = Convergence(Outcome.FAILED, found.reason.text(view))
-        nodes = (found.obstacle.node, *found.obstacle.peers)
+        nodes = (found.impairment.node, *found.impairment.peers)
         due = max(node.updated_at for node in nodes) + SETTLE_SECONDS
     elif _awaits_probes(state, service, now):
         result, due = SUCCEEDED, now + SETTLE_SECONDS
@@ -91,7 +91,7 @@ def network_warnings(view: State, services: Sequence[Service]) -> tuple[str, ...
     state = unfiltered(view)
     if not state.nodes_by_report.of(TROUBLED):
         return ()
-    found: list[Obstacle | None] = [*nodes_to_avoid(state, services).values()]
+    found: list[Impairment | None] = [*nodes_to_avoid(state, services).values()]
     for service in services:
         node_ids = {task.node_id for task in state.tasks_of_service(service.id)}
         found += (
@@ -101,7 +101,7 @@ def network_warnings(view: State, services: Sequence[Service]) -> tuple[str, ...
             for peer in broken_paths(state.nodes, node, encrypted=network.is_encrypted)
             if not (is_down(node) or is_down(peer))
         )
-    texts = {obstacle.text(state.cluster()) for obstacle in found if obstacle}
+    texts = {impairment.text(state.cluster()) for impairment in found if impairment}
     return tuple(first_warnings(sorted(texts), WARNINGS_MAX))
 
 
@@ -154,7 +154,7 @@ def _in_use(state: State, nodes: Sequence[Node], network: Network) -> Sequence[N
     return [node for node in nodes if not why_cannot_serve(state.nodes, node, network)] or nodes
 
 
-def _obstacle(state: State, flow: _Flow) -> Obstacle | None:
+def _impairment(state: State, flow: _Flow) -> Impairment | None:
     found, local = None, {node.id for node in flow.servers}
     for client in _in_use(state, flow.clients, flow.network):
         for server in (client,) if client.id in local else flow.servers:
