@@ -59,7 +59,7 @@ class Conditions:
     def needs_restart(self, before: "Conditions") -> bool:
         """Whether a swarmd that was started under other conditions must restart to see these."""
         gets_clock = before.clock_seconds is None and self.clock_seconds is not None
-        return gets_clock or before.memory_bytes != self.memory_bytes
+        return gets_clock or (before.memory_bytes, before.nat) != (self.memory_bytes, self.nat)
 
     def describe(self) -> Iterator[str]:
         """Those that are set, named like their flags."""

@@ -18,7 +18,7 @@ from typing import BinaryIO
 
 from cli.lab import leftovers as traces
 from cli.lab import processes, wall_clock
-from cli.lab.conditions import Conditions
+from cli.lab.conditions import NO_NAT, Conditions
 from cli.lab.disk import Disk
 from cli.lab.limits import Limits
 from cli.lab.links import Link
@@ -211,6 +211,9 @@ class Host:
             run("ip", "-n", self.name, "link", "set", "lo", "up")
             self._link.plug(self.name)
         self.apply_conditions(Conditions())
+        if self.conditions.nat != NO_NAT:
+            # A host behind NAT never had its public address. With this record, swarmd would report it as lost.
+            (self.data_root / "swarm/addresses").unlink(missing_ok=True)
 
     def check_conditions(self, conditions: Conditions) -> None:
         """Raises ``SwarmdError`` if the host cannot have this clock, memory or disk rate."""

@@ -82,12 +82,6 @@ def _disk(directory: Path, size_bytes: int | None) -> disk.Disk | None:
     )
 
 
-def _advertise(host: Host) -> None:
-    """Confirms a node's address, after it has moved to or from a router."""
-    if host.engine.get("/info")["Swarm"]["NodeID"]:
-        host.engine.post("/swarmd/addresses", {"AdvertiseAddr": host.address})
-
-
 class Lab(Cluster[Host]):
     """The hosts of a plan. Creating this object has no side effects."""
 
@@ -213,13 +207,15 @@ class Lab(Cluster[Host]):
         Raises:
             UnavailableError: a host is paused.
         """
-        chosen = self.choose(names)
-        for name, host in chosen.items():
-            if host.power() is Power.PAUSED:
-                raise UnavailableError(f"{name} is paused", hint=f"swarmctl lab resume {name}")
-        down = [name for name, host in chosen.items() if not host.is_alive()]
+        self._refuse_paused(names)
+        down = [name for name, host in self.choose(names).items() if not host.is_alive()]
         if down:
             self.start(*down)
+
+    def _refuse_paused(self, names: Sequence[str]) -> None:
+        for name, host in self.choose(names).items():
+            if host.power() is Power.PAUSED:
+                raise UnavailableError(f"{name} is paused", hint=f"swarmctl lab resume {name}")
 
     def to_each(self, names: Sequence[str], act: Callable[[Host], object]) -> None:
         """Runs an operation on these hosts in parallel."""
@@ -231,23 +227,16 @@ class Lab(Cluster[Host]):
         """Changes fields of these hosts' conditions, stores them, and makes each swarmd see them.
 
         Raises:
-            UnavailableError: a change needs a running swarmd.
+            UnavailableError: a swarmd that must restart is paused.
         """
         before = {name: host.conditions for name, host in self.choose(names).items()}
         wanted = {name: replace(conditions, **changes) for name, conditions in before.items()}
-        powers = self.powers()
-        moved = [name for name in wanted if wanted[name].nat != before[name].nat]
         outdated = [
             name
             for name in wanted
             if wanted[name].needs_restart(before[name]) and self.hosts[name].is_alive()
         ]
-        for name in (*moved, *outdated):
-            if powers[name] is not Power.RUNNING:
-                verb = "resume" if powers[name] is Power.PAUSED else "start"
-                raise UnavailableError(
-                    f"{name} is {powers[name]}", hint=f"swarmctl lab {verb} {name}"
-                )
+        self._refuse_paused(outdated)
         with signals_ignored():
             self.set_conditions(wanted)
             self.plan = replace(self.plan, conditions={**self.plan.conditions, **wanted})
@@ -255,9 +244,7 @@ class Lab(Cluster[Host]):
             if outdated:
                 tell(f"restarting swarmd on {' '.join(outdated)}; containers keep running")
                 self.to_each(outdated, Host.stop)
-        if outdated:
-            self.start(*outdated)
-        self.to_each(moved, _advertise)
+        self.boot(outdated)
 
     def load(self, path: Path, names: Sequence[str]) -> None:
         """Loads an image archive on these hosts, or on all running ones.

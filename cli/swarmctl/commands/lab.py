@@ -302,7 +302,7 @@ def load(name: str, file: Path, hosts: tuple[str, ...]) -> None:
 def set_(name: str, hosts: tuple[str, ...], *, reset: bool, **flags: object) -> None:
     """Change the network, clock, memory or disk conditions of hosts.
 
-    The value 0 removes a limit. A change of --memory and a host's first --clock restart its swarmd.
+    The value 0 removes a limit. A change of --memory or --nat, and a host's first --clock, restart its swarmd.
     """
     changes = (asdict(Conditions()) if reset else {}) | _given(flags)
     if not changes:

@@ -8,7 +8,7 @@ from cli.lab.conditions import RENTED, Conditions
 from cli.lab.lab import Lab
 from cli.lab.lab_files import Plan, Records
 from cli.lab.limits import Limits
-from common.errors import InvalidInputError, SystemFailureError, UnavailableError
+from common.errors import InvalidInputError, SystemFailureError
 
 INVALID = {
     "delay_seconds": 11,
@@ -46,8 +46,6 @@ def test_changes_of_a_host_that_is_off_are_stored_unless_refused(tmp_path: Path)
         change(path_mtu=1400)
         with pytest.raises(InvalidInputError, match="needs a disk"):
             change(loss_percent=1, disk_bytes_per_second=10**7)
-        with pytest.raises(UnavailableError, match="m1 is off"):
-            change(nat="home")
     assert records.read("unit-off").conditions == {"m1": Conditions(delay_seconds=1, path_mtu=1400)}
 
 
