@@ -13,7 +13,7 @@ _TEN_YEARS_SECONDS: Final = 87600 * 3600
 _RANGES: Final = {
     "delay_seconds": (0, 10, "the delay must be at most 10s"),
     "loss_percent": (0, 100, "the loss must be from 0 to 100%"),
-    "bits_per_second": (10**4, 10**9, "the rate must be from 10kbit to 1gbit"),
+    "bits_per_second": (10**4, 250 * 10**6, "the rate must be from 10kbit to the relay's 250mbit"),
     "path_mtu": (576, 1500, "the path MTU must be from 576 to 1500"),
     "clock_seconds": (-_TEN_YEARS_SECONDS, _TEN_YEARS_SECONDS, "a clock can be at most 87600h off"),
     "memory_bytes": (128 * _MIB, 2**40, "the memory must be from 128m to 1t"),

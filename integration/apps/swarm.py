@@ -35,8 +35,7 @@ class Swarm:
         flags = [*(["--rented"] if rented else []), *(["--clock", "0"] if wrong_clocks else [])]
         self.lab("up", "--managers", "3", "--workers", "0", "--disk", "8g", *flags)
         try:
-            self.wrong_clocks = WRONG_CLOCKS if wrong_clocks else {}
-            for host, offset in self.wrong_clocks.items():
+            for host, offset in WRONG_CLOCKS.items() if wrong_clocks else ():
                 self.lab("set", host, "--clock", offset)
             records = Records()
             self.hosts = Lab(records.read(self.name), records).hosts

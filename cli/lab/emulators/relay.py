@@ -18,6 +18,7 @@ import socket
 import struct
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
 from random import random  # noqa: TID251 - this program's source of chance
 from time import monotonic  # noqa: TID251 - and its clock
 from typing import Final, NamedTuple
@@ -30,6 +31,7 @@ _BATCH_MAX, _TICK_SECONDS, _FRAME_BYTES_MAX = 256, 0.0005, 65536
 _TUNSETIFF, _IFF_TAP_NO_PI = 0x400454CA, 0x1002
 _SOL_PACKET, _PACKET_QDISC_BYPASS, _ETH_P_IP = 263, 20, 0x0800
 _ETHERNET_BYTES: Final = 14
+_NICE: Final = -10
 _DONT_FRAGMENT, _MORE_FRAGMENTS, _OFFSET = 0x4000, 0x2000, 0x1FFF
 
 
@@ -146,7 +148,10 @@ def main() -> None:
     fcntl.ioctl(tap, _TUNSETIFF, struct.pack("16sH22x", TAP.encode(), _IFF_TAP_NO_PI))
     ports = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
     ports.setsockopt(_SOL_PACKET, _PACKET_QDISC_BYPASS, 1)
-    os.nice(-10)  # a busy machine must not add to the delay
+    # A busy machine must not add to the delay. With autogroups, a nice value counts only within its session.
+    os.nice(_NICE)
+    if (autogroup := Path("/proc/self/autogroup")).exists():
+        autogroup.write_text(str(_NICE))
     os.closerange(1, 3)
     _relay(Network(uplinks, socket.inet_aton(sys.argv[2]), random), tap, ports)
 

@@ -49,7 +49,7 @@ def _bit_rate(text: str) -> int:
     number = text.lower().removesuffix("bit")
     rate = numbers.size_bytes(number, base=1000)
     if rate is None or (rate and number == text.lower()):
-        raise ValueError(f"invalid rate {text!r}: use a number with kbit, mbit or gbit")
+        raise ValueError(f"invalid rate {text!r}: use a number with kbit or mbit")
     return rate
 
 
