@@ -13,7 +13,7 @@ _TEN_YEARS_SECONDS: Final = 87600 * 3600
 _RANGES: Final = {
     "delay_seconds": (0, 10, "the delay must be at most 10s"),
     "loss_percent": (0, 100, "the loss must be from 0 to 100%"),
-    "bits_per_second": (10**4, 10**9, "the rate must be from 10kbit to 1gbit"),
+    "bits_per_second": (10**4, 250 * 10**6, "the rate must be from 10kbit to the relay's 250mbit"),
     "path_mtu": (576, 1500, "the path MTU must be from 576 to 1500"),
     "clock_seconds": (-_TEN_YEARS_SECONDS, _TEN_YEARS_SECONDS, "a clock can be at most 87600h off"),
     "memory_bytes": (128 * _MIB, 2**40, "the memory must be from 128m to 1t"),
@@ -59,7 +59,7 @@ class Conditions:
     def needs_restart(self, before: "Conditions") -> bool:
         """Whether a swarmd that was started under other conditions must restart to see these."""
         gets_clock = before.clock_seconds is None and self.clock_seconds is not None
-        return gets_clock or before.memory_bytes != self.memory_bytes
+        return gets_clock or (before.memory_bytes, before.nat) != (self.memory_bytes, self.nat)
 
     def describe(self) -> Iterator[str]:
         """Those that are set, named like their flags."""

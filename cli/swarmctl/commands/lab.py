@@ -49,7 +49,7 @@ def _bit_rate(text: str) -> int:
     number = text.lower().removesuffix("bit")
     rate = numbers.size_bytes(number, base=1000)
     if rate is None or (rate and number == text.lower()):
-        raise ValueError(f"invalid rate {text!r}: use a number with kbit, mbit or gbit")
+        raise ValueError(f"invalid rate {text!r}: use a number with kbit or mbit")
     return rate
 
 
@@ -302,7 +302,7 @@ def load(name: str, file: Path, hosts: tuple[str, ...]) -> None:
 def set_(name: str, hosts: tuple[str, ...], *, reset: bool, **flags: object) -> None:
     """Change the network, clock, memory or disk conditions of hosts.
 
-    The value 0 removes a limit. A change of --memory and a host's first --clock restart its swarmd.
+    The value 0 removes a limit. A change of --memory or --nat, and a host's first --clock, restart its swarmd.
     """
     changes = (asdict(Conditions()) if reset else {}) | _given(flags)
     if not changes:
