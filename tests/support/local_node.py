@@ -66,7 +66,7 @@ class NodeNetwork:
     def find(self, reference: str) -> Network | None:
         return find_network(self.all, reference)
 
-    def host_routes(self) -> tuple[()]:
+    def overlaps(self, network_id: str) -> tuple[()]:
         return ()
 
     def has_name(self, name: str) -> bool:

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from ipaddress import IPv4Network, IPv6Network
 from typing import Protocol
 
 from common.events import EventLog
@@ -35,8 +34,8 @@ class NodeNetworks(Protocol):
         """
         ...
 
-    def host_routes(self) -> Sequence[IPv4Network | IPv6Network]:
-        """The routes of the host, apart from those to its own networks."""
+    def overlaps(self, network_id: str) -> Sequence[str]:
+        """A warning for each requested subnet of a bridge network that overlaps a route of the host."""
         ...
 
     def host_address(self) -> str:

@@ -17,14 +17,12 @@ from common.errors import (
 from common.model.container_spec import Driver
 from common.model.engine_json import ZERO_TIME, render, rfc3339
 from common.model.network import IpamOptions, Network, NetworkSpec
-from common.network.host_routes import overlap_warning, overlapping
 from common.system.lazy_import import LazyPackage
 from worker.api.interfaces import ApiDependencies, NodeNetworks
 from worker.api.render.endpoint import render_endpoint
 from worker.containers.engine import LocalEngine
 from worker.containers.resources import endpoints_of
 from worker.network.builtin import BRIDGE, HOST, NONE, builtin_id
-from worker.network.local_plan import subnets_of
 
 if TYPE_CHECKING:
     import worker.api.parse.joins
@@ -79,15 +77,7 @@ class OwnNetworks:
 
     def overlaps(self, network_id: str) -> Sequence[str]:
         """A warning for each requested subnet of a bridge network that overlaps a route of the host."""
-        network = self._network.find(network_id)
-        if not (network and network.spec.ipam.configs and network.spec.driver.name == BRIDGE):
-            return ()
-        routes = self._network.host_routes()
-        return [
-            overlap_warning(subnet.network, route, "this host")
-            for subnet in subnets_of(network)
-            if (route := overlapping(subnet.network, routes))
-        ]
+        return self._network.overlaps(network_id)
 
     async def remove(self, network_id: str) -> None:
         """Removes a network."""

@@ -12,6 +12,8 @@ from typing import Final, Never, TypeVar
 
 from common.errors import SwarmdError, UnavailableError, os_errors
 from common.model.network import Network, NetworkSpec
+from common.network.driver_options import BRIDGE_DRIVER
+from common.network.host_routes import overlap_warning, overlapping
 from common.system.clock import Clock
 from worker.kernel.net import links
 from worker.kernel.net.netlink_socket import NetlinkSocket
@@ -34,6 +36,7 @@ from worker.network.drivers import AttachableNetworks, Driver, SandboxHook
 from worker.network.firewall.host_firewall import HostFirewall
 from worker.network.host_routes import host_routes
 from worker.network.local_networks import LocalNetworks
+from worker.network.local_plan import subnets_of
 from worker.network.options import NetworkOptions
 from worker.network.resolv_conf import read_resolver
 from worker.network.sandboxes import Sandboxes, remove_all_namespaces
@@ -162,6 +165,20 @@ class NodeNetwork:
     def host_routes(self) -> Sequence[IPv4Network | IPv6Network]:
         """The routes of the host, apart from those to its own networks."""
         return host_routes({bridge.index for bridge in self.bridges()})
+
+    def overlaps(self, network_id: str) -> Sequence[str]:
+        """A warning for each requested subnet of a bridge network that overlaps a route of the host."""
+        network = self.find(network_id)
+        if not (
+            network and network.spec.ipam.configs and network.spec.driver.name == BRIDGE_DRIVER
+        ):
+            return ()
+        routes = self.host_routes()
+        return [
+            overlap_warning(subnet.network, route, "this host")
+            for subnet in subnets_of(network)
+            if (route := overlapping(subnet.network, routes))
+        ]
 
     def host_address(self) -> str:
         """By which every container reaches the host: its address on the default bridge."""
