@@ -7,8 +7,10 @@ from typing import Any, Final
 
 from common.encoding import codec
 from common.encoding.dataclass_codegen import field_names
+from common.model.network import Network
 from common.protocol.network_records import (
     HostRecord,
+    NetworkRecord,
     NodeRecord,
     Record,
     RouterRecord,
@@ -25,6 +27,8 @@ _RELEASED_FIELDS: Final[Mapping[type, int]] = {
     HostRecord: 3,
     ServedRoute: 7,
     Route: 9,
+    NetworkRecord: 2,
+    Network: 8,
 }
 """How many fields each of these had in release 0.3.0."""
 

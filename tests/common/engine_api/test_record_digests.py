@@ -3,7 +3,15 @@
 from dataclasses import replace
 
 from common.engine_api.network_report import digest
-from common.protocol.network_records import HostRecord, NodeRecord, RouterRecord, ServedRoute, Sleep
+from common.model.network import Network, NetworkSpec
+from common.protocol.network_records import (
+    HostRecord,
+    NetworkRecord,
+    NodeRecord,
+    RouterRecord,
+    ServedRoute,
+    Sleep,
+)
 from common.routes.labels import Route
 
 OF_RELEASE_0_3_0 = ["8222b2879fa638bb", "380a635e71be43a3", "945c2b50f02b2039"]
@@ -20,3 +28,8 @@ def test_appended_fields_leave_the_digests_of_release_0_3_0_unchanged():
     assert [*map(digest, (node, router, host))] == OF_RELEASE_0_3_0
     opened = replace(served, route=replace(route, allowed=()))
     assert digest(replace(host, routes=(opened,))) != digest(host)
+
+
+def test_retired_subnets_leave_the_digest_of_release_0_4_0_unchanged():
+    network = Network(id="n", spec=NetworkSpec(name="ingress"), retired_subnets=("10.0.0.0/24",))
+    assert digest(NetworkRecord(network=network)) == "63a718163696dc4e"
