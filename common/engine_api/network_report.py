@@ -7,9 +7,11 @@ from typing import Any, Final
 
 from common.encoding import codec
 from common.encoding.dataclass_codegen import field_names
+from common.model.network import Network
 from common.network.data_path import Transport
 from common.protocol.network_records import (
     HostRecord,
+    NetworkRecord,
     NodeRecord,
     Record,
     RouterRecord,
@@ -32,6 +34,8 @@ _RELEASED_FIELDS: Final[Mapping[type, int]] = {
     HostRecord: 3,
     ServedRoute: 7,
     Route: 9,
+    NetworkRecord: 2,
+    Network: 8,
 }
 """How many fields each of these had in release 0.3.0."""
 
