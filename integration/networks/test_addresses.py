@@ -66,6 +66,7 @@ def test_nodes_follow_their_own_addresses_and_that_of_their_only_manager() -> No
 
 
 def _check_deploys_beside_cut_off_w2(m1: Host) -> None:
+    assert "do not answer probes" in m1.ctl("network", "verify").stderr
     image = m1.running("hello")[0]["Spec"]["ContainerSpec"]["Image"]
     create = ("service", "create", "--stop-grace-period=1s", "--name")
     m1.ctl(*create, "spread", "-d", "-p", "8081:80", "--replicas=2", image)

@@ -222,6 +222,8 @@ def verify(format_: str | None, *, paths: bool) -> None:
         raise CommandError(exit_code=1)
     if format_ is None and not paths:
         echo(f"{len(checked)} nodes checked: no differences")
+        if not all(path["Answered"] for node in nodes for path in node.get("Paths", ())):
+            echo("some nodes do not answer probes: run `swarmctl network verify --paths`", err=True)
 
 
 def _path_rows(nodes: Sequence[Json]) -> list[dict[str, str]]:

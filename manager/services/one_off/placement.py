@@ -8,6 +8,7 @@ from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.services.service_volumes import NamedVolume, mounts_volumes
 from common.text.wording import and_more
+from manager.services.reachability import nodes_to_avoid
 from manager.store.state import State
 from manager.volumes.affinity import Affinity, Bond, affinity_of_claim, affinity_without_claim
 from manager.volumes.claims import is_missing, pinned_volumes, suits, user_of
@@ -41,7 +42,8 @@ def node_with_volumes(state: State, service: Service, model: Task) -> str:
         return ""
     preferred = frozenset[str]().union(*(one.preferred for one in affinities)) & candidates
     # The lowest id, so that concurrent commands create a new volume on the same node.
-    return min(own or preferred or candidates, default="")
+    able = candidates - nodes_to_avoid(state, (service,)).keys()
+    return min(own or preferred or able or candidates, default="")
 
 
 def _affinity(state: State, service: Service, model: Task, volume: NamedVolume) -> Affinity:
