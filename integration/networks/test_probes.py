@@ -87,8 +87,13 @@ def test_running_tasks_send_large_responses_through_a_narrow_path_without_icmp()
         fetch = f"for to in web {targets}; do timeout 10 wget -qO- http://$to/ | wc -c; done"
         assert m1.ctl("exec", "client.1", "sh", "-c", fetch).stdout.split() == [str(BYTES)] * 4
 
+        # With a path MTU that the host knows, VXLAN rejects large TCP packets although fragments would pass.
+        m1.inside("ip", "route", "add", w1.address, "dev", "eth0", "mtu", "1420")
         for host in (m1, w1):
             drop(host)
+        wait_for_paths(m1, vxlan=1420, wireguard=1480)
+
+        m1.inside("ip", "route", "del", w1.address)
         wait_for_paths(m1, vxlan=1500, wireguard=1480)
         wait_for("full segments", lambda: clamped_networks(m1) == 0)
 

@@ -34,7 +34,7 @@ def narrow_path_notes(nodes: Mapping[str, Node], cluster: Cluster | None) -> Ite
             severity=Severity.WARNING,
             command=swarmctl("network verify --paths"),
             reasons=(
-                f"large UDP datagrams are lost between {named}; TCP adapts",
+                f"large UDP datagrams can be lost between {named}; TCP adapts",
                 "if a service needs them, set that MTU on the interfaces of all hosts, and restart the tasks",
             ),
             is_note=True,

@@ -51,6 +51,7 @@ _IFLA_INFO_SLAVE_KIND, _IFLA_INFO_SLAVE_DATA = 4, 5
 _IFLA_BRPORT_LEARNING, _IFLA_BRPORT_UNICAST_FLOOD = 8, 9
 _IFLA_VXLAN_ID, _IFLA_VXLAN_LOCAL, _IFLA_VXLAN_LEARNING = 1, 4, 7
 _IFLA_VXLAN_PROXY, _IFLA_VXLAN_PORT, _IFLA_VXLAN_LOCAL6 = 11, 15, 17
+_IFLA_VXLAN_DF = 29
 _VETH_INFO_PEER = 1
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PREFSRC = 1, 4, 5, 7
@@ -68,6 +69,7 @@ class Vxlan:
     port: int
     local: Address
     """Of this host on the underlay."""
+    forbids_fragments: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,6 +101,7 @@ def create_vxlan(
         attribute(_IFLA_VXLAN_PORT, _PORT.pack(vxlan.port)),
         attribute(_IFLA_VXLAN_LEARNING, b"\0"),
         attribute(_IFLA_VXLAN_PROXY, b"\1"),
+        attribute(_IFLA_VXLAN_DF, bytes([vxlan.forbids_fragments])),
     )
     body = (
         named(name)
@@ -235,6 +238,7 @@ def _vxlan(data: Mapping[int, bytes]) -> Vxlan:
         vni=u32_of(data.get(_IFLA_VXLAN_ID)),
         port=_PORT.unpack(port[:2])[0],
         local=ipaddress.ip_address(local),
+        forbids_fragments=data.get(_IFLA_VXLAN_DF) == b"\1",
     )
 
 

@@ -72,7 +72,9 @@ def probe_plan(transport: Transport, own: NodeRecord, underlay: Underlay) -> Pla
     is_encrypted, mesh = transport is Transport.WIREGUARD, mesh_address(own.number)
     local = mesh if is_encrypted else underlay.address
     return Plan(
-        vxlan=Vxlan(vni=PROBE_VNI, port=own.probe_port, local=local),
+        # Traffic cannot rely on fragments. Once the host has learned the path MTU, VXLAN rejects larger packets
+        # with an ICMP error, which does not reach the sender of a translated connection.
+        vxlan=Vxlan(vni=PROBE_VNI, port=own.probe_port, local=local, forbids_fragments=True),
         mtu=max(_full_mtu(underlay, is_encrypted=is_encrypted), MTU_MIN),
         gateways=(),
         gateway_mac=packed_mac(mesh),

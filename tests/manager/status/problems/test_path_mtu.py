@@ -15,7 +15,9 @@ def node(name: str, peer: str = "", mtu: int = 0, state: NodeState = NodeState.R
 CASES = {
     "a pair is named once, the narrowest first": (
         [node("a", "b", 1400), node("b", "a", 1400), node("c", "b", 1280)],
-        ["large UDP datagrams are lost between b and c (MTU 1280), a and b (MTU 1400); TCP adapts"],
+        [
+            "large UDP datagrams can be lost between b and c (MTU 1280), a and b (MTU 1400); TCP adapts"
+        ],
     ),
     "healthy": ([node("a"), node("b")], []),
     "the peer is down": ([node("a", "b", 1400), node("b", state=NodeState.DOWN)], []),
