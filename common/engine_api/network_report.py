@@ -45,7 +45,7 @@ class ProbedPath:
     is_answered: bool
     round_trip_microseconds: int = 0
     mtu: int = 0
-    """The largest packet between the hosts that has arrived, whole or in fragments."""
+    """The largest packet between the hosts that has arrived. Only WireGuard may have fragmented it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

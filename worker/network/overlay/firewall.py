@@ -11,7 +11,7 @@ NODES = {4: "overlay-nodes", 6: "overlay-nodes6"}
 """Sets of the nodes' addresses on the underlay, by version of IP."""
 LINKS = "links-to-containers"
 """A set of the host's interfaces to containers, filled by the rules of the bridges."""
-RULES = {INPUT: 4, FORWARD: 6}
+RULES = {INPUT: 5, FORWARD: 6}
 """How many each chain has."""
 MESH_LINK = "ing0"
 """The host's link into the ingress network."""
@@ -33,6 +33,9 @@ def overlay_rules(table: str, port: int, nodes: Collection[str]) -> str:
         f"add rule {table} {INPUT} iifname @{LINKS} udp dport {port} drop",
         f"add rule {table} {INPUT} udp dport {port} ip saddr != @{NODES[4]} drop",
         f"add rule {table} {INPUT} udp dport {port} ip6 saddr != @{NODES[6]} drop",
+        # "Fragmentation needed" that quotes a probe: UDP, this port, VNI 0. If the host learned the path MTU from it,
+        # VXLAN would reject large datagrams that now pass in fragments.
+        f"add rule {table} {INPUT} icmp type 3 icmp code 4 @th,136,8 17 @th,240,16 {port} @th,320,24 0 drop",
         # Tasks on the ingress network may only reply to this host: its own firewall may not know this link.
         f'add rule {table} {INPUT} iifname "{MESH_LINK}" ct state != {{ established, related }} drop',
         f"add chain {table} {FORWARD} {{ type filter hook forward priority 0; }}",

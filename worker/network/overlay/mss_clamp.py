@@ -37,8 +37,6 @@ def clamp_commands(mtus: Mapping[str, int]) -> str:
             f"add chain {TABLE} clamp",
             f"add chain {TABLE} across {{ type filter hook forward priority -150; }}",
             f"add rule {TABLE} across tcp flags & syn == syn jump clamp",
-            # No ICMP error would reach the sender. Without "don't fragment", VXLAN sends fragments instead.
-            f"add rule {TABLE} across ip protocol udp ct status dnat ip frag-off 0x4000 ip frag-off set 0",
         ]
     groups = defaultdict(list)
     for address, mtu in mtus.items():
