@@ -36,7 +36,7 @@ PROTECTION: Final = "protection"
 GUARDS: Final = "guards"
 """Managers store the owners of retained logs, and deletions of standbys; routers pass further identity headers."""
 HOSTS: Final = "hosts"
-"""Managers keep swarm time, and decide by self-tests and probes; agents report those and their clocks."""
+"""Managers keep swarm time, and retire subnets of ingress; agents report their clocks, and measure paths."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from common.labels.table import PUBLIC_ADDRESS
+from common.model.container_spec import ContainerSpec
 from common.model.host import DataPathFault, HostReport
 from common.model.node import Availability, NodeSpec, NodeState, OverlayReport
 from common.model.task import NetworkAttachment, NetworkAttachmentConfig, keeps_running
@@ -12,9 +13,11 @@ from common.protocol.network_records import ROUTER_KEY, ROUTERS, EndpointRecord
 from manager.cluster.connectivity import unable_nodes
 from manager.dispatcher.assignments.network_records import RecordTable
 from manager.routes.dns.record_routers import routers_of
+from manager.services.one_off.placement import node_with_volumes
 from manager.services.rebalance.planner import plan
 from manager.store.changes import Create, Update
 from manager.store.watch import Changed
+from tests.stories.volume_commands import mount_of
 from tests.support.builders import ingress, network, service, task, template
 from tests.support.connectivity import NO_MODULE, described, probing
 from tests.support.routes import host, routed, swarm_of
@@ -191,3 +194,14 @@ def test_a_cut_off_router_leaves_dns_unless_it_has_the_only_public_address(publi
         for node in CUT_OFF
     ]
     assert any(node.id == "b" for node in routers_of(routed_swarm(nodes, "a"))) == stays
+
+
+@pytest.mark.parametrize(("faulty", "expected"), [("", "a"), ("a", "b"), ("mab", "a")])
+async def test_a_command_creates_the_first_volume_on_a_healthy_node(faulty, expected):
+    async with world() as made:
+        nodes = probing("mab", faulty=faulty)
+        await made.store.propose([Create(object=item) for item in (network(subnets=()), *nodes)])
+        await made.upgrade()
+        container = ContainerSpec(image="ok:1", mounts=(mount_of("data"),))
+        db = service(0, spec=replace(template(networks=ON_NET), container_spec=container))
+        assert node_with_volumes(made.state, db, task(of=db)) == expected
