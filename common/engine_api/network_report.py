@@ -55,7 +55,9 @@ def _released(value: Any) -> Any:  # noqa: ANN401 - any field
         return [*map(_released, value)]
     if (count := _RELEASED_FIELDS.get(type(value))) is None:
         return value
-    return [_released(getattr(value, name)) for name in field_names(type(value))[:count]]
+    fields = [_released(getattr(value, name)) for name in field_names(type(value))[:count]]
+    # A stored kind is packed with its name.
+    return [Network.__name__, *fields] if isinstance(value, Network) else fields
 
 
 def to_json(report: NetworkReport) -> dict[str, Any]:
