@@ -14,6 +14,7 @@ from typing_extensions import override
 
 from cli.lab import disk, images, processes, programs
 from cli.lab.cluster import PARALLEL_MAX, Cluster, interrupted_by_signals, signals_ignored
+from cli.lab.conditions import Conditions
 from cli.lab.host import Host, HostPaths, Power, kill_programs
 from cli.lab.lab_files import Plan, Records
 from cli.lab.links import Cuts, Switch
@@ -222,15 +223,18 @@ class Lab(Cluster[Host]):
         self._in_parallel((lambda host=host: act(host)) for host in self.choose(names).values())
 
     def change_conditions(
-        self, names: Sequence[str], changes: Mapping[str, Any], tell: ProgressCallback
+        self,
+        names: Sequence[str],
+        change: Callable[[Conditions], Conditions],
+        tell: ProgressCallback,
     ) -> None:
-        """Changes fields of these hosts' conditions, stores them, and makes each swarmd see them.
+        """Changes these hosts' conditions, stores them, and makes each swarmd see them.
 
         Raises:
             UnavailableError: a swarmd that must restart is paused.
         """
         before = {name: host.conditions for name, host in self.choose(names).items()}
-        wanted = {name: replace(conditions, **changes) for name, conditions in before.items()}
+        wanted = {name: change(conditions) for name, conditions in before.items()}
         outdated = [
             name
             for name in wanted

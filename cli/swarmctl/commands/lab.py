@@ -77,8 +77,9 @@ _CONDITIONS = (
 """Each sets the field of ``Conditions`` of its name."""
 
 
-def _given(flags: Mapping[str, object]) -> dict[str, Any]:
-    return {name: value for name, value in flags.items() if value is not None}
+def _with_flags(base: Conditions, flags: Mapping[str, Any]) -> Conditions:
+    given = {name: value for name, value in flags.items() if value is not None}
+    return Conditions(**asdict(base) | given)
 
 
 @command()
@@ -162,7 +163,7 @@ def up(  # noqa: PLR0913 - one for each flag
         log_level=log_level,
         disk_bytes=RENTED_DISK_BYTES if rented and disk is None else disk,
     )
-    conditions = replace(RENTED if rented else Conditions(), **_given(flags))
+    conditions = _with_flags(RENTED if rented else Conditions(), flags)
     wanted = replace(wanted, conditions=dict.fromkeys(wanted.hosts, conditions))
     labs.up(_records(), wanted, tell, {"Dispatcher": {"HeartbeatPeriod": period}})
     count = managers + workers
@@ -304,12 +305,15 @@ def set_(name: str, hosts: tuple[str, ...], *, reset: bool, **flags: object) -> 
 
     The value 0 removes a limit. A change of --memory or --nat, and a host's first --clock, restart its swarmd.
     """
-    changes = (asdict(Conditions()) if reset else {}) | _given(flags)
-    if not changes:
+    if not reset and all(value is None for value in flags.values()):
         raise wrong_usage("nothing to change: give a condition, such as --delay 30ms, or --reset")
     records = _records()
     with records.exclusive(name) as plan:
-        Lab(plan, records).change_conditions(hosts, changes, lambda text: echo(text, err=True))
+        Lab(plan, records).change_conditions(
+            hosts,
+            lambda present: _with_flags(Conditions() if reset else present, flags),
+            lambda text: echo(text, err=True),
+        )
 
 
 def _to_each(name: str, hosts: tuple[str, ...], act: Callable[[Host], object]) -> None:

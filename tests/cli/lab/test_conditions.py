@@ -1,5 +1,7 @@
 import math
 import os
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -39,7 +41,9 @@ def test_changes_of_a_host_that_is_off_are_stored_unless_refused(tmp_path: Path)
     records = Records(tmp_path / "state", tmp_path / "run")
 
     def change(**changes: object) -> None:
-        Lab(records.read("unit-off"), records).change_conditions(["m1"], changes, pytest.fail)
+        Lab(records.read("unit-off"), records).change_conditions(
+            ["m1"], partial(replace, **changes), pytest.fail
+        )
 
     with records.new(Plan(name="unit-off", managers=1, workers=1, network="")):
         change(delay_seconds=1)

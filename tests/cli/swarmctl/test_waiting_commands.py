@@ -57,6 +57,7 @@ OTHER_SLEEPS = {
     "compose.volumes._remove": "repeats the removal of a volume that is in use on its node",
     "commands.route_logs._follow": "asks for new requests, and waits for no result",
     "forward.command.Forwarder": "repeats a connection to a task that has failed",
+    "first_probes.probe_warnings": "asks a worker, which has no operations, for its probes",
     "containers.stats.stats": "redraws statistics",
 }
 """Everything that may sleep, apart from the dashboard's server and the ssh commands of ``cluster``."""

@@ -12,6 +12,7 @@ from common.model.access import ApiSettings
 from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster, ClusterSpec, RootCa
 from common.model.container_spec import ContainerSpec, FileTarget, HealthConfig, SecretReference
 from common.model.engine_json import ZERO_TIME, from_rfc3339, parse, render, rfc3339
+from common.model.host import HostReport
 from common.model.node import (
     Availability,
     Node,
@@ -73,6 +74,9 @@ def without_kept_back(value: Any) -> Any:
                 is_exiting=False,
                 disk_failure="",
                 source_addresses=(),
+                host=HostReport(),
+                host_routes=(),
+                overlapping_bridges=(),
                 damage="",
                 has_restic=False,
                 restic=None,
