@@ -47,6 +47,7 @@ ALLOWED = {
         "cli/swarmctl/compose/run.py:_fail",
         "cli/swarmctl/compose/shared_volumes.py:mentions",
         "cli/swarmctl/containers/one_off.py:run",
+        "manager/status/problems/services.py:_with_name",
         "manager/status/progress/releases.py:_result",
         "manager/orchestrator/transitions.py:_reason",
         "worker/api/build_progress.py:warned",

@@ -241,14 +241,18 @@ class Lab(Cluster[Host]):
             if wanted[name].needs_restart(before[name]) and self.hosts[name].is_alive()
         ]
         self._refuse_paused(outdated)
-        with signals_ignored():
-            self.set_conditions(wanted)
-            self.plan = replace(self.plan, conditions={**self.plan.conditions, **wanted})
-            self.records.update(self.plan)
-            if outdated:
-                tell(f"restarting swarmd on {' '.join(outdated)}; containers keep running")
-                self.to_each(outdated, Host.stop)
-        self.boot(outdated)
+        for name, conditions in wanted.items():
+            self.hosts[name].check_conditions(conditions)
+        try:
+            with signals_ignored():
+                if outdated:  # first, while it can still ask the managers for longer leases
+                    tell(f"restarting swarmd on {' '.join(outdated)}; containers keep running")
+                    self.to_each(outdated, Host.stop)
+                self.set_conditions(wanted)
+                self.plan = replace(self.plan, conditions={**self.plan.conditions, **wanted})
+                self.records.update(self.plan)
+        finally:
+            self.boot(outdated)
 
     def load(self, path: Path, names: Sequence[str]) -> None:
         """Loads an image archive on these hosts, or on all running ones.

@@ -68,14 +68,16 @@ class SwarmTime(Stored):
         return self.offset_seconds + self.skews.get(node_id, 0.0)
 
     def to_calendar(self, moment: float) -> float:
-        """What the calendar said then, less what it has been set back since. 0.0 stays "never"."""
-        is_measured = True
-        for period in reversed(self.periods):
-            if period.began_at <= moment:
+        """The date of a moment. Between two gaps, dates keep their order and never lie ahead. 0.0 stays "never"."""
+        highest = last = self.periods[0].offset_seconds
+        for period in self.periods[1:]:
+            is_later, follows_gap = period.began_at > moment, period.gap_seconds is not None
+            if is_later and follows_gap:
                 break
-            is_measured &= period.gap_seconds is None
-        offset = period.offset_seconds
-        return moment and moment + (min(offset, self.offset_seconds) if is_measured else offset)
+            last = period.offset_seconds
+            if not is_later:
+                highest = last if follows_gap else max(highest, last)
+        return moment and moment + min(highest, last)
 
     def after_at_least(self, moment: float, seconds: float) -> float:
         """When so much time has certainly passed since a moment. Deletions wait for this."""

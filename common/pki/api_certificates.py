@@ -46,7 +46,12 @@ def sign_credential(
         common_name=credential_id,
         purposes=(ExtendedKeyUsageOID.CLIENT_AUTH,),
     )
-    return sign_leaf(root, leaf, now, ROOT_SECONDS)
+    return _sign_for_good(root, leaf, now)
+
+
+def _sign_for_good(root: Root, leaf: Leaf, now: float) -> bytes:
+    backdated = UNRENEWED_BACKDATED_SECONDS
+    return sign_leaf(root, leaf, now - backdated, backdated + ROOT_SECONDS)
 
 
 def fingerprint(certificate: bytes) -> bytes:
@@ -78,9 +83,8 @@ def api_server_context(
         serialization.PrivateFormat.PKCS8,
         serialization.BestAvailableEncryption(passphrase),
     )
-    backdated = UNRENEWED_BACKDATED_SECONDS
     with tempfile.NamedTemporaryFile(prefix="swarmd-api-") as file:
-        file.write(sign_leaf(root, leaf, now - backdated, backdated + ROOT_SECONDS) + encrypted)
+        file.write(_sign_for_good(root, leaf, now) + encrypted)
         file.flush()
         return server_context(trust, Path(file.name), Path(file.name), passphrase)
 

@@ -60,6 +60,7 @@ def test_a_protected_stack_syncs_and_fails_over_whatever_the_clocks_do(tmp_path)
         )
         set_clocks(0, fast=source)
         wait_for("the calendar", lambda: errors_of_dates(manager.engine.get("/services")) == {0})
+        assert errors_of_dates(manager.engine.get("/tasks")) == {0}
         wait_for("a valid certificate", lambda: swarm.ask(source, SHOP).status == 200)
         order(swarm, source, orders)
         standby = wait_for_standby(cluster, orders)

@@ -74,7 +74,7 @@ def test_running_tasks_send_large_responses_through_a_narrow_path_without_icmp()
         )
         wait_for(
             "the host to adapt",
-            lambda: "1" in w1.inside("cat", "/proc/sys/net/ipv4/tcp_mtu_probing").stdout,
+            lambda: "2" in w1.inside("cat", "/proc/sys/net/ipv4/tcp_mtu_probing").stdout,
         )
         assert len(m1.page()) == BYTES
         addresses = [

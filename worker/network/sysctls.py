@@ -103,7 +103,8 @@ def detect_black_holes(record: Path, root: Path = PROC_SYS) -> None:
             _remember(
                 record, {name: _read(root, name) or "" for name in BLACK_HOLE_DETECTION}, root
             )
-            for name, value in BLACK_HOLE_DETECTION.items():
+            # 2: begin with small segments. A stall would outlast the timeout of each TLS handshake.
+            for name, value in (BLACK_HOLE_DETECTION | {MTU_PROBING: "2"}).items():
                 _write(root, name, value)
     except OSError as error:
         _log.warning("connections between nodes may hang on a narrow path", extra={"reason": error})

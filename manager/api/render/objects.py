@@ -34,6 +34,7 @@ from manager.api.render.jobs import render_job, update_status_of_job
 from manager.api.render.meta import head
 from manager.api.render.scaling import render_scaling
 from manager.cluster.clock.display import shown_date
+from manager.cluster.clock.rules import TOLERANCE_SECONDS
 from manager.orchestrator.history import rolled_back_digest
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.status.problems.slots import why_unreachable
@@ -306,8 +307,9 @@ class TaskRenderer:
 
     def _status(self, task: Task) -> Json:
         result: Json = render(task.status)
-        if shown_time(task.status.applied_at) != task.status.applied_at:
-            # Managers and agents both write the timestamp, and here their clocks differ.
+        applied_at = task.status.applied_at
+        is_ahead = 0 < applied_at < task.status.timestamp - TOLERANCE_SECONDS
+        if is_ahead or shown_time(applied_at) != applied_at:  # the agent's clock is not the swarm's
             result["Timestamp"] = result["AppliedAt"]
         result.pop("AppliedAt")  # internal: the time at which a manager applied the status
         result.setdefault("PortStatus", {})

@@ -157,7 +157,9 @@ class Probes:
                         channel.round()
                     if (current := self._report(reported)) != reported:
                         found = {key: value for key, value in asdict(current).items() if value}
-                        log.info("overlay probes: %s", found or "no faults")
+                        log.info(
+                            "overlay probes: %s", "changed" if found else "no faults", extra=found
+                        )
                         report(reported := current)
                 busy = [item.prober for item in self._channels.values() if item.prober.is_measuring]
                 if busy and now >= step_at:

@@ -7,6 +7,7 @@ import pytest
 from common.model.history import History
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import FailoverOutlook, Stop, StopStage
+from common.model.swarm_time import Period, SwarmTime
 from common.model.task import TaskState
 from common.model.volume import Staleness, StaleReason, VolumeUser
 from common.services.disconnect import STOP_AFTER_LABEL, fence_seconds
@@ -111,6 +112,7 @@ MANY = [f"v{number}" for number in range(64)]
 
 LOSSES = {  # the seconds of writes that the failover gives up, or why there is none
     "exactly the accepted loss": (accepting(100), 100),
+    "a reboot of all managers that seems to take 5 s": (SwarmTime(periods=(Period(began_at=830, gap_seconds=5),)), 130),
     "a second more": (accepting(99), Code.EXCESSIVE_LOSS),
     "the stricter of two services accepts it": (SHARED, accepting(100, name="other"), 100),
     "the stricter of two services does not": (SHARED, accepting(99, name="other"), Code.EXCESSIVE_LOSS),

@@ -401,7 +401,7 @@ async def test_names_below_a_wildcard_share_its_certificate_and_its_renewals():
         await asyncio.sleep(61 * DAY)
         assert world.host(PREVIEW).certificate == world.host(WILD).acme_certificate != first
         assert ordered(world) == [(WILD, "dns-01")] * 2
-        assert claims.kept_until(replace(world.host(PREVIEW), released_at=5.0)) == 5.0
+        assert claims.kept_until(world.state, replace(world.host(PREVIEW), released_at=5.0)) == 5.0
 
 
 @virtually
