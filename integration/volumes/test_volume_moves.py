@@ -13,7 +13,7 @@ from integration.support.host import wait_for
 
 DISK_BYTES = 300_000_000
 SHARE_PORT = 7946
-WRITE = 'trap "echo stopped >> /data/log; exit" TERM; echo started >> /data/log; sleep 1000 & wait'
+WRITE = 'trap "echo stopped >> /data/log; exit" TERM; echo started | tee -a /data/log; sleep 1000 & wait'
 ASK = """
 import asyncio, sys
 from pathlib import Path
@@ -181,6 +181,23 @@ def test_a_full_target_fails_the_move_and_the_service_keeps_running(cluster):
     assert [one["ID"] for one in cluster["m1"].running("db")] == [task["ID"]]
     volumes = cluster[target].data_root / "volumes"
     wait_for("the staging directory to go", lambda: not any(volumes.glob(".*")))
+
+
+def test_the_logs_of_its_tasks_outlast_a_stale_copy(cluster):
+    if len(states(cluster)) == 1:
+        move_and_compare(cluster)
+    manager, (_, stale) = cluster["m1"], holder(cluster)
+
+    def lines(*flags):
+        log = manager.ctl("service", "logs", *flags, "db").stdout
+        return sorted(line for line in log.splitlines() if f"@{stale}" in line)
+
+    before = lines(), lines("--since=1h")
+    assert all(before)
+    manager.ctl("volume", "rm", "--node", stale, "db")
+    wait_for("the stale copy to go", lambda: len(states(cluster)) == 1)
+    assert not cluster[stale].engine.get("/containers/json", all="1")
+    assert (lines(), lines("--since=1h")) == before
 
 
 def test_no_copy_is_pruned_without_a_manager_and_a_stale_one_can_be_removed(cluster):

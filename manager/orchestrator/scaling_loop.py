@@ -28,7 +28,6 @@ from manager.store.changes import Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.anonymous import lost_by_sleep
 
 
 @dataclass(slots=True)
@@ -148,4 +147,6 @@ def _must_stay_awake(state: State, service: Service, serving: Iterable[Task]) ->
     if any(is_dirty(task, service, state.nodes.get(task.node_id)) for task in serving):
         return True
     is_dumped = bool(dump_command(service.spec.labels)) and state.backup.active() is not None
+    from manager.volumes.anonymous import lost_by_sleep  # noqa: PLC0415 - only on a leader
+
     return is_dumped or bool(lost_by_sleep(state, service))

@@ -476,6 +476,11 @@ class Agent:
         }
         return statuses | self._attachment_reports.statuses
 
+    async def keep_log(self, container: Container) -> None:
+        """Retains the log of a task's container that swarmd removes before its task."""
+        if runner := self._runners.get(container.config.task_id):
+            await runner.keep_log()
+
     async def find_container(self, task_id: str, wait: bool) -> str | None:  # noqa: FBT001 - a plain callable
         """The container of a task; ``wait`` waits until there is one or there will be none."""
         if task_id not in self._runners and self._has_backlog.is_set():

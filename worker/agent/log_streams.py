@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final
@@ -17,9 +17,11 @@ from common.protocol.messages import (
     LogLine,
     LogLines,
     LogRequest,
+    RemovedTasks,
 )
 from worker.agent.interfaces import ContainerRemovedError, Containers
 from worker.agent.log_lines import attribute_bytes, log_lines, query_of, sendable
+from worker.containers.logs import LogRecord
 from worker.task_logs.keeper import TaskLogs
 
 ANSWERS_MAX: Final = 64
@@ -132,14 +134,20 @@ class _Answer:
         try:
             container_id = await self._sources.find(task_id, request.follow)
         except ContainerRemovedError as removed:
-            at = removed.ended_at
-            if request.tail and at >= request.since:
-                yield LogLine(task_id=task_id, stream="stderr", at=at, data=CONTAINER_REMOVED)
-            return
-        if container_id is None:
-            return
-        attributes = sendable(containers.log_details(container_id)) if request.details else {}
-        records = containers.logs(container_id, query_of(request.exact()))
+            archive = self._sources.task_logs.archive if self._sources.task_logs else None
+            wanted = RemovedTasks(key="", task_id=task_id)
+            if not (archive and (kept := await archive.find(wanted, self._sources.node_id, 0))):
+                at = removed.ended_at
+                if request.tail and at >= request.since:
+                    yield LogLine(task_id=task_id, stream="stderr", at=at, data=CONTAINER_REMOVED)
+                return
+            attributes = sendable(kept[0].attributes) if request.details else {}
+            records: AsyncIterator[LogRecord] = archive.read(kept[0], query_of(request.exact()))
+        else:
+            if container_id is None:
+                return
+            attributes = sendable(containers.log_details(container_id)) if request.details else {}
+            records = containers.logs(container_id, query_of(request.exact()))
         async with aclosing(log_lines(task_id, records, attributes)) as lines:
             async for line in lines:
                 yield line

@@ -443,11 +443,11 @@ class TaskRunner:
             case ReadLastLines():  # output that cannot be masked stays in the log
                 self._last_lines = ()
             case Remove(container_id=container_id):
-                await self._keep_log()
+                await self.keep_log()
                 await containers.remove(container_id)
                 self._drop_container()
 
-    async def _keep_log(self) -> None:
+    async def keep_log(self) -> None:
         """Not of a stray that the state file never had: its stack, and so who may read its log, is unknown."""
         task_logs, container = self._deps.task_logs, self.container()
         if task_logs is not None and container is not None and self._last_task is not None:

@@ -60,6 +60,12 @@ class AgentParts:
             clock,
         )
         engine.volumes.has_service = self._has_service
+        engine.volumes.remove_container = self._remove_with_volume
+
+    async def _remove_with_volume(self, container_id: str) -> None:
+        if self._agent is not None and (container := self._containers.get(container_id)):
+            await self._agent.keep_log(container)
+        await self._containers.remove(container_id)
 
     def is_in_swarm(self) -> bool:
         """Also while the agent does not run yet: after a restart, or in a locked swarm."""

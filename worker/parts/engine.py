@@ -105,7 +105,6 @@ class EngineParts:
             size_max=lambda: cache_size(options.build_cache_size, disk_bytes(options.data_root)),
         )
         self.images.store.pruner.sleeping_services = lambda: self.volumes.assigned.sleeping_services
-        self.volumes.remove_container = self.containers.remove
         self.sampler = Sampler(self.containers.all, self.runtime.cgroups, options.data_root, clock)
 
     def prepare(self) -> None:

@@ -27,7 +27,6 @@ from worker.runtime.bundle import (
     Usage,
 )
 from worker.runtime.exec_client import Ends, SpawnedProcess
-from worker.runtime.exec_user import check_user
 from worker.runtime.init.hooks import seconds_of
 from worker.runtime.order_types import ExecOrder
 from worker.runtime.start_order import (
@@ -227,6 +226,8 @@ class RuntimeClient:
         Raises:
             InvalidInputError: the container has no such user or group.
         """
+        from worker.runtime.exec_user import check_user  # noqa: PLC0415 - only for an exec
+
         await asyncio.to_thread(check_user, pid, user)
 
     async def spawn(self, container_id: str, process: FurtherProcess) -> SpawnedProcess:

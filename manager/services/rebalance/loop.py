@@ -20,7 +20,6 @@ from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wan
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.anonymous import current_anonymous_volumes
 
 STABLE_SECONDS: Final = 30.0
 """How long a node must have been ready and active before tasks move to it."""
@@ -124,6 +123,8 @@ class RebalanceLoop:
         avoided = young.keys() | failures.node_ids
         service, totals = state.services[key], None
         if self._is_restored(state, service):
+            from manager.volumes.anonymous import current_anonymous_volumes  # noqa: PLC0415 - only on a leader
+
             has_data = not all(one.is_scratch for one in current_anonymous_volumes(state, service))
             if has_data and service.spec.labels.get(REBALANCE.name) != "auto":
                 return Decision()  # a VOLUME of its image, which a move would leave behind

@@ -12,6 +12,7 @@ from cryptography.x509.oid import NameOID
 
 from common.errors import InvalidInputError, SystemFailureError
 from common.model.node import Role
+from common.pki.api_certificates import sign_credential
 from common.pki.authority import (
     Root,
     cross_sign,
@@ -165,5 +166,10 @@ def test_what_every_start_loads_does_not_load_what_only_signing_needs() -> None:
 
 def test_a_root_from_a_fast_clock_is_valid_after_the_correction() -> None:
     root = new_root(NOW + YEAR)
-    for pem in (root.certificate, cross_sign(new_root(NOW), root.certificate, NOW + YEAR)):
+    credential = sign_credential(root, new_request()[1], "id", "cluster1", NOW + YEAR)
+    for pem in (
+        root.certificate,
+        credential,
+        cross_sign(new_root(NOW), root.certificate, NOW + YEAR),
+    ):
         assert x509.load_pem_x509_certificate(pem).not_valid_before_utc.timestamp() < NOW
