@@ -144,12 +144,18 @@ def check_answers(cluster: Cluster) -> None:
 
 def check_one_off_command(cluster: Cluster) -> None:
     probe = f"timeout 1 nc {cluster.switch.address} {PORT} -e true && echo connected"
-    script = f"cat /proc/self/oom_score_adj; {probe}; true"
-    for name, output in (("copy_mesh", ["1000"]), ("shop_client", ["0", "connected"])):
-        assert (
-            cluster["m1"].ctl("service", "run", name, "--", "sh", "-c", script).stdout.split()
-            == output
+    # A task without its own score is ranked just after its start.
+    ranked = "timeout 30 sh -c 'until grep -vx 0 /proc/1/oom_score_adj; do sleep 0.1; done'"
+    for name, scores, output in (
+        ("copy_mesh", [1000], []),
+        ("shop_client", range(1, 1000), ["connected"]),
+    ):
+        done = cluster["m1"].ctl(
+            "service", "run", name, "--", "sh", "-c", f"{ranked}; {probe}; true"
         )
+        score, *rest = done.stdout.split()
+        assert int(score) in scores
+        assert rest == output
 
 
 def check_forward(cluster: Cluster) -> None:
