@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Never
 from common.aio.doorbell import Doorbell
 from common.model.stack import STACK_LABEL
 from common.system.clock import Clock
-from worker.containers.oom_order import KILLED_FIRST, rank_of, scores_of
+from worker.containers.oom_order import KILLED_FIRST, rank_of, scores_of, write_order
 from worker.containers.record import Container, OomCause
 from worker.kernel.cgroup import memory
 from worker.kernel.cgroup.interface import read_text, write_text
@@ -52,7 +52,8 @@ class OomScores:
     def started(self, container: Container) -> None:
         """Gives a new container its score without waiting for a measurement."""
         if container.config.task_id or self._used:
-            self._apply(container, 0)
+            if (rank := rank_of(container, 0)) is not None:
+                self._apply(container.id, self._scores[rank])
             self._started.ring()
 
     async def run(self) -> Never:
@@ -83,9 +84,16 @@ class OomScores:
             if (rank := rank_of(container, used[container.id])) is not None
         ]
         own = int(read_text(f"{self._proc}/self/statm").split()[1]) * os.sysconf("SC_PAGE_SIZE")
-        self._used, self._scores = used, scores_of(ranked, daemon_bytes=own, total_bytes=total)
-        for container in running:
-            self._apply(container, used[container.id])
+        scores = scores_of(ranked, daemon_bytes=own, total_bytes=total)
+        changes = [
+            (write_order(self._scores[old], scores[new]), container.id, scores[new])
+            for container in running
+            if (old := rank_of(container, self._used.get(container.id, 0))) is not None
+            and (new := rank_of(container, used[container.id])) is not None
+        ]
+        for _, container_id, score in sorted(changes):
+            self._apply(container_id, score)
+        self._used, self._scores = used, scores
         pause = (time.thread_time() - began) / CPU_SHARE_MAX
         return max(pause, INTERVAL_SECONDS_MIN), available / GROWTH_BYTES_PER_SECOND
 
@@ -125,12 +133,10 @@ class OomScores:
             stack=config.spec.labels.get(STACK_LABEL, ""),
         )
 
-    def _apply(self, container: Container, used_bytes: int) -> None:
-        if (rank := rank_of(container, used_bytes)) is None:
-            return
+    def _apply(self, container_id: str, score: int) -> None:
         try:
-            for pid in self._cgroups().processes(container.id):
-                _set_score(f"{self._proc}/{pid}/oom_score_adj", self._scores[rank])
+            for pid in self._cgroups().processes(container_id):
+                _set_score(f"{self._proc}/{pid}/oom_score_adj", score)
         except OSError as error:
             self._warn(error)
 

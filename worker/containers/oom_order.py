@@ -56,3 +56,11 @@ def scores_of(
         score -= max(shares[rank] + room, 1)
         scores[rank] = max(score, 1)
     return scores
+
+
+def write_order(before: int, after: int) -> tuple[bool, int]:
+    """Sorts the changes of scores so that the order also holds between two of them: memory may run out just then.
+
+    Raises come first, from the highest score down, and then the others from the lowest up.
+    """
+    return (False, -after) if after > before else (True, after)

@@ -14,7 +14,7 @@ from common.system.clock import SystemClock
 from tests.worker.agent.test_task_machine import view
 from worker.agent.task_machine import decide
 from worker.containers.oom import OomScores
-from worker.containers.oom_order import KILLED_FIRST, Rank, rank_of, scores_of
+from worker.containers.oom_order import KILLED_FIRST, Rank, rank_of, scores_of, write_order
 from worker.containers.record import (
     Container,
     ContainerConfig,
@@ -190,3 +190,19 @@ def test_the_error_names_nothing_outside_the_tasks_stack(stack, cause, end):
     error = decide(replace(seen, task=task)).status.err
     assert error.startswith("task: non-zero exit (137): out of memory: ")
     assert error.endswith(end)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ((802, 207), (416, 1)),
+        ((416, 1), (802, 207)),
+        ((600, 200), (700, 100)),
+        ((700, 100), (600, 200)),
+    ],
+)
+def test_the_distance_of_two_scores_holds_while_they_are_written(before, after):
+    scores, least = list(before), min(high - low for high, low in (before, after))
+    for index in sorted((0, 1), key=lambda index: write_order(before[index], after[index])):
+        scores[index] = after[index]
+        assert scores[0] - scores[1] >= least
