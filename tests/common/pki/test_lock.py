@@ -47,7 +47,8 @@ def test_what_is_sealed_opens_with_its_key_alone() -> None:
     assert b"secret" not in sealed
     assert ONE.open(sealed) == b"secret" * 10
     assert ONE.seal(b"secret" * 10) != sealed
-    for lock, data in ((OTHER, sealed), (ONE, sealed[:-1]), (ONE, b""), (ONE, b"x" + sealed[1:])):
+    damaged = bytes([sealed[0] ^ 1]) + sealed[1:]
+    for lock, data in ((OTHER, sealed), (ONE, sealed[:-1]), (ONE, b""), (ONE, damaged)):
         with pytest.raises(WrongKeyError):
             lock.open(data)
 
