@@ -16,8 +16,7 @@ from common.model.policies import UpdateOrder
 from common.model.task import Task
 from common.services.disconnect import stop_grace_seconds
 from common.services.written_data import VOLUME_PREFIX, written_data
-from worker.agent.container_config import SERVICE_ID_LABEL
-from worker.containers.record import Container, ContainerConfig
+from worker.containers.record import SERVICE_ID_LABEL, Container, ContainerConfig
 
 STOP_MARGIN_SECONDS: Final = 60.0
 """How long a task of another service may take to stop, beyond its connection drain and its grace period."""

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, Never
 from common.aio.doorbell import Doorbell
 from common.model.stack import STACK_LABEL
 from common.system.clock import Clock
-from worker.containers.oom_order import KILLED_FIRST, rank_of, scores_of, write_order
-from worker.containers.record import Container, OomCause
+from worker.containers.oom_order import KILLED_FIRST, Rank, rank_of, scores_of, write_order
+from worker.containers.record import SERVICE_ID_LABEL, SERVICE_NAME_LABEL, Container, OomCause
 from worker.kernel.cgroup import memory
 from worker.kernel.cgroup.interface import read_text, write_text
 
@@ -47,12 +47,14 @@ class OomScores:
         self._scores = scores_of((), daemon_bytes=0, total_bytes=1)
         self._used: dict[str, int] = {}
         """By container, at the last measurement; empty without tasks."""
+        self._ranks: dict[str, Rank] = {}
         self._has_warned = False
 
     def started(self, container: Container) -> None:
         """Gives a new container its score without waiting for a measurement."""
         if container.config.task_id or self._used:
             if (rank := rank_of(container, 0)) is not None:
+                self._ranks[container.id] = rank
                 self._apply(container.id, self._scores[rank])
             self._started.ring()
 
@@ -61,7 +63,7 @@ class OomScores:
         while True:
             running = self._running()
             if not any(container.config.task_id for container in running):
-                self._used = {}
+                self._used, self._ranks = {}, {}
                 await self._started.wait()
                 continue
             try:
@@ -78,22 +80,25 @@ class OomScores:
         began = time.thread_time()
         used = {container.id: memory.used_bytes(self._group(container.id)) for container in running}
         total, available = self._total_and_available()
-        ranked = [
-            (rank, used[container.id])
+        ranks = {
+            container.id: rank
             for container in running
             if (rank := rank_of(container, used[container.id])) is not None
-        ]
+        }
         own = int(read_text(f"{self._proc}/self/statm").split()[1]) * os.sysconf("SC_PAGE_SIZE")
-        scores = scores_of(ranked, daemon_bytes=own, total_bytes=total)
+        scores = scores_of(
+            ((rank, used[key]) for key, rank in ranks.items()),
+            explicit=[container.config.spec.oom_score_adj for container in running],
+            daemon_bytes=own,
+            total_bytes=total,
+        )
         changes = [
-            (write_order(self._scores[old], scores[new]), container.id, scores[new])
-            for container in running
-            if (old := rank_of(container, self._used.get(container.id, 0))) is not None
-            and (new := rank_of(container, used[container.id])) is not None
+            (write_order(self._scores[self._ranks.get(key, rank)], scores[rank]), key, scores[rank])
+            for key, rank in ranks.items()
         ]
         for _, container_id, score in sorted(changes):
             self._apply(container_id, score)
-        self._used, self._scores = used, scores
+        self._used, self._ranks, self._scores = used, ranks, scores
         pause = (time.thread_time() - began) / CPU_SHARE_MAX
         return max(pause, INTERVAL_SECONDS_MIN), available / GROWTH_BYTES_PER_SECOND
 
@@ -128,8 +133,8 @@ class OomScores:
         if not config.task_id:
             return OomCause(name=config.name)
         return OomCause(
-            name=config.labels.get("com.docker.swarm.service.name", ""),
-            service_id=config.labels.get("com.docker.swarm.service.id", ""),
+            name=config.labels.get(SERVICE_NAME_LABEL, ""),
+            service_id=config.labels.get(SERVICE_ID_LABEL, ""),
             stack=config.spec.labels.get(STACK_LABEL, ""),
         )
 

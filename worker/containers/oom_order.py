@@ -8,6 +8,7 @@ processes, not containers, so fixed scores cannot put many small processes befor
 2. These shares add up to at most the whole memory, so all scores fit between 0 and 1000. They need no
    ``CAP_SYS_RESOURCE``, and swarmd and the host's services, at 0 or below, come last.
 3. The rest of the range is divided among the ranks, as room for growth until the next measurement.
+4. In Docker, a positive score means "before the others". So the range ends at the lowest such score on the node.
 """
 
 from collections.abc import Iterable
@@ -43,18 +44,23 @@ def rank_of(container: Container, used_bytes: int) -> Rank | None:
 
 
 def scores_of(
-    used: Iterable[tuple[Rank, int]], *, daemon_bytes: int, total_bytes: int
+    used: Iterable[tuple[Rank, int]],
+    *,
+    daemon_bytes: int,
+    total_bytes: int,
+    explicit: Iterable[int] = (),
 ) -> dict[Rank, int]:
     """The score of each rank, from the rank and the used bytes of each container."""
     largest = dict.fromkeys(Rank, 0)
     for rank, size in used:
         largest[rank] = max(largest[rank], size)
     shares = [-(-size * KILLED_FIRST // total_bytes) for size in (*largest.values(), daemon_bytes)]
-    room = max(KILLED_FIRST - sum(shares), 0) // len(shares)
-    scores, score = {}, KILLED_FIRST
+    score = min((given for given in explicit if given > 0), default=KILLED_FIRST)
+    room = max(score - sum(shares), 0) // len(shares)
+    scores = {}
     for rank in Rank:
         score -= max(shares[rank] + room, 1)
-        scores[rank] = max(score, 1)
+        scores[rank] = max(score, 0)
     return scores
 
 

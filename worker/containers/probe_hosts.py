@@ -11,14 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from common.network.etc_text import is_word
-from worker.containers.record import Container, Health
+from worker.containers.record import SERVICE_NAME_LABEL, Container, Health
 from worker.network.attachment import Attachment
 
 log = logging.getLogger("swarmd.containers")
 
 HOSTS_BYTES_MAX: Final = 64 * 1024
 """Of the container's own file, which it can write to. It is read before each probe."""
-_SERVICE_NAME_LABEL: Final = "com.docker.swarm.service.name"
 _WORD: Final = re.compile(r"\w(?:[\w.-]*\w)?")
 
 
@@ -60,7 +59,7 @@ def _is_needed(container: Container, service: str, attachments: Sequence[Attachm
 def write_probe_hosts(container: Container, etc: str) -> tuple[str, str] | None:
     """Updates the file; returns the paths of the container's hosts file and of this one, or None if there is none."""
     attachments = [one for one in container.attachments if one.task_id]
-    service = container.config.labels.get(_SERVICE_NAME_LABEL, "")
+    service = container.config.labels.get(SERVICE_NAME_LABEL, "")
     if not (
         attachments and container.config.task_id and _is_needed(container, service, attachments)
     ):

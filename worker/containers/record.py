@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import Final
 
 from common.model.container_spec import ContainerSpec, Driver, HealthConfig
 from common.model.fields import Timestamp
@@ -10,6 +11,9 @@ from common.model.resources import ResourceRequirements
 from common.model.volume import VolumeGuard
 from worker.network.attachment import Attachment, Join
 from worker.volumes.volume import SlotVolumes
+
+SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
+SERVICE_NAME_LABEL: Final = "com.docker.swarm.service.name"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,10 +15,10 @@ from common.metrics.reports import (
 from common.metrics.series import MISSING
 from common.model.stack import STACK_LABEL
 from common.system.limit_log import limited, log_limit
-from worker.containers.record import Container
+from worker.containers.record import SERVICE_ID_LABEL, SERVICE_NAME_LABEL, Container
 from worker.kernel.cgroup.interface import read_text
 from worker.metrics import procfs
-from worker.metrics.sampler import SERVICE_ID_LABEL, has_own_network
+from worker.metrics.sampler import has_own_network
 from worker.runtime.usage import (
     BlockIo,
     read_block_operations,
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
 
 PROCESSES_MAX: Final = 4096
 """Processes whose state is read in one scrape. A container that would exceed it has no such series."""
-_SERVICE_NAME_LABEL: Final = "com.docker.swarm.service.name"
 _STATES: Final = {
     "R": "running",
     "S": "sleeping",
@@ -93,7 +92,7 @@ def _report(container: Container, counters: Counters) -> ContainerReport:
         counters=counters,
         task_id=config.task_id,
         service_id=labels.get(SERVICE_ID_LABEL, ""),
-        service_name=labels.get(_SERVICE_NAME_LABEL, ""),
+        service_name=labels.get(SERVICE_NAME_LABEL, ""),
         stack=labels.get(STACK_LABEL, ""),
     )
 

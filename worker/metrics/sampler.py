@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Never
 
 from common.metrics.series import INTERVAL_SECONDS, MISSING, Sample, plausible
 from common.system.clock import Clock
-from worker.containers.record import Container
+from worker.containers.record import SERVICE_ID_LABEL, Container
 from worker.metrics import procfs
 from worker.metrics.history import History, Subject
 from worker.runtime.usage import read_cpu_and_memory
@@ -18,7 +18,6 @@ from worker.runtime.usage import read_cpu_and_memory
 if TYPE_CHECKING:
     from worker.kernel.cgroup.interface import Cgroups
 
-SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
 RATE_SECONDS_MIN: Final = 0.5
 """A rate over a shorter time would be mostly noise."""
 log = logging.getLogger("swarmd.metrics")

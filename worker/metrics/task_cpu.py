@@ -6,8 +6,8 @@ from collections.abc import Collection
 
 from common.protocol.load_messages import TaskCpu
 from common.system.clock import Clock
-from worker.containers.record import Container
-from worker.metrics.sampler import SERVICE_ID_LABEL, Reading, Sampler, sample_between
+from worker.containers.record import SERVICE_ID_LABEL, Container
+from worker.metrics.sampler import Reading, Sampler, sample_between
 
 
 class CpuMeter:

@@ -13,7 +13,6 @@ from common.model.task import Task
 from common.services.service_volumes import volumes_of_task
 from common.system.clock import Clock
 from worker.agent.agent import Agent, AgentDependencies
-from worker.agent.container_config import SERVICE_ID_LABEL
 from worker.agent.disk import in_own_thread
 from worker.agent.interfaces import AssignmentHandler
 from worker.agent.lease import lease_file
@@ -21,6 +20,7 @@ from worker.agent.session import Connect
 from worker.agent.stand_in import StandIn
 from worker.agent.standby_sync import sweep_standbys
 from worker.agent.state_file import StateFile
+from worker.containers.record import SERVICE_ID_LABEL
 from worker.images.pull_policy import Swarm
 from worker.images.sharing.interfaces import NodeBlobs
 from worker.kernel.net.established import Established

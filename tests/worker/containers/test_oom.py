@@ -137,13 +137,25 @@ def machine(request, tmp_path):
     return Machine(tmp_path, request.param)
 
 
+@pytest.mark.parametrize("explicit", [1, 100, 500, 1000])
+def test_a_positive_score_is_killed_no_later_than_beside_containers_without_scores(
+    machine, explicit
+):
+    machine.add(container("1", score=explicit), 10)
+    machine.add(container("2", mounts=(VOLUME,)), 300)
+    machine.add(container("3", score=-500), 10)
+    worker, database, spared = machine.scores()
+    assert (worker, spared) == (explicit, -500)
+    assert database == 0 or 300 + database < 10 + worker
+
+
 def test_scores_follow_the_usage_and_the_limit_of_the_parent(machine):
     machine.add(container("1", reserved=300), 200)
     machine.add(container("2", reserved=10), 50)
-    machine.add(container("3", score=7), 100)
-    assert machine.scores() == [300, 800, 7]
+    machine.add(container("3", score=-7), 100)
+    assert machine.scores() == [300, 800, -7]
     machine.write("memory.limit_in_bytes" if machine.is_v1 else "memory.max", 500 * MIB)
-    assert machine.scores() == [200, 800, 7]
+    assert machine.scores() == [200, 800, -7]
 
 
 @pytest.mark.parametrize(

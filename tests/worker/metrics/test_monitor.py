@@ -14,14 +14,14 @@ from common.metrics.series import unpack
 from common.model.container_spec import ContainerSpec, HealthConfig
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_swarm import FakeEngine
-from worker.containers.record import Container, ContainerConfig, ContainerState
+from worker.containers.record import SERVICE_ID_LABEL, Container, ContainerConfig, ContainerState
 from worker.kernel.cgroup.interface import Hierarchies
 from worker.kernel.cgroup.v1 import CgroupsV1
 from worker.kernel.cgroup.v2 import CgroupsV2
 from worker.kernel.net.netlink import Interface
 from worker.metrics import procfs
 from worker.metrics.monitor import Monitor
-from worker.metrics.sampler import SERVICE_ID_LABEL, Sampler
+from worker.metrics.sampler import Sampler
 from worker.metrics.task_cpu import CpuMeter
 from worker.network.bridge import ALIAS
 
