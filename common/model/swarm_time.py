@@ -6,12 +6,15 @@ the offset to the calendar changes. When all managers reboot, no clock measures 
 estimated by a wall clock, and marked.
 """
 
+from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from operator import attrgetter
+from typing import Final, Self
 
 from common.model.fields import Timestamp
 from common.model.meta import Stored
+from common.system.clock import BootClock, Clock
 
 SWARM_TIME_ID: Final = "time"
 UNRECORDED_SECONDS_MAX: Final = 35.0
@@ -25,6 +28,11 @@ class ClockReading:
     boot_id: str
     boot_seconds: float
     wall_seconds: float
+
+    @classmethod
+    def of(cls, wall: Clock, boot: BootClock) -> Self:
+        """Reads them."""
+        return cls(boot_id=boot.boot_id(), boot_seconds=boot.seconds(), wall_seconds=wall.now())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,15 +77,16 @@ class SwarmTime(Stored):
 
     def to_calendar(self, moment: float) -> float:
         """The date of a moment. Between two gaps, dates keep their order and never lie ahead. 0.0 stays "never"."""
-        highest = last = self.periods[0].offset_seconds
-        for period in self.periods[1:]:
-            is_later, follows_gap = period.began_at > moment, period.gap_seconds is not None
-            if is_later and follows_gap:
-                break
-            last = period.offset_seconds
-            if not is_later:
-                highest = last if follows_gap else max(highest, last)
-        return moment and moment + min(highest, last)
+        periods = self.periods
+        first = last = bisect_right(periods, moment, lo=1, key=attrgetter("began_at")) - 1
+        highest = periods[first].offset_seconds
+        while last + 1 < len(periods) and periods[last + 1].gap_seconds is None:
+            last += 1
+        final = periods[last].offset_seconds
+        while highest < final and first and periods[first].gap_seconds is None:
+            first -= 1
+            highest = max(highest, periods[first].offset_seconds)
+        return moment and moment + min(highest, final)
 
     def after_at_least(self, moment: float, seconds: float) -> float:
         """When so much time has certainly passed since a moment. Deletions wait for this."""
@@ -90,8 +99,12 @@ class SwarmTime(Stored):
 
     def uncounted_seconds(self, since: float, until: float) -> float:
         """For how much longer than estimated a leader may have renewed leases in the gaps between two moments."""
+        return sum(max(UNRECORDED_SECONDS_MAX - gap, 0.0) for gap in self.gaps(since, until))
+
+    def gaps(self, since: float, until: float) -> list[float]:
+        """The estimated lengths of the gaps between two moments."""
         gaps = (period.gap_seconds for period in self.periods if since < period.began_at <= until)
-        return sum(max(UNRECORDED_SECONDS_MAX - gap, 0.0) for gap in gaps if gap is not None)
+        return [gap for gap in gaps if gap is not None]
 
 
 WALL_TIME: Final = SwarmTime()

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from functools import cache
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -61,4 +62,9 @@ class SystemBootClock:
 
     def boot_id(self) -> str:
         """The kernel's boot id."""
-        return _BOOT_ID.read_text().strip()
+        return _boot_id()
+
+
+@cache
+def _boot_id() -> str:
+    return _BOOT_ID.read_text().strip()

@@ -4,7 +4,10 @@ import json
 import os
 import re
 import time
+import uuid
 from datetime import datetime
+
+import pytest
 
 from integration.support.cluster import lab
 from integration.support.host import wait_for
@@ -30,6 +33,40 @@ def named_clocks(manager):
     return re.findall(r"NOTE: node (m\d): its clock", manager.ctl("status", check=False).stderr)
 
 
+def protected_shop(cluster, directory):
+    """Deploys it, and returns the host of its volume."""
+    (directory / "site.conf").touch()
+    (directory / "shop.json").write_text(json.dumps(STACK))
+    cluster["m2"].ctl("stack", "deploy", "-q", "-c", str(directory / "shop.json"), "shop")
+    cluster["m2"].ctl("stack", "protect", "--yes", "shop")
+    [source] = (
+        name for name in MANAGERS if (cluster[name].data_root / "volumes/shop_data").exists()
+    )
+    return source
+
+
+def give_new_boot_id(host, directory):
+    """Lab hosts share the machine's, so their managers would not notice a reboot."""
+    (file := directory / host.name).write_text(str(uuid.uuid4()))
+    script = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
+    command = ["unshare", "--mount", "sh", "-c", script, str(file), *host.command()]
+    host.command = lambda: command
+
+
+def check_failover(cluster, source, orders):
+    swarm, manager = Swarm(cluster, MANAGERS), cluster["m2"]
+    order(swarm, source, orders)
+    standby = wait_for_standby(cluster, orders)
+    wait_for("a clean status", lambda: manager.ctl("status", check=False).returncode == 0)
+
+    cluster.power_cut(source)
+    ledger = standby.data_root / "volumes/shop_data/_data/orders"
+    wait_for("the failover", ledger.exists, seconds=FAILOVER_SECONDS_MAX)
+    wait_for("the route", lambda: swarm.ask(standby.hostname, SHOP).status == 200)
+    order(swarm, standby.hostname, orders)
+    assert ledger.read_text() == "".join(orders)
+
+
 def test_a_protected_stack_syncs_and_fails_over_whatever_the_clocks_do(tmp_path):
     with lab(f"swarmd-ck{os.getpid()}", MANAGERS) as cluster:
 
@@ -46,29 +83,42 @@ def test_a_protected_stack_syncs_and_fails_over_whatever_the_clocks_do(tmp_path)
         wait_for("the fast clock to be named", lambda: named_clocks(manager) == ["m1"])
         wait_for("the calendar", lambda: 20 in errors_of_dates(manager.engine.get(DATED[-1])))
 
-        (tmp_path / "site.conf").touch()
-        (tmp_path / "shop.json").write_text(json.dumps(STACK))
-        manager.ctl("stack", "deploy", "-q", "-c", str(tmp_path / "shop.json"), "shop")
-        manager.ctl("stack", "protect", "--yes", "shop")
+        source = protected_shop(cluster, tmp_path)
         for path in DATED:
             assert errors_of_dates(manager.engine.get(path)) == {20}, path
         assert errors_of_dates([task["Status"] for task in manager.engine.get("/tasks")]) == {20}
         assert errors_of_dates(manager.engine.get("/networks/ingress")) == {0}, "it is older"
 
-        [source] = (
-            name for name in MANAGERS if (cluster[name].data_root / "volumes/shop_data").exists()
-        )
         set_clocks(0, fast=source)
         wait_for("the calendar", lambda: errors_of_dates(manager.engine.get("/services")) == {0})
         assert errors_of_dates(manager.engine.get("/tasks")) == {0}
         wait_for("a valid certificate", lambda: swarm.ask(source, SHOP).status == 200)
-        order(swarm, source, orders)
-        standby = wait_for_standby(cluster, orders)
-        wait_for("a clean status", lambda: manager.ctl("status", check=False).returncode == 0)
+        check_failover(cluster, source, orders)
 
-        cluster.power_cut(source)
-        ledger = standby.data_root / "volumes/shop_data/_data/orders"
-        wait_for("the failover", ledger.exists, seconds=FAILOVER_SECONDS_MAX)
-        wait_for("the route", lambda: swarm.ask(standby.hostname, SHOP).status == 200)
-        order(swarm, standby.hostname, orders)
-        assert ledger.read_text() == "".join(orders)
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("seconds", [-1200, WRONG_SECONDS])
+def test_all_managers_boot_with_wrong_clocks(tmp_path, seconds):
+    with lab(f"swarmd-cb{os.getpid()}", MANAGERS) as cluster:
+        cluster.start()
+        cluster.form(MANAGERS)
+        swarm, manager, orders = Swarm(cluster, MANAGERS), cluster["m2"], []
+        import_image(manager)
+        source = protected_shop(cluster, tmp_path)
+        order(swarm, source, orders)
+        wait_for_standby(cluster, orders)
+
+        for number, name in enumerate(MANAGERS):
+            cluster.power_cut(name)
+            cluster.change(name, clock_seconds=seconds + 120 * number)
+            give_new_boot_id(cluster[name], tmp_path)
+        cluster.start()
+        wait_for(
+            "a clean status",
+            lambda: manager.ctl("status", check=False).returncode == 0,
+            seconds=120,
+        )
+        for name in MANAGERS:
+            cluster.change(name, clock_seconds=0)
+        wait_for("a valid certificate", lambda: swarm.ask(source, SHOP).status == 200)
+        check_failover(cluster, source, orders)

@@ -51,7 +51,7 @@ class Store:
         self._session = rng.randbytes(_SESSION_BYTES)
         self._requests = 0
         self.until_clock_set: Callable[[], Awaitable[None]] | None = None
-        """Awaited before an entry gets its time."""
+        """Awaited before a request reads the time, and before an entry gets it."""
 
     def now(self) -> float:
         """The time of an entry that is proposed now."""
@@ -72,6 +72,8 @@ class Store:
             NoLeaderError: too few managers are there to know.
         """
         await self._log.up_to_date()
+        if self.until_clock_set:
+            await self.until_clock_set()
 
     @property
     def is_current_epoch(self) -> bool:

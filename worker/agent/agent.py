@@ -150,15 +150,12 @@ class Agent:
             report=self._reporter.put,
             clock=deps.clock,
             rng=deps.rng,
+            created_at=self._created_at,
             task_logs=deps.task_logs,
             directories_of=deps.directories_of,
         )
         self._session_deps = SessionDependencies(
-            read_clocks=lambda: ClockReading(
-                boot_id=deps.boot_clock.boot_id(),
-                boot_seconds=deps.boot_clock.seconds(),
-                wall_seconds=deps.clock.now(),
-            ),
+            read_clocks=lambda: ClockReading.of(deps.clock, deps.boot_clock),
             node_id=node_id,
             connect=connect,
             describe=deps.describe,
@@ -525,6 +522,10 @@ class Agent:
         await runner.run()
         del self._runners[runner.task_id]
         self._state_file.forget(runner.task_id)
+
+    def _created_at(self, task_id: str) -> float:
+        runner = self._runners.get(task_id)
+        return runner.task.created_at if runner and runner.task else 0.0
 
     def _user_of(self, container_id: str) -> ResourceUser | None:
         """The task of a container that runs, or that its runner is about to start."""

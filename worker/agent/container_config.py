@@ -18,6 +18,8 @@ from common.services.task_image import task_image
 from common.services.template import expand_spec, facts_of
 from common.services.volume_labels import keeps_anonymous_volumes
 from worker.containers.record import (
+    SERVICE_ID_LABEL,
+    SERVICE_NAME_LABEL,
     Container,
     ContainerConfig,
     DeviceMapping,
@@ -28,8 +30,6 @@ from worker.containers.record import (
 from worker.network.attachment import Join
 from worker.volumes.volume import SlotVolumes
 
-SERVICE_ID_LABEL = "com.docker.swarm.service.id"
-_SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 _STACK_LABEL = "com.docker.stack.namespace"
 _BRIDGE = "bridge"
 _NO_HEALTHCHECK = HealthConfig(test=("NONE",))
@@ -74,7 +74,7 @@ def container_of(
         labels={
             "com.docker.swarm.node.id": node_id,
             SERVICE_ID_LABEL: task.service_id,
-            _SERVICE_NAME_LABEL: task.service_name,
+            SERVICE_NAME_LABEL: task.service_name,
             "com.docker.swarm.task": "",
             "com.docker.swarm.task.id": task.id,
             "com.docker.swarm.task.name": task_name(task),
@@ -89,9 +89,15 @@ def container_of(
 
 
 def with_slot_volumes(
-    config: ContainerConfig, task: Task, containers: Callable[[], Iterable[Container]]
+    config: ContainerConfig,
+    task: Task,
+    containers: Callable[[], Iterable[Container]],
+    created_at: Callable[[str], float] = lambda _: 0.0,
 ) -> ContainerConfig:
-    """Gives the task the anonymous volumes of its slot, if its service keeps them; ``containers`` are the node's."""
+    """Gives the task the anonymous volumes of its slot, if its service keeps them; ``containers`` are the node's.
+
+    ``created_at`` gives the swarm time of a task by its id, which orders them even if this node's clock was set back.
+    """
     if not keeps_anonymous_volumes(task.service_labels):
         return config
     slot = config.name.removesuffix(task.id)
@@ -102,9 +108,13 @@ def with_slot_volumes(
         and container.config.name == slot + container.config.task_id
         and container.started_at
     )
-    last = max(earlier, key=lambda container: container.started_at, default=None)
+    last = max(
+        earlier,
+        key=lambda container: (created_at(container.config.task_id), container.started_at),
+        default=None,
+    )
     points = last.mounts if last else ()
-    labels = {_SERVICE_NAME_LABEL: task.service_name}
+    labels = {SERVICE_NAME_LABEL: task.service_name}
     if _STACK_LABEL in task.service_labels:
         labels[_STACK_LABEL] = task.service_labels[_STACK_LABEL]
     volumes = SlotVolumes(

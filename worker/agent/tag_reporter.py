@@ -121,7 +121,7 @@ class TagReporter:
         return {name: one for name, one in changes.items() if pending.get(name) == one}
 
     def _change(self, name: str, tag: PendingTag) -> TagChange:
-        age = self._clock.now() - tag.at
+        age = tag.age(self._clock)
         is_awaited = any(own.get(name) == tag for own in self._waiters.values())
         age = 0.0 if is_awaited or 0.0 <= age < FRESH_SECONDS else max(age, FRESH_SECONDS)
         return TagChange(name=name, digest=tag.digest, is_pushed=tag.is_pushed, age_seconds=age)

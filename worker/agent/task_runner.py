@@ -97,6 +97,8 @@ class TaskDependencies:
     report: Callable[[str, TaskStatus], None]
     clock: Clock
     rng: random.Random
+    created_at: Callable[[str], float]
+    """Of a task of this node, by its id; 0.0 if it is unknown."""
     task_logs: TaskLogs | None = None
     directories_of: Callable[[Task], Sequence[Path]] = lambda _: ()
     """A directory on each file system that a task writes to."""
@@ -563,7 +565,7 @@ class TaskRunner:
         config = container_of(self.task, deps.node_id, deps.describe(), names)
         if self._pinned:
             config = replace(config, spec=replace(config.spec, image=self._pinned))
-        config = with_slot_volumes(config, self.task, deps.containers.all)
+        config = with_slot_volumes(config, self.task, deps.containers.all, deps.created_at)
         await self._reserve_ports()
         config = with_host_ports(config, self._ports)
         if (mode := self.task.clone_mode) is not None:

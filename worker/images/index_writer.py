@@ -73,7 +73,7 @@ class IndexWriter:
                     )
                 self._catalog.add_configs({key: new.config for key, new in images.items()})
                 made = {
-                    name: PendingTag(at=now, digest=stored[key].manifest)
+                    name: PendingTag.now(self._clock, stored[key].manifest)
                     for name, key in names.items()
                     if images[key].is_local is None and "@" not in name
                 }

@@ -1,8 +1,10 @@
-"""Changes of tags that the managers have not stored yet. The image index holds them, so they survive a crash. Pure."""
+"""Changes of tags that the managers have not stored yet. The image index holds them, so they survive a crash."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Self
+
+from common.system.clock import Clock, SystemBootClock
 
 PENDING_MAX: Final = 1_000
 """The oldest are dropped beyond this: a node outside of a swarm never reports any."""
@@ -16,6 +18,26 @@ class PendingTag:
     digest: str = ""
     """Of the manifest of its image; "": the tag was removed, or replaced by a pull."""
     is_pushed: bool = False
+    boot_id: str = ""
+    monotonic_at: float = 0.0
+
+    @classmethod
+    def now(cls, clock: Clock, digest: str, *, is_pushed: bool = False) -> Self:
+        """A tag that is being set."""
+        boot_id, since_boot = SystemBootClock().boot_id(), clock.monotonic()
+        return cls(
+            at=clock.now(),
+            digest=digest,
+            is_pushed=is_pushed,
+            boot_id=boot_id,
+            monotonic_at=since_boot,
+        )
+
+    def age(self, clock: Clock) -> float:
+        """Only across a reboot does it depend on the wall clock."""
+        if self.boot_id == SystemBootClock().boot_id():
+            return clock.monotonic() - self.monotonic_at
+        return clock.now() - self.at
 
 
 PendingTags = Mapping[str, PendingTag]

@@ -45,7 +45,7 @@ class ImageTagger:
             if known.get(name.key) != stored.id:
                 unpushed.append(name.key)
             stored = replace(stored, tagged_at=self._clock.now(), unpushed_tags=tuple(unpushed))
-            change = PendingTag(at=stored.tagged_at, digest=stored.manifest)
+            change = PendingTag.now(self._clock, stored.manifest)
             pending = with_changes(self.pending_tags, {name.key: change})
             await self._write(stored, {name.key: stored.id}, pending)
         labels = labels_of(self._catalog, stored.id)
@@ -66,7 +66,7 @@ class ImageTagger:
     async def note_tags(self, keys: Iterable[str], digest: str, *, is_pushed: bool = False) -> None:
         """Marks tags as pending, so that they are reported to the managers."""
         async with self._catalog.lock:
-            change = PendingTag(at=self._clock.now(), digest=digest, is_pushed=is_pushed)
+            change = PendingTag.now(self._clock, digest, is_pushed=is_pushed)
             pending = with_changes(self.pending_tags, dict.fromkeys(keys, change))
             await self._writer.write(replace(self._catalog.index, pending_tags=pending))
 

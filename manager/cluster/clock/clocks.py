@@ -8,7 +8,7 @@ from common.system.clock import BootClock, Clock, SystemBootClock
 from manager.store.state import State
 
 SETTING_SECONDS_MAX: Final = 5.0
-"""How long a write waits for the leader to give this manager the time after a reboot."""
+"""How long requests wait for the leader to give this manager the time after a reboot."""
 _POLL_SECONDS: Final = 0.05
 
 
@@ -45,6 +45,7 @@ class SwarmClock(DerivedClock):
         super().__init__(wall, self._read)
         self._state, self.node_id, self._boot = state, node_id, boot or SystemBootClock()
         self._boot_id = self._boot.boot_id()
+        self._given_up_in_epoch: int | None = None
 
     def _read(self) -> float:
         time = self._state.time
@@ -58,14 +59,13 @@ class SwarmClock(DerivedClock):
 
     def reading(self) -> ClockReading:
         """Reads this host's clocks."""
-        return ClockReading(
-            boot_id=self._boot_id, boot_seconds=self._boot.seconds(), wall_seconds=self._clock.now()
-        )
+        return ClockReading.of(self._clock, self._boot)
 
     async def until_set(self) -> None:
-        """Waits briefly after a reboot, when a wall clock is least reliable."""
+        """Waits briefly after a reboot, when a wall clock is least reliable; in vain at most once for each leader."""
         for _ in range(round(SETTING_SECONDS_MAX / _POLL_SECONDS)):
             boot = self._state.time.boots.get(self.node_id)
-            if boot is None or boot.id == self._boot_id:
+            if not boot or boot.id == self._boot_id or self._given_up_in_epoch == self._state.epoch:
                 return
             await self.sleep(_POLL_SECONDS)
+        self._given_up_in_epoch = self._state.epoch

@@ -28,6 +28,7 @@ class TimeKeeper:
         self._state, self._clock = state, clock
         self._clocks: dict[str, rules.NodeClock] = {}
         self._boot_reported = Doorbell(clock)
+        self._copies_checked_at = 0.0
 
     def take(self, node_id: str, reading: ClockReading | None) -> None:
         """Notes a reading that has just arrived. Releases before 0.5.0 send none."""
@@ -79,11 +80,11 @@ class TimeKeeper:
 
     def _is_timestamp_due(self) -> bool:
         """A gap begins at the last stored timestamp, which bounds what a reboot makes unknown."""
-        state = self._state
+        state, now = self._state, self._clock.now()
         written_at = max(item.updated_at for item in (state.time, *state.standbys.values()))
-        age = self._clock.now() - written_at
         if state.standbys:
-            return age >= UNRECORDED_SECONDS_MAX - 2 * ROUND_SECONDS
-        return age >= STALE_COPIES_SECONDS and any(
-            copy.stale or copy.node_id not in state.nodes for copy in state.copies.values()
-        )
+            return now - written_at >= UNRECORDED_SECONDS_MAX - 2 * ROUND_SECONDS
+        if now - max(written_at, self._copies_checked_at) < STALE_COPIES_SECONDS:
+            return False
+        self._copies_checked_at = now
+        return any(copy.stale or copy.node_id not in state.nodes for copy in state.copies.values())

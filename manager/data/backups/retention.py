@@ -3,7 +3,6 @@
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
-from itertools import pairwise
 from typing import Final, Protocol
 
 from common.model.backup import Backup, BackupOutcome, BackupSpec, Retention
@@ -24,8 +23,8 @@ FAILED_KEPT: Final = 10
 """Records of failed backups."""
 ORPHAN_SECONDS: Final = 7 * 24 * 3600.0
 """The age from which a snapshot of an unknown backup is removed. A younger one may be of a copy of this swarm."""
-LEAP_SECONDS: Final = 100 * 24 * 3600.0
-"""A longer gap between backups may be a clock that was wrong at boot, which nothing tells from time spent off."""
+LEAP_SECONDS: Final = 24 * 3600.0
+"""A longer gap in swarm time may be a clock that was wrong at boot, which nothing tells from time spent off."""
 
 _PERIODS: Final[dict[str, Callable[[datetime], object]]] = {
     "daily": lambda moment: moment.date(),
@@ -69,7 +68,8 @@ def within_policy(state: State, spec: BackupSpec) -> set[str]:
     """The ids of the backups that the ``--keep`` options select. Partial backups never displace complete ones."""
     restorable = [backup for backup in newest_first(state) if backup.is_restorable]
     complete = [backup for backup in restorable if backup.outcome is BackupOutcome.COMPLETE]
-    return {*_kept_by_policy(restorable, spec), *_kept_by_policy(complete, spec)}
+    time = state.time
+    return {*_kept_by_policy(restorable, spec, time), *_kept_by_policy(complete, spec, time)}
 
 
 def last_copies(state: State) -> set[str]:
@@ -138,22 +138,20 @@ class Garbage:
         return bool(tags) and (is_old or not self._known.isdisjoint(tags))
 
 
-def _kept_by_policy(backups: Sequence[Backup], spec: BackupSpec) -> Iterator[str]:
+def _kept_by_policy(backups: Sequence[Backup], spec: BackupSpec, time: SwarmTime) -> Iterator[str]:
     """As ``restic forget``: the newest backup of each of the last periods that have one."""
     policy = spec.retention
-    yield from _first(backups, len(backups) if policy == Retention() else policy.last)
+    yield from _first(backups, len(backups) if policy == Retention() else policy.last, time)
     zone = time_zone(spec.timezone, "--timezone")
     for name, period_of in _PERIODS.items():
         newest: dict[object, Backup] = {}
         for backup in backups:
             newest.setdefault(period_of(datetime.fromtimestamp(backup.started_at, zone)), backup)
-        yield from _first([*newest.values()], getattr(policy, name))
+        yield from _first([*newest.values()], getattr(policy, name), time)
 
 
-def _first(backups: Sequence[Backup], count: int) -> list[str]:
+def _first(backups: Sequence[Backup], count: int, time: SwarmTime) -> list[str]:
     """A leap starts a backup and a period that a right clock would not have, so those must displace no other."""
-    return [backup.id for backup in backups[: count + _has_leap(backups[:count])]]
-
-
-def _has_leap(backups: Iterable[Backup]) -> bool:
-    return any(new.started_at - old.started_at > LEAP_SECONDS for new, old in pairwise(backups))
+    kept = backups[:count]
+    gaps = time.gaps(kept[-1].started_at, kept[0].started_at) if kept else ()
+    return [backup.id for backup in backups[: count + any(gap > LEAP_SECONDS for gap in gaps)]]

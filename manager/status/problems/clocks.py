@@ -16,6 +16,8 @@ WARNING_SECONDS: Final = 1800.0
 
 def clock_problems(state: State) -> Iterator[Problem]:
     """Compares each node with most others, so that a single manager with a wrong clock is the one that is named."""
+    if not state.time.skews:
+        return
     ready = (node for node in state.nodes.values() if node.status.state is NodeState.READY)
     if not (skews := {node.id: state.time.skews.get(node.id, 0.0) for node in ready}):
         return

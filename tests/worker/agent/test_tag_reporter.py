@@ -102,13 +102,15 @@ async def test_a_load_returns_once_its_tag_is_stored(node: Node) -> None:
     )
 
 
+@pytest.mark.parametrize("step", [0, -600, 600])
 async def test_a_tag_that_was_set_without_a_leader_is_reported_with_its_age_after_a_restart(
-    node: Node, tmp_path: Path
+    node: Node, tmp_path: Path, step
 ) -> None:
     digest = await node.load()
     assert NAME in node.tags.fault
     assert (node.tags.warning([NAME]), node.tags.warning([f"{NAME}0"])) == (node.tags.fault, "")
     node.clock.skip(60)
+    node.clock.now = lambda: node.clock.monotonic() + step
     restarted = Node(tmp_path, node.clock)
     await restarted.store.open()
     async with restarted.session() as manager:

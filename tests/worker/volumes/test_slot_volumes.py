@@ -130,6 +130,13 @@ def test_the_previous_container_of_a_slot(containers, expected):
     assert config.slot_volumes == replace(SLOT, labels=labels, previous=expected)
 
 
+def test_the_later_task_is_the_previous_one_although_the_clock_was_set_back():
+    containers = [container(OLD, "v1", 600.0), container(replace(OLD, id="x"), "v2", 2.0)]
+    created_at = {"old": 1.0, "x": 2.0}.get
+    config = with_slot_volumes(container(TASK, "").config, TASK, lambda: containers, created_at)
+    assert config.slot_volumes.previous == {"/data": "v2"}
+
+
 def test_without_the_label_volumes_are_not_kept():
     config = container(TASK, "").config
     assert with_slot_volumes(config, replace(TASK, service_labels={}), list) == config

@@ -40,8 +40,9 @@ def backup(name: str) -> Backup:
     )
 
 
-def kept(names: list[str], policy: Retention, timezone: str = "") -> list[str]:
+def kept(names: list[str], policy: Retention, timezone: str = "", periods=()) -> list[str]:
     state = State()
+    state.put(1, [Changed(None, SwarmTime(periods=(Period(began_at=0), *periods)))])
     state.put(1, [Changed(None, backup(name)) for name in names])
     gone = {one.id for one in expiring(state, BackupSpec(retention=policy, timezone=timezone))}
     return [name for name in names if name not in gone]
@@ -55,9 +56,6 @@ CASES = {
     "weeks begin on Monday": ("c1 c167 c168 c200", Retention(weekly=2), "c167 c200"),
     "months": ("c1 c743 c744 c800", Retention(monthly=2), "c743 c800"),
     "the rules add up": ("c1 c167 c168 c200", Retention(last=2, weekly=2), "c167 c168 c200"),
-    "a year's leap costs no month": ("c1 c744 c9600", Retention(monthly=2), "c1 c744 c9600"),
-    "nor one of the last": ("c1 c2 c3 c9000", Retention(last=2), "c2 c3 c9000"),
-    "the policy continues after it": ("c1 c25 c9000 c9024", Retention(daily=2), "c9000 c9024"),
     "failed backups displace nothing": ("c1 f2 f3", Retention(last=1), "c1 f2 f3"),
     "partial backups displace no complete one": ("c1 c2 p3 p4", Retention(last=1), "c2 p4"),
     "the last snapshot of a volume stays": ("c1 p2b p3 p4", Retention(last=1), "c1 p2b p4"),
@@ -67,6 +65,21 @@ CASES = {
 @pytest.mark.parametrize(("names", "policy", "expected"), CASES.values(), ids=CASES)
 def test_the_policy(names: str, policy: Retention, expected: str) -> None:
     assert kept(names.split(), policy) == expected.split()
+
+
+LEAPS = {
+    "a year costs no month": ("c1 c744 c9600", 750, 9600, Retention(monthly=2), "c1 c744 c9600"),
+    "nor one of the last": ("c1 c2 c3 c9000", 4, 9000, Retention(last=2), "c2 c3 c9000"),
+    "two days cost no day": ("c1 c25 c74", 26, 74, Retention(daily=2), "c1 c25 c74"),
+    "the policy continues": ("c1 c25 c9000 c9024", 26, 9000, Retention(daily=2), "c9000 c9024"),
+    "an ordinary reboot": ("c1 c25 c49", 25, 48, Retention(daily=2), "c25 c49"),
+}
+
+
+@pytest.mark.parametrize(("names", "off", "on", "policy", "expected"), LEAPS.values(), ids=LEAPS)
+def test_a_clock_that_is_ahead_after_a_reboot(names, off, on, policy, expected) -> None:
+    gap = Period(began_at=MONDAY + on * 3600, gap_seconds=(on - off) * 3600)
+    assert kept(names.split(), policy, periods=(gap,)) == expected.split()
 
 
 def test_days_are_those_of_the_time_zone() -> None:
