@@ -77,7 +77,7 @@ class NodeConfirmations:
     def node_changed(self, node_id: str) -> None:
         """Stops waiting for a node once the store has it as down, so that the next decision sees its tasks as lost."""
         node = self._store.state.nodes.get(node_id)
-        if node is None or is_down(node) or node.description.host.faults:
+        if node is None or is_down(node):
             self.rounds.confirm(node_id)
 
     def resync(self) -> None:
@@ -203,11 +203,10 @@ def _scope(service: Service, state: State, records: RecordTable) -> Scope:
 def _may_answer(node: Node) -> bool:
     """A node that has joined but never registered serves nothing, and has no heartbeat deadline to end the wait.
 
-    It is UNKNOWN like a node after a leader change, but without a message. A node whose data path has failed cannot
-    confirm; ``manager.services.reachability`` decides whether the deployment works without it.
+    It is UNKNOWN like a node after a leader change, but without a message.
     """
     is_new = node.status.state is NodeState.UNKNOWN and not node.status.message
-    return not (is_down(node) or is_new or node.description.host.faults)
+    return not (is_down(node) or is_new)
 
 
 def _name(state: State, node_id: str) -> str:

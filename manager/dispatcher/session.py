@@ -441,6 +441,7 @@ class Session:
             case Heartbeat():
                 self._owner.take_clocks(self.node_id, message.clocks)
                 self._handle_heartbeat()
+                self._confirm_with_faults()
                 self.node_changed()  # it may depend on more than the store
             case Report():
                 self._handle_report(message)
@@ -468,6 +469,15 @@ class Session:
                 self._handle_image_request(message)
             case _:
                 self._handle_kind_report(message)
+
+    def _confirm_with_faults(self) -> None:
+        """A node whose data path has failed answers no probe, so its heartbeat shows that its tasks still run.
+
+        ``manager.services.reachability`` decides whether a deployment works with its faults.
+        """
+        node = self._owner.state.nodes.get(self.node_id)
+        if node and node.description.host.faults and self._report is None:
+            self._owner.confirm(self, self._owner.wanted_round(self))
 
     def _count_unasked(self) -> None:
         if self._unasked.reserve(1, self._clock.monotonic()) > 0:

@@ -8,6 +8,7 @@ import pytest
 
 from common.features import SUPPORTED
 from common.model.endpoint import EndpointSpec, PortConfig
+from common.model.host import DataPathFault, HostReport
 from common.model.node import NodeState
 from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Outcome, ServiceSpec, UpdateState, UpdateStatus
@@ -126,6 +127,16 @@ async def test_a_release_does_not_wait_for_a_node_that_reports_a_failed_data_pat
     await shop.cluster.store.propose([Update(object=failed)])
     await shop.advance(10)
     assert shop.outcome() is Outcome.SUCCEEDED
+
+
+async def test_a_release_waits_for_a_node_with_a_fault_that_has_fallen_silent(shop):
+    lost = shop.agent(has_tasks=True)
+    elsewhere = HostReport(faults=(DataPathFault(cause="why", network_id="another"),))
+    failed = described(shop.state.nodes[lost.node_id], host=elsewhere)
+    await shop.cluster.store.propose([Update(object=failed)])
+    shop.cluster.fleet.silence(lost, 1000)
+    await shop.deploy(web("web:1"), seconds=5)
+    assert shop.outcome() is Outcome.PENDING
 
 
 async def test_the_services_of_a_release_cost_each_of_many_nodes_one_message():
