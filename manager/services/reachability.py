@@ -56,8 +56,9 @@ class _Flow(NamedTuple):
     needs_all_clients: bool = True
 
 
-def nodes_to_avoid(state: State, services: Iterable[Service]) -> dict[str, Impairment]:
+def nodes_to_avoid(view: State, services: Iterable[Service]) -> dict[str, Impairment]:
     """By id, the nodes that cannot serve a network of these services."""
+    state = unfiltered(view)
     return unable_nodes(state, (key for service in services for key in _networks(state, service)))
 
 

@@ -4,6 +4,9 @@ from dataclasses import replace
 
 from common.model.host import DataPathFault, HostReport
 from common.model.node import NodeState, OverlayReport, Role
+from common.model.task import NetworkAttachmentConfig
+from manager.store.changes import Create, Update
+from tests.support.builders import network
 from tests.support.routes import router
 
 NO_MODULE = HostReport(faults=(DataPathFault(cause="br_netfilter is missing"),))
@@ -32,3 +35,13 @@ def probing(names, broken="", *, down="", faulty="", encrypted=False):
 
 def described(node, **fields):
     return replace(node, description=replace(node.description, **fields))
+
+
+async def with_overlay(store):
+    """Creates a network, and returns the fields of a task that uses it."""
+    await store.propose([Create(object=network())])
+    return {"networks": (NetworkAttachmentConfig(target="net"),)}
+
+
+async def break_data_path(store, node_id):
+    await store.propose([Update(object=described(store.state.nodes[node_id], host=NO_MODULE))])

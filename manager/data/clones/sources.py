@@ -28,6 +28,7 @@ from common.services.volume_labels import PIN, is_pinned
 from common.text.wording import and_more
 from manager.data.restores.placement import can_restore
 from manager.data.restores.requests import source_of
+from manager.services.reachability import nodes_to_avoid
 from manager.store.state import State
 from manager.volumes.anonymous import current_anonymous_volumes
 from manager.volumes.claims import (
@@ -215,6 +216,11 @@ def _why_unsuitable(state: State, node: Node, group: _Group) -> str:
     )
 
 
+def _avoided(state: State, group: _Group) -> Collection[str]:
+    services = (service for wanted in group.values() for service in wanted.services)
+    return nodes_to_avoid(state, services).keys()
+
+
 def _planned(wanted: _Wanted, node_id: str, source: RestoreSource) -> Planned:
     return Planned(name=wanted.name, node_id=node_id, users=tuple(wanted.users), source=source)
 
@@ -228,10 +234,13 @@ def _from_node(
     copies = [copy for copy in state.volumes.on_node(node_id) if copy.name in group]
     for copy in copies:
         _check_is_readable(state, copy)
+    is_source_usable = not _why_unsuitable(state, state.nodes[node_id], group)
+    unable = _avoided(state, group) if is_source_usable else ()
     usable = (
         one
         for one in standbys_of(state, copies[0])
         if one.target_id not in taken
+        and one.target_id not in unable
         and _is_whole(state, one, copies)
         and _is_recent(state, one, clone.source, now)
         and state.nodes[one.target_id].spec.availability is Availability.ACTIVE
@@ -322,7 +331,11 @@ def _from_backup(
         )
     names = [wanted.name for wanted in group.values()]
     present = {copy.node_id for name in names for copy in state.volumes.named(name) if copy.users}
-    node = min(nodes, key=lambda one: (one.id not in present, one.id != node_id, one.id))
+    unable = _avoided(state, group)
+    node = min(
+        nodes,
+        key=lambda node: (node.id in unable, node.id not in present, node.id != node_id, node.id),
+    )
     for one in saved:
         source = source_of(state, record, one, backup.key_of(one.series))
         yield _planned(group[one.name], node.id, source)

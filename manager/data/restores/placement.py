@@ -17,6 +17,7 @@ from common.model.service import Service
 from common.services.service_volumes import name_on_node
 from common.text.wording import and_more
 from manager.data.restores.spare_copies import is_empty, spare_copies
+from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.volumes.claims import suits
@@ -177,7 +178,9 @@ class Placement:
         ids = frozenset.intersection(*suited) if suited else None
         suitable = [node for node in nodes if ids is None or node.id in ids]
         if free := [node for node in suitable if self._can_take(node, group)]:
-            return Placed(node_id=min(free, key=lambda node: self._rank(node, lost)).id)
+            unable = nodes_to_avoid(state, services).keys() - {lost.successor_id}
+            best = min(free, key=lambda node: (node.id in unable, self._rank(node, lost)))
+            return Placed(node_id=best.id)
         if only_own:
             return Placed(waits_for=f"waiting for a node to join in place of {lost.name}")
         if suitable and not any(

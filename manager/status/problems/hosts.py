@@ -2,14 +2,17 @@
 
 from collections import defaultdict
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from common.model.node import Node, NodeState
 from common.model.service import Service
+from common.model.task import is_serving
 from common.text.warning_lists import first_warnings
 from common.text.wording import named
 from manager.cluster.reasons import swarmctl
 from manager.services.blocked_ports import BlockedPorts
+from manager.services.reachability import nodes_to_avoid
 from manager.status.problems.problem import ObjectType, Problem, Severity, node_problem
 from manager.store.filtered import unfiltered
 from manager.store.state import State
@@ -39,6 +42,24 @@ def data_path_problems(state: State, node: Node) -> Iterator[Problem]:
             command=swarmctl("node ps", node.id),
             severity=Severity.CRITICAL if reasons else Severity.WARNING,
         )
+
+
+def with_stranded_services(state: State, node: Node, problem: Problem) -> Problem:
+    """Adds the services that a broken data path cuts off, because they serve only on this node. Nothing moves them."""
+    if problem.kind not in ("overlay-unreachable", "data-path"):
+        return problem
+    names = []
+    service_ids = {task.service_id for task in state.tasks_of_node(node.id)}
+    for service in filter(None, map(state.services.get, service_ids)):
+        tasks = state.tasks_of_service(service.id)
+        hosts = {task.node_id for task in tasks if is_serving(task, state.nodes)}
+        if hosts == {node.id} and node.id in nodes_to_avoid(state, (service,)):
+            names.append(service.spec.name)
+    if not names or len(state.nodes) == 1:
+        return problem
+    drain = swarmctl("node drain", node.id)
+    reason = f"only this node runs {named('service', sorted(names))}: repair it, or run `{drain}`"
+    return replace(problem, reasons=(*problem.reasons, reason))
 
 
 def port_problems(blocked: BlockedPorts, service: Service) -> Iterator[Problem]:

@@ -15,7 +15,7 @@ from manager.status.problems.access import api_port_problems, credential_problem
 from manager.status.problems.addresses import AddressCheck, has_encrypted_traffic
 from manager.status.problems.clocks import clock_problems
 from manager.status.problems.damage import damage_problems
-from manager.status.problems.hosts import data_path_problems, port_problems
+from manager.status.problems.hosts import data_path_problems, port_problems, with_stranded_services
 from manager.status.problems.limits import service_limit_problems, swarm_limit_notes
 from manager.status.problems.nodes import (
     Managers,
@@ -143,8 +143,9 @@ class Survey:
             state.nodes, state.cluster(), managers, lambda node: has_encrypted_traffic(state, node)
         )
         for node in nodes:
-            self._add(addresses.node_problems(node, has_quorum=self._has_quorum))
-            self._add(data_path_problems(state, node))
+            found = [*addresses.node_problems(node, has_quorum=self._has_quorum)]
+            found += data_path_problems(state, node)
+            self._add(with_stranded_services(state, node, problem) for problem in found)
             self._add(node_problems(node, state.tasks_of_node(node.id), managers))
             self._add(damage_problems(node))
             self._add(upgrade_problems(node, newest, state.cluster(), managers))

@@ -8,6 +8,7 @@ from common.model.node import OverlayReport
 from common.model.stack import STACK_LABEL
 from common.model.task import NetworkAttachmentConfig
 from common.operation import OperationState
+from manager.status.problems.survey import Survey
 from manager.status.progress import rollouts
 from manager.status.progress.kind import Query
 from tests.support.builders import NOW, ingress, network, service, task, template
@@ -87,3 +88,12 @@ def test_reports_about_a_node_that_has_just_returned_fail_no_deploy():
     found = status(nodes, "b", "a")
     assert (found.state, found.look_again_at) == (OperationState.RUNNING, NOW + 3)
     assert status(nodes, "b", "a", after=3).state is OperationState.FAILED
+
+
+@pytest.mark.parametrize("nodes", [CUT_OFF, probing("mab", faulty="b")])
+def test_status_names_the_services_that_run_only_on_an_unreachable_node(nodes):
+    objects = (*deployed("web", "ab", {}), *deployed("db", "b", {}))
+    survey = Survey(swarm_of(ingress(), PLAIN, *nodes, *objects), {}, NOW, has_quorum=True)
+    list(survey.steps())
+    reasons = [reason for problem in survey.problems() for reason in problem.reasons]
+    assert "only this node runs service db: repair it, or run `swarmctl node drain b`" in reasons

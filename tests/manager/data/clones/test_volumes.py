@@ -16,7 +16,7 @@ from manager.api.render.clones import render_clone
 from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.exclusions import recorded_exclusions
 from manager.data.clones import requests, volumes
-from manager.data.clones.sources import FromBackup
+from manager.data.clones.sources import FromBackup, plan
 from manager.data.moves import requests as moves
 from manager.data.restores.queries import is_restoring, swarm_restore, user_restores
 from manager.data.restores.rolled_back_state import rolled_back_objects
@@ -26,6 +26,7 @@ from manager.status.progress.kind import Query
 from manager.store.changes import Delete, Update
 from manager.volumes.histories import history_of
 from manager.volumes.problems import volume_problems
+from tests.support.connectivity import break_data_path, with_overlay
 from tests.support.fake_disks import FakeVolume
 from tests.support.fake_standbys import with_standbys
 from tests.support.protected import SHOP
@@ -120,6 +121,24 @@ async def test_the_tasks_of_a_clone_run_on_its_copies_and_production_keeps_its_o
         assert {task.id for task in one.state.tasks_of_service("shop_db")} == tasks
         history = history_of(one.state.volumes.copy("staging_data", one.ids["w1"]))
         assert (history.parent_id, history.branched_at) == ("", 0.0)
+
+
+@pytest.mark.parametrize(
+    ("has_backup", "broken", "host"), [(False, "w2", "w1"), (True, "w1", "w2")]
+)
+async def test_a_clone_avoids_a_node_that_cannot_serve(has_backup, broken, host):
+    async with shop(STANDBY) as site:
+        store, spec = site.world.store, site.state.services["shop_db"].spec.task_template
+        await site.world.change_spec(
+            "shop_db", task_template=replace(spec, **await with_overlay(store))
+        )
+        await site.advance(60)
+        saved = site.made.back_up() if has_backup else None
+        await break_data_path(store, site.ids[broken])
+        backup = saved and FromBackup(backup=saved.record, key_of=str)
+        draft = Clone(id="c", name="staging", source="shop")
+        planned, _ = plan(site.state, draft, backup, site.made.clock.now())
+        assert {volume.node_id for volume in planned} == {site.ids[host]}
 
 
 async def break_standby(one, fault):
