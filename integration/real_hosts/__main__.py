@@ -18,6 +18,7 @@ from integration.real_hosts import (
     observing,
     routes,
     self_test,
+    small_hosts,
     standby,
 )
 from integration.real_hosts.machines import Machines
@@ -31,7 +32,7 @@ CASES: dict[str, Case] = {
         containers.traefik, containers.apparmor, routes.routes, routes.scaling, standby.standby,
         observing.observing, lifecycle.uninstall, lifecycle.quickstart, self_test.self_test,
         cluster.cluster_create, cluster.cluster_upgrade, debian13.debian13_install,
-        debian13.debian13_upgrade, arm64.arm64,
+        debian13.debian13_upgrade, small_hosts.small_hosts, arm64.arm64,
     )
 }  # fmt: skip
 
