@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from common.model.node import NodeState, is_down, node_name
+from common.model.standby import LAST_SYNC_SECONDS_MAX, StopStage
 from common.model.volume import (
     MoveCause,
     MovePhase,
@@ -30,12 +31,13 @@ from manager.volumes.groups import VolumeGroup, suits_all
 from manager.volumes.histories import branched, history_of, records_histories, with_standby_of
 from manager.volumes.locks import running_users
 from manager.volumes.move_checks import why_cannot_leave, why_cannot_take_volumes
-from manager.volumes.standbys import base_for_move
+from manager.volumes.standbys import base_for_move, is_available
 
 STALL_SECONDS = 3600.0
 """How long a move may copy without reporting progress."""
 STOPPED_SECONDS_MIN = 600.0
 """How long a move may keep its users stopped: this, or twice as long as it took to copy."""
+LAST_SYNC_POLL_SECONDS = 1.0
 KEPT_SECONDS = 7 * 24 * 3600.0
 """How long an ended move is kept, so that its target learns the outcome."""
 KEPT_PER_VOLUME_MAX = 16
@@ -88,7 +90,22 @@ def advance(state: State, move: VolumeMove, now: float) -> Decision:
         return Decision(changes=fail(state, move, error, now))
     if not move_on:
         return Decision(look_again_at=deadline)
+    if _awaits_last_sync(state, move, now):
+        return Decision(look_again_at=now + LAST_SYNC_POLL_SECONDS)
     return Decision(changes=_next_phase(state, move, group, now))
+
+
+def _awaits_last_sync(state: State, move: VolumeMove, now: float) -> bool:
+    """A standby whose volumes a move separates gets no further sync. One that stays may have just lost its service."""
+    moving = set(move.volumes)
+    return move.phase is MovePhase.COPYING and any(
+        stop.stage in (StopStage.STOPPED, StopStage.REQUESTED)
+        and now < stop.at + LAST_SYNC_SECONDS_MAX
+        for standby in state.standbys_by_source.of(move.source_id)
+        if not (moving.isdisjoint(standby.names) or moving.issuperset(standby.names))
+        and is_available(state, standby)
+        for stop in standby.stops.values()
+    )
 
 
 def _sources(state: State, move: VolumeMove) -> list[VolumeCopy]:

@@ -269,6 +269,19 @@ async def test_a_removal_that_splits_a_group_still_gets_its_last_sync():
         assert [row for rows in stored.values() for row in rows] == NEW
 
 
+@pytest.mark.parametrize(("sync_seconds", "rows"), [(20, 2), (1000, 1)])
+async def test_a_move_waits_a_while_for_the_last_sync_of_a_volume_that_stays(sync_seconds, rows):
+    async with site(RARELY, others=("w2", "w3")) as shop:
+        await shop.made.create("reader", "data:ro", labels=RARELY)
+        await shop.made.write("b")
+        key, shop.agents.send_seconds = standby(shop).id, sync_seconds
+        await remove(shop)
+        await shop.move("w3")
+        await shop.advance(LAST_SYNC_SECONDS_MAX)
+        assert [*shop.made.running("reader")] == ["1@w3"]
+        assert len(shop.agents.stored[shop.ids["w2"]][key]["wal"]) == rows
+
+
 async def test_a_removal_waits_for_the_grace_period_of_the_task():
     async with site(RARELY) as one:
         await one.world.abdicate()
