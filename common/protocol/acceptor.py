@@ -14,6 +14,8 @@ from typing import Final, Never
 from common.aio.background import BackgroundTasks
 from common.system.lag import NORMAL_SECONDS
 
+SEGMENT_BYTES_MAX: Final = 1220
+"""Fits a path MTU of 1,280, in both directions. On a narrow path without ICMP, a full segment stalls each handshake."""
 _IP_FREEBIND = 15
 BACKLOG: Final = 1024
 """The listen(2) backlog: thousands of agents dial a new leader at once, and a dropped SYN is retried only after a
@@ -191,6 +193,7 @@ def bound_tcp(address: str, *, may_be_missing: bool = False) -> socket.socket:
     server = socket.socket(family, kind, protocol)
     try:
         server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        server.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES_MAX)
         if may_be_missing:
             server.setsockopt(socket.SOL_IP, _IP_FREEBIND, 1)
         server.bind(place)

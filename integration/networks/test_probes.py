@@ -74,7 +74,7 @@ def test_running_tasks_send_large_responses_through_a_narrow_path_without_icmp()
         )
         wait_for(
             "the host to adapt",
-            lambda: "2" in w1.inside("cat", "/proc/sys/net/ipv4/tcp_mtu_probing").stdout,
+            lambda: "1" in w1.inside("cat", "/proc/sys/net/ipv4/tcp_mtu_probing").stdout,
         )
         assert len(m1.page()) == BYTES
         addresses = [
@@ -140,3 +140,32 @@ def test_a_worker_of_0_4_0_is_probed_as_before() -> None:
         listing = ("network", "verify", "--paths", "--format", "{{.Transport}} {{.RoundTrip}}")
         wait_for("m1 to get answers", lambda: m1.ctl(*listing).stdout == "ingress -\n")
         assert not [kind for _, kind in problems(m1) if "overlay" in kind]
+
+
+@pytest.mark.exhaustive
+def test_a_join_images_and_volumes_cross_a_narrow_path_without_icmp() -> None:
+    with lab(NAME, ("m1", "w1")) as cluster:
+        cluster.change("w1", path_mtu=1280, drops_icmp=True, drops_fragments=True)
+        cluster.start()
+        cluster.form(("m1",), ("w1",), FAST)
+        m1, w1 = cluster.hosts.values()
+        m1.import_hello("1")
+        m1.ctl(
+            "service",
+            "create",
+            "-q",
+            "--name=db",
+            "--mount=src=rows,dst=/rows",
+            "--constraint=node.role==manager",
+            "hello:1",
+        )
+        m1.ctl("service", "update", "-q", "--constraint-rm=node.role==manager", "db")
+        rows, path = os.urandom(10 * BYTES), "volumes/rows/_data/table"
+        (m1.data_root / path).write_bytes(rows)
+
+        wait_for_paths(m1, vxlan=1280)
+        m1.ctl("volume", "move", "rows", "w1")
+        assert (w1.data_root / path).read_bytes() == rows
+        assert m1.ctl("exec", "db.1", "stat", "-c%s", "/rows/table").stdout.strip() == str(
+            len(rows)
+        )

@@ -97,14 +97,13 @@ def lengthen_datagram_queues(record: Path, root: Path = PROC_SYS) -> None:
 
 
 def detect_black_holes(record: Path, root: Path = PROC_SYS) -> None:
-    """Keeps the host's own connections, such as those to the managers, alive on a narrow path without ICMP."""
+    """Keeps the host's own connections, such as those of its router, alive on a narrow path without ICMP."""
     try:
         if _read(root, MTU_PROBING) == "0":
             _remember(
                 record, {name: _read(root, name) or "" for name in BLACK_HOLE_DETECTION}, root
             )
-            # 2: begin with small segments. A stall would outlast the timeout of each TLS handshake.
-            for name, value in (BLACK_HOLE_DETECTION | {MTU_PROBING: "2"}).items():
+            for name, value in BLACK_HOLE_DETECTION.items():
                 _write(root, name, value)
     except OSError as error:
         _log.warning("connections between nodes may hang on a narrow path", extra={"reason": error})

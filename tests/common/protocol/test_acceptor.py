@@ -115,3 +115,14 @@ async def test_other_work_runs_between_batches_of_handshakes() -> None:
 
 async def test_no_handshake_starts_for_a_client_that_has_given_up() -> None:
     assert (await handshakes_by_turn(waiting=2, abandoned=50))[-1] == 2
+
+
+def test_both_ends_of_a_connection_fit_a_path_of_1280_bytes():
+    with bound_tcp("127.0.0.1:0") as listener:
+        listener.listen()
+        with (
+            socket.create_connection(listener.getsockname()) as client,
+            listener.accept()[0] as server,
+        ):
+            for end in (client, server):
+                assert end.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) <= 1220

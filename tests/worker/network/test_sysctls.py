@@ -39,7 +39,7 @@ def test_what_was_is_recorded_and_put_back(root: Path, tmp_path: Path) -> None:
     assert not record.exists()
 
 
-@pytest.mark.parametrize(("mode", "expected"), [("0", ["960", "2"]), ("2", ["48", "2"])])
+@pytest.mark.parametrize(("mode", "expected"), [("0", ["960", "1"]), ("2", ["48", "2"])])
 def test_mtu_probing_is_enabled_only_if_it_is_off(
     root: Path, mode: str, expected: list[str]
 ) -> None:
