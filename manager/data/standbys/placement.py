@@ -36,6 +36,8 @@ RECHECK_SECONDS: Final = 10.0
 """How often the other nodes are looked at: one may have joined, or have room again."""
 AVOID_SECONDS: Final = 600.0
 """How long a node on which syncs have failed gets no new standby of these volumes."""
+AVOID_URGENT_SECONDS: Final = 60.0
+"""The same while the standby is on a node that cannot serve, where a failover would not end the outage."""
 AVOIDED_MAX: Final = 32
 
 
@@ -178,21 +180,24 @@ def _best(
         and not targets.why_cannot_take_over(state, group, state.nodes[one.target_id])
     )
     best = min(usable, key=lambda standby: drawbacks(standby.target_id), default=None)
-    avoided = avoided_nodes(current, now)
+    is_urgent = best is not None and best.target_id in unable
+    avoided = avoided_nodes(current, now, AVOID_URGENT_SECONDS if is_urgent else AVOID_SECONDS)
     if (best is None or any(drawbacks(best.target_id))) and not targets.why_no_source(state, group):
         node = targets.best_target(state, group, {*avoided, *(one.target_id for one in current)})
         if node and (best is None or drawbacks(node.id) < drawbacks(best.target_id)):
             return _new(group, node, avoided, new_id())
-    if best is None or avoided.keys() == best.avoided.keys():
+    if best is None or avoided == best.avoided:
         return best
     return replace(best, avoided=avoided)
 
 
-def avoided_nodes(standbys: Sequence[Standby], now: float) -> dict[str, float]:
+def avoided_nodes(
+    standbys: Sequence[Standby], now: float, seconds: float = AVOID_SECONDS
+) -> dict[str, float]:
     """The nodes that get no new standby for now, with the time of their last failure."""
     failures = {key: at for one in standbys for key, at in one.avoided.items()}
     failures |= {one.target_id: one.ended_at for one in standbys if targets.is_failing(one)}
-    recent = sorted((at, key) for key, at in failures.items() if now < at + AVOID_SECONDS)
+    recent = sorted((at, key) for key, at in failures.items() if now < at + seconds)
     return {key: at for at, key in recent[-AVOIDED_MAX:]}
 
 
