@@ -53,8 +53,8 @@ def give_new_boot_id(host, directory):
     host.command = lambda: command
 
 
-def check_failover(cluster, source, orders):
-    swarm, manager = Swarm(cluster, MANAGERS), cluster["m2"]
+def check_failover(cluster, swarm, source, orders):
+    manager = cluster["m2"]
     order(swarm, source, orders)
     standby = wait_for_standby(cluster, orders)
     wait_for("a clean status", lambda: manager.ctl("status", check=False).returncode == 0)
@@ -93,7 +93,7 @@ def test_a_protected_stack_syncs_and_fails_over_whatever_the_clocks_do(tmp_path)
         wait_for("the calendar", lambda: errors_of_dates(manager.engine.get("/services")) == {0})
         assert errors_of_dates(manager.engine.get("/tasks")) == {0}
         wait_for("a valid certificate", lambda: swarm.ask(source, SHOP).status == 200)
-        check_failover(cluster, source, orders)
+        check_failover(cluster, swarm, source, orders)
 
 
 @pytest.mark.exhaustive
@@ -121,4 +121,4 @@ def test_all_managers_boot_with_wrong_clocks(tmp_path, seconds):
         for name in MANAGERS:
             cluster.change(name, clock_seconds=0)
         wait_for("a valid certificate", lambda: swarm.ask(source, SHOP).status == 200)
-        check_failover(cluster, source, orders)
+        check_failover(cluster, swarm, source, orders)

@@ -12,6 +12,7 @@ def small_hosts(machines: Machines) -> str:
     """In a rented lab, both transports find the narrow path, and many small processes are killed before a database."""
     host = machines.fresh()
     host.run("tar -xf /mnt/installed.tar -C /")
+    host.run("apt-get update -qq && apt-get install -qq -y busybox-static >/dev/null")
     host.run("swarmctl lab up --rented --memory 500m --disk 1g --managers 1 --workers 1")
     host.run("swarmctl lab exec w1 swarmctl image import /mnt/hello.tar hello:1")
     host.run("grep rbps=2 /sys/fs/cgroup/*w1*/io.max")

@@ -14,9 +14,9 @@ async def test_the_failed_node_is_tried_about_every_minute_until_it_works():
         [old] = shop.state.standbys
         await break_data_path(store, shop.ids["w2"])
         attempts = set()
-        for _ in range(180):
+        for _ in range(150):
             await shop.advance(1)
-            attempts |= shop.state.standbys.keys() - {old}
+            attempts.update(shop.state.standbys[old].avoided.values())
         assert (len(attempts), [*shop.standbys()]) == (3, ["w2"])
 
         shop.agents.full.clear()
