@@ -7,6 +7,7 @@ result.
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -162,7 +163,8 @@ async def _listen(
             continue
         if offset != state.time.offset_seconds:  # schedules and certificates follow the calendar
             offset = state.time.offset_seconds
-            await _mark_all(runners)
+            for runner in runners:
+                runner.mark_waiting()
         ends = clock.monotonic() + TURN_SECONDS
         for committed in commits:
             for changed in committed.changed:
@@ -199,6 +201,11 @@ class _Runner(Generic[Key]):
         """Marks all keys as dirty."""
         self.seen = self._store.state.index
         self.mark(self._loop.keys(self._store.state))
+
+    def mark_waiting(self) -> None:
+        """Marks the keys that wait for a time. Unlike ``mark_all``, it leaves the loop what it has measured."""
+        self._queue.mark_due(math.inf)
+        self._wakeup.set()
 
     def mark(self, keys: Iterable[Key]) -> None:
         """Marks these keys as dirty."""

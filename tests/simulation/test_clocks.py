@@ -68,6 +68,16 @@ async def test_the_next_leader_measures_the_true_loss(error, stalled_seconds, fa
         assert ("data" in swarm.on_disk("w2")) == fails_over
 
 
+async def test_clocks_that_keep_stepping_do_not_delay_a_failover():
+    async with site(FAILOVER) as swarm:
+        clocks = await own_clocks(swarm.world)
+        swarm.kill()
+        await swarm.change_node("w1", state=NodeState.DOWN)
+        for clocks.errors["m1"] in (600, 0, 600, 0):
+            await swarm.advance(15)
+        assert "data" in swarm.on_disk("w2")
+
+
 @pytest.mark.parametrize("reboots", [False, True])
 async def test_a_clock_that_jumps_a_year_expires_no_copy(reboots):
     async with site({}) as swarm:
