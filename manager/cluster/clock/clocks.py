@@ -62,7 +62,7 @@ class SwarmClock(DerivedClock):
         return ClockReading.of(self._clock, self._boot)
 
     async def until_set(self) -> None:
-        """Waits briefly after a reboot, when a wall clock is least reliable; in vain at most once for each leader."""
+        """Waits after a reboot, when a wall clock is least reliable. It times out at most once for each leader."""
         for _ in range(round(SETTING_SECONDS_MAX / _POLL_SECONDS)):
             boot = self._state.time.boots.get(self.node_id)
             if not boot or boot.id == self._boot_id or self._given_up_in_epoch == self._state.epoch:
