@@ -119,19 +119,28 @@ def copied_group(state: State, standby: Standby) -> VolumeGroup | None:
     if standby.activation is not None or len(copies) < len(standby.volumes):
         return None
     used = next((copy for copy in copies if any(live_users(state, copy))), None)
-    if used is None:
-        is_current = not any(copy.stale for copy in copies) and not standby.joining
+    group = group_of(state, used) if used else None
+    if set(volumes_to_join(state, group, standby)) != set(standby.joining):
+        return None
+    if group is None:
         idle = VolumeGroup(node_id=standby.source_id, copies=tuple(copies), users=())
-        return idle if is_current else None
-    group = group_of(state, used)
-    is_whole = set(lacking_volumes(group, standby)) == set(standby.joining)
-    return group if is_whole and are_others_idle(state, group, copies) else None
+        return None if any(copy.stale for copy in copies) else idle
+    return group if are_others_idle(state, group, copies) else None
 
 
-def lacking_volumes(group: VolumeGroup, standby: Standby) -> list[StandbyVolume]:
-    """The volumes of the group that no sync has brought to the standby yet."""
+def volumes_to_join(
+    state: State, group: VolumeGroup | None, standby: Standby
+) -> list[StandbyVolume]:
+    """Those of the group that the standby lacks. One that has lost its service while it joins still gets its sync."""
     names = set(standby.names)
-    return [one for one in standby_volumes(group) if one.name not in names]
+    found = {
+        volume for volume in (standby_volumes(group) if group else ()) if volume.name not in names
+    }
+    for volume in standby.joining:
+        copy = state.volumes.copy(volume.name, standby.source_id)
+        if copy and history_id(copy) == volume.history.id and _is_idle(state, copy):
+            found.add(volume)
+    return sorted(found, key=lambda volume: volume.name)
 
 
 def standby_volumes(group: VolumeGroup) -> Iterator[StandbyVolume]:
@@ -144,12 +153,12 @@ def standby_volumes(group: VolumeGroup) -> Iterator[StandbyVolume]:
 def are_others_idle(state: State, group: VolumeGroup, copies: Iterable[VolumeCopy]) -> bool:
     """Whether each copy outside the group has no service, and is still to have its standby."""
     names = set(group.names)
-    return all(
-        not (copy.stale or is_missing(copy) or any(live_users(state, copy)))
-        and wants_standby(state, copy)
-        for copy in copies
-        if copy.name not in names
-    )
+    return all(_is_idle(state, copy) for copy in copies if copy.name not in names)
+
+
+def _is_idle(state: State, copy: VolumeCopy) -> bool:
+    is_unused = not (copy.stale or is_missing(copy) or any(live_users(state, copy)))
+    return is_unused and wants_standby(state, copy)
 
 
 def interim_group(state: State, standby: Standby) -> VolumeGroup | None:

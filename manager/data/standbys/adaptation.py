@@ -16,8 +16,8 @@ from manager.volumes.standbys import (
     are_others_idle,
     created_empty_at,
     is_used_by_move,
-    lacking_volumes,
     source_copies,
+    volumes_to_join,
 )
 
 NEW_SECONDS: Final = 60.0
@@ -33,12 +33,12 @@ def adapted_standby(
 
 
 def without_leavers(state: State, standby: Standby) -> Change | None:
-    """Withdraws the volumes that were to join, and have left the group or its node before a sync."""
+    """Withdraws the volumes that were to join, and have gone to another group or node before a sync."""
     if not standby.joining:
         return None
     used = (copy for copy in source_copies(state, standby) if any(live_users(state, copy)))
     first = next(used, None)
-    lacking = lacking_volumes(group_of(state, first), standby) if first else []
+    lacking = volumes_to_join(state, group_of(state, first) if first else None, standby)
     joining = tuple(one for one in standby.joining if one in lacking)
     if joining == standby.joining:
         return None
@@ -53,7 +53,7 @@ def _adapted(state: State, group: VolumeGroup, standby: Standby, now: float) -> 
     gone = [name for name in standby.names if name not in left]
     if any(state.volumes.copy(name, group.node_id) for name in gone):
         return None  # a sync would overwrite what may be the last copy of the earlier volume
-    joining = tuple(lacking_volumes(group, standby))
+    joining = tuple(volumes_to_join(state, group, standby))
     added = {one.name for one in joining if one not in standby.joining}
     created = (created_empty_at(copy) for copy in group.copies if copy.name in added)
     has_old_data = standby.is_complete and any(at < now - NEW_SECONDS for at in created)

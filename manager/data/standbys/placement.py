@@ -10,6 +10,7 @@ from common.model.volume import StaleReason, VolumeCopy
 from manager.data.recovery.retirement import detach, retire, retire_unwanted
 from manager.data.standbys import targets
 from manager.data.standbys.adaptation import adapted_standby, without_leavers
+from manager.data.standbys.idle import lacks_standby
 from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
@@ -44,7 +45,8 @@ AVOIDED_MAX: Final = 32
 def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     """The next changes. Standbys are created one at a time, so that each counts for the placement of the next.
 
-    Volumes without a service keep their standby, but get no new one: only constraints tell which nodes may read them.
+    Volumes without a service keep their standby. Only constraints tell which nodes may read them, so they get a new
+    one only on a node from which they have failed over.
     """
     standbys = list(state.standbys_by_source.of(node_id))
     relocated = filter(None, (_relocated(state, one) for one in standbys))
@@ -70,10 +72,19 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
             if (known := state.standbys.get(one.id)) is not one:
                 return Decision(changes=(Update(object=one) if known else Create(object=one),))
         kept.update(one.id for one in wanted)
+    lacking = [copy for copy in state.volumes.on_node(node_id) if lacks_standby(state, copy)]
     return Decision(
-        changes=retire_unwanted(state, standbys, kept, new_id),
-        look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
+        changes=_for_idle(state, lacking, new_id) or retire_unwanted(state, standbys, kept, new_id),
+        look_again_at=now + RECHECK_SECONDS if groups or standbys or lacking else None,
     )
+
+
+def _for_idle(state: State, copies: Sequence[VolumeCopy], new_id: NewId) -> tuple[Change, ...]:
+    for copy in copies:
+        idle = VolumeGroup(node_id=copy.node_id, copies=(copy,), users=())
+        if former := targets.former_source(state, idle):
+            return (Create(object=_new(idle, former, {}, new_id())),)
+    return ()
 
 
 def _recorded_settings(state: State, node_id: str) -> Iterator[Change]:

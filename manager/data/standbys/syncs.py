@@ -51,7 +51,7 @@ def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> 
         if interval is None:
             return _write(replace(standby, sync_id="", ended_at=now))
         return Decision(look_again_at=standby.started_at + SYNC_SECONDS_MAX)
-    is_done = group is not None and not group.users and standby.has_last_writes
+    is_done = group is not None and not (group.users or standby.joining) and standby.has_last_writes
     if group is None or interval is None or is_done or not _are_connected(state, standby):
         return Decision()
     # Without a writer there is nothing to freeze.

@@ -29,7 +29,7 @@ from manager.store.watch import Changed
 from manager.volumes.claims import active_move, is_node_lost, name_of_node, pinned_volumes
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.protected_services import protection_of
-from manager.volumes.standbys import copied_group, is_available, lacking_volumes, standbys_of
+from manager.volumes.standbys import copied_group, is_available, standby_volumes, standbys_of
 
 STALLED_SECONDS: Final = 120.0
 """How long it may wait while nothing is being copied; after that the wait fails, and the leader keeps trying."""
@@ -141,9 +141,9 @@ def _standbys(state: State, group: VolumeGroup) -> list[Standby]:
 
 
 def _is_whole(group: VolumeGroup, standby: Standby) -> bool:
-    """By name: a volume that has just been moved is not among the ``lacking_volumes`` until its node reports it."""
-    has_all = needed_names(group) <= set(standby.names)
-    return standby.is_complete and has_all and not lacking_volumes(group, standby)
+    """By name: a volume that has just been moved is not among the ``standby_volumes`` until its node reports it."""
+    names = needed_names(group) | {volume.name for volume in standby_volumes(group)}
+    return standby.is_complete and names <= set(standby.names)
 
 
 def _progress(state: State, group: VolumeGroup, now: float) -> Iterator[float]:

@@ -18,7 +18,7 @@ from manager.orchestrator.transitions import created
 from manager.status.problems.survey import Survey
 from manager.status.progress.drains import drain_status
 from manager.status.progress.kind import Query
-from manager.store.changes import Create, Update
+from manager.store.changes import Create, Delete, Update
 from manager.volumes.protected_services import with_protection
 from tests.stories.volume_commands import mount_of
 from tests.support.protected import SHOP, protect
@@ -131,6 +131,33 @@ async def test_a_volume_that_is_newer_than_the_standby_starts_empty(service):
         assert one.rows() == {"1@w2": DB}
         assert set(hosts(one).values()) == {"w2"}
         assert one.state.volumes.copy("log", one.ids["w1"]).stale.failover
+
+
+async def test_the_last_sync_has_a_volume_that_was_still_joining():
+    async with shop() as stack:
+        stack.agents.send_seconds = 30
+        await mount(stack, "db", "data", "wal", "log")
+        await until(
+            stack, lambda: any(standby.joining for standby in stack.state.standbys.values())
+        )
+        await stack.made.write("b")
+        await stack.world.store.propose([Delete(table="service", id=key) for key in ("db", "app")])
+        await stack.advance(90)
+        assert "b log 1" in stack.standbys()["w2"]
+
+
+async def test_a_volume_that_fails_over_without_a_service_gets_a_standby_only_on_its_former_node():
+    async with shop(others=("w2", "w3")) as stack:
+        await stack.advance(15)
+        stack.kill()
+        await mount(stack, "db", "data")
+        await lose(stack)
+        assert (hosts(stack)["wal"], stack.standbys()) == ("w2", {"w3": ["a data 1"]})
+        stack.dead.clear()
+        stack.world.disks.silent.clear()
+        await stack.set_state("w1", NodeState.READY)
+        await stack.advance(30)
+        assert stack.standbys() == {"w3": ["a data 1"], "w1": ["a wal 1"]}
 
 
 async def test_a_volume_with_older_data_waits_and_holds_up_no_other():
