@@ -10,11 +10,10 @@ from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import Final, Self
+from typing import Final
 
 from common.model.fields import Timestamp
 from common.model.meta import Stored
-from common.system.clock import BootClock, Clock
 
 SWARM_TIME_ID: Final = "time"
 UNRECORDED_SECONDS_MAX: Final = 35.0
@@ -28,11 +27,6 @@ class ClockReading:
     boot_id: str
     boot_seconds: float
     wall_seconds: float
-
-    @classmethod
-    def of(cls, wall: Clock, boot: BootClock) -> Self:
-        """Reads them."""
-        return cls(boot_id=boot.boot_id(), boot_seconds=boot.seconds(), wall_seconds=wall.now())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

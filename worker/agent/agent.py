@@ -15,13 +15,13 @@ from common.aio.write_retry import WriteRetry
 from common.errors import SwarmdError
 from common.ids import id_source
 from common.model.node import NodeDescription
-from common.model.swarm_time import ClockReading
 from common.model.task import Task, TaskState, TaskStatus
 from common.protocol.network_records import EndpointRecord, Record, endpoint_key
 from common.routes.labels import routed_ports
 from common.services.service_volumes import volumes_of_task
 from common.system.boot_mark import BootMark
 from common.system.clock import BootClock, Clock, SystemBootClock
+from common.system.clock_reading import read_clocks
 from common.system.lag import Lag
 from worker.agent.assignments import AssignmentSet, reconcile
 from worker.agent.dataplane_sync import DataplaneSync, NoDataplane
@@ -155,7 +155,7 @@ class Agent:
             directories_of=deps.directories_of,
         )
         self._session_deps = SessionDependencies(
-            read_clocks=lambda: ClockReading.of(deps.clock, deps.boot_clock),
+            read_clocks=lambda: read_clocks(deps.clock, deps.boot_clock),
             node_id=node_id,
             connect=connect,
             describe=deps.describe,

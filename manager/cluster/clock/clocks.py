@@ -5,6 +5,7 @@ from typing import Final
 
 from common.model.swarm_time import ClockReading
 from common.system.clock import BootClock, Clock, SystemBootClock
+from common.system.clock_reading import read_clocks
 from manager.store.state import State
 
 SETTING_SECONDS_MAX: Final = 5.0
@@ -59,7 +60,7 @@ class SwarmClock(DerivedClock):
 
     def reading(self) -> ClockReading:
         """Reads this host's clocks."""
-        return ClockReading.of(self._clock, self._boot)
+        return read_clocks(self._clock, self._boot)
 
     async def until_set(self) -> None:
         """Waits after a reboot, when a wall clock is least reliable. It times out at most once for each leader."""
