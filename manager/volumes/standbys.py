@@ -138,7 +138,7 @@ def volumes_to_join(
     }
     for volume in standby.joining:
         copy = state.volumes.copy(volume.name, standby.source_id)
-        if copy and history_id(copy) == volume.history.id and _is_idle(state, copy):
+        if copy and history_id(copy) == volume.history.id and is_idle(state, copy):
             found.add(volume)
     return sorted(found, key=lambda volume: volume.name)
 
@@ -153,10 +153,11 @@ def standby_volumes(group: VolumeGroup) -> Iterator[StandbyVolume]:
 def are_others_idle(state: State, group: VolumeGroup, copies: Iterable[VolumeCopy]) -> bool:
     """Whether each copy outside the group has no service, and is still to have its standby."""
     names = set(group.names)
-    return all(_is_idle(state, copy) for copy in copies if copy.name not in names)
+    return all(is_idle(state, copy) for copy in copies if copy.name not in names)
 
 
-def _is_idle(state: State, copy: VolumeCopy) -> bool:
+def is_idle(state: State, copy: VolumeCopy) -> bool:
+    """Whether the copy has no service, and is still to have its standby."""
     is_unused = not (copy.stale or is_missing(copy) or any(live_users(state, copy)))
     return is_unused and wants_standby(state, copy)
 

@@ -13,18 +13,28 @@ from common.labels.table import VOLUME_STANDBY
 from common.model.node import Node, node_name
 from common.model.standby import Standby
 from common.model.volume import StaleReason, VolumeCopy
+from common.services.revisions import revisions_of, spec_of
 from common.text.wording import and_more, kept_standby, named
 from manager.data.recovery.retirement import start_deletion
 from manager.store.changes import Change, Update
 from manager.store.state import State
-from manager.volumes.claims import is_missing, is_node_lost, name_of_node
+from manager.volumes.claims import (
+    CLAIMS_PER_TASK_MAX,
+    is_missing,
+    is_node_lost,
+    name_of_node,
+    suits,
+)
+from manager.volumes.groups import VolumeGroup
 from manager.volumes.histories import history_id, history_of
 from manager.volumes.inventory import HistoryData
 from manager.volumes.problems import services_of
 from manager.volumes.set_aside import original_name
 from manager.volumes.standbys import (
     REMOVED_SECONDS,
+    complete_standby,
     idle_copies,
+    is_idle,
     is_used_by_recovery,
     source_copies,
     standbys_of,
@@ -119,6 +129,27 @@ def lacks_standby(state: State, copy: VolumeCopy) -> bool:
     return not (
         is_node_lost(state, copy.node_id) or standbys_of(state, copy) or _services(state, copy)
     )
+
+
+def with_dropped_volumes(state: State, group: VolumeGroup, target: Node) -> VolumeGroup:
+    """For a new standby: adds the volumes without one that its protected services no longer mount.
+
+    A rollback mounts them again, and a failover then needs them all from one sync.
+    """
+    suited = {
+        service.spec.name
+        for service in group.services
+        if service.protection
+        and all(suits(spec_of(service, old).task_template, target) for old in revisions_of(service))
+    }
+    dropped = (
+        copy
+        for copy in state.volumes.on_node(group.node_id)
+        if copy.users and all(user.service in suited for user in copy.users)
+        if is_idle(state, copy) and not (copy.move_id or complete_standby(state, copy))
+    )
+    copies = sorted((*group.copies, *dropped), key=lambda copy: copy.name)
+    return replace(group, copies=tuple(copies)) if len(copies) <= CLAIMS_PER_TASK_MAX else group
 
 
 def removal_warnings(state: State, service_name: str) -> list[str]:

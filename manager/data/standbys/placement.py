@@ -10,7 +10,7 @@ from common.model.volume import StaleReason, VolumeCopy
 from manager.data.recovery.retirement import detach, retire, retire_unwanted
 from manager.data.standbys import targets
 from manager.data.standbys.adaptation import adapted_standby, without_leavers
-from manager.data.standbys.idle import lacks_standby
+from manager.data.standbys.idle import with_dropped_volumes
 from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
@@ -45,8 +45,7 @@ AVOIDED_MAX: Final = 32
 def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
     """The next changes. Standbys are created one at a time, so that each counts for the placement of the next.
 
-    Volumes without a service keep their standby. Only constraints tell which nodes may read them, so they get a new
-    one only on a node from which they have failed over.
+    Volumes without a service keep their standby, but get none of their own: only constraints tell who may read them.
     """
     standbys = list(state.standbys_by_source.of(node_id))
     relocated = filter(None, (_relocated(state, one) for one in standbys))
@@ -72,19 +71,10 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
             if (known := state.standbys.get(one.id)) is not one:
                 return Decision(changes=(Update(object=one) if known else Create(object=one),))
         kept.update(one.id for one in wanted)
-    lacking = [copy for copy in state.volumes.on_node(node_id) if lacks_standby(state, copy)]
     return Decision(
-        changes=_for_idle(state, lacking, new_id) or retire_unwanted(state, standbys, kept, new_id),
-        look_again_at=now + RECHECK_SECONDS if groups or standbys or lacking else None,
+        changes=retire_unwanted(state, standbys, kept, new_id),
+        look_again_at=now + RECHECK_SECONDS if groups or standbys else None,
     )
-
-
-def _for_idle(state: State, copies: Sequence[VolumeCopy], new_id: NewId) -> tuple[Change, ...]:
-    for copy in copies:
-        idle = VolumeGroup(node_id=copy.node_id, copies=(copy,), users=())
-        if former := targets.former_source(state, idle):
-            return (Create(object=_new(idle, former, {}, new_id())),)
-    return ()
 
 
 def _recorded_settings(state: State, node_id: str) -> Iterator[Change]:
@@ -196,7 +186,7 @@ def _best(
     if (best is None or any(drawbacks(best.target_id))) and not targets.why_no_source(state, group):
         node = targets.best_target(state, group, {*avoided, *(one.target_id for one in current)})
         if node and (best is None or drawbacks(node.id) < drawbacks(best.target_id)):
-            return _new(group, node, avoided, new_id())
+            return _new(with_dropped_volumes(state, group, node), node, avoided, new_id())
     if best is None or avoided == best.avoided:
         return best
     return replace(best, avoided=avoided)

@@ -18,7 +18,6 @@ from manager.store.state import State
 from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_left_by_move
 from manager.volumes.failovers import essential
 from manager.volumes.groups import VolumeGroup
-from manager.volumes.histories import history_id, history_of
 
 STANDBYS_PER_NODE_MAX: Final = 100
 """As a source and as a target, each. Together they fit into one report."""
@@ -84,19 +83,6 @@ def best_target(state: State, group: VolumeGroup, excluded: Collection[str]) -> 
     unable = nodes_to_avoid(state, group.services)
     ranked = sorted(nodes, key=lambda node: (node.id in unable, _rank(state, group, node)))
     return next((node for node in ranked if not _why_unsuitable(state, group, node)), None)
-
-
-def former_source(state: State, group: VolumeGroup) -> Node | None:
-    """A node from which the group has failed over, and which can keep its standby."""
-    history = history_of(group.copies[0])
-    if history is None or why_no_source(state, group):
-        return None
-    for copy in state.volumes.named(group.names[0]):
-        node = state.nodes.get(copy.node_id)
-        has_left = copy.stale and copy.stale.failover and history_id(copy) == history.parent_id
-        if node and has_left and not _why_unsuitable(state, group, node):
-            return node
-    return None
 
 
 def why_unplaced(state: State, group: VolumeGroup) -> str:

@@ -7,6 +7,7 @@ import pytest
 
 from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, NodeState, Role
+from common.model.placement import Placement
 from common.model.resources import ResourceRequirements, Resources
 from common.model.service import Replicated, ServiceSpec
 from common.model.task import TaskSpec
@@ -146,18 +147,18 @@ async def test_the_last_sync_has_a_volume_that_was_still_joining():
         assert "b log 1" in stack.standbys()["w2"]
 
 
-async def test_a_volume_that_fails_over_without_a_service_gets_a_standby_only_on_its_former_node():
+@pytest.mark.parametrize(("excluded", "rows"), [("w4", DB), ("w3", ["a data 1"])])
+async def test_a_dropped_volume_is_in_the_next_standby_if_its_constraints_allow(excluded, rows):
     async with shop(others=("w2", "w3")) as stack:
+        template = stack.state.services["db"].spec.task_template
+        placement = Placement(constraints=(f"node.hostname!={excluded}",))
+        await stack.world.change_spec("db", task_template=replace(template, placement=placement))
         await stack.advance(15)
         stack.kill()
+        await stack.world.change_spec("db", task_template=template)
         await mount(stack, "db", "data")
         await lose(stack)
-        assert (hosts(stack)["wal"], stack.standbys()) == ("w2", {"w3": ["a data 1"]})
-        stack.dead.clear()
-        stack.world.disks.silent.clear()
-        await stack.set_state("w1", NodeState.READY)
-        await stack.advance(30)
-        assert stack.standbys() == {"w3": ["a data 1"], "w1": ["a wal 1"]}
+        assert (hosts(stack)["wal"], stack.standbys()) == ("w2", {"w3": rows})
 
 
 async def test_a_volume_with_older_data_waits_and_holds_up_no_other():
