@@ -6,6 +6,7 @@ import pytest
 
 from common.features import VOLUMES
 from common.model.node import Availability, NodeState
+from common.model.standby import Stop, StopStage
 from common.model.task import TaskState
 from common.model.volume import (
     MoveCause,
@@ -59,6 +60,11 @@ def only_on(host, name="db"):
     return mounting("data", name=name, constraints=[f"node.hostname=={host}"])
 
 
+def after_stop(stage=StopStage.STOPPED, names=("cache", "data")):
+    """A standby on a third node, one of whose services has just been removed."""
+    return standby(*names, target_id="n3", stops={"cache": Stop(stage=stage, at=NOW)})
+
+
 REFUSES = "node n2 cannot take it: "
 STEPS = {  # the move; seconds since NOW; other objects; the next phase, the error, or the deadline of a wait
     "copying": (COPYING, 3599, 3600),
@@ -67,6 +73,14 @@ STEPS = {  # the move; seconds since NOW; other objects; the next phase, the err
     "copied at the deadline": (COPIED, 3600, MovePhase.STOPPING),
     "copied, but the source has no session": (COPIED, 0, disconnected("n1"), 3600),
     "copied, but the target has no session": (COPIED, 0, disconnected("n2"), 3600),
+    "a volume that stays awaits its last sync": (COPIED, 0, after_stop(), 1),
+    "that sync is in progress": (COPIED, 119, after_stop(StopStage.REQUESTED), 120),
+    "that sync takes too long": (COPIED, 120, after_stop(), MovePhase.STOPPING),
+    "that sync has ended": (COPIED, 0, after_stop(StopStage.SYNCED), MovePhase.STOPPING),
+    "the node of that standby is down": (COPIED, 0, after_stop(), down("n3"), MovePhase.STOPPING),
+    "no volume of the standby stays": (COPIED, 0, after_stop(names=("data",)), MovePhase.STOPPING),
+    "no volume of the standby moves": (COPIED, 0, after_stop(names=("cache",)), MovePhase.STOPPING),
+    "stopped services wait for no last sync": (STOPPING, 0, after_stop(), MovePhase.SYNCING),
     "a writer runs on the source": (STOPPING, 0, stopping(DATABASE, "n1"), 610),
     "a writer may start on the source": (STOPPING, 0, stopping(DATABASE, "n1", TaskState.ASSIGNED), 610),
     "a reader runs on the target": (STOPPING, 0, READER, stopping(READER, "n2"), 610),
