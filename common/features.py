@@ -37,6 +37,8 @@ GUARDS: Final = "guards"
 """Managers store the owners of retained logs, and deletions of standbys; routers pass further identity headers."""
 HOSTS: Final = "hosts"
 """Managers keep swarm time, and retire subnets of ingress; agents report their clocks, and measure paths."""
+PAIRS: Final = "pairs"
+"""Managers store pairs, and what a failover needs of a host; a source and its standby sync and renew leases by themselves."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -53,6 +55,7 @@ _SINCE: Final = {
     PROTECTION: (0, 4, 0),
     GUARDS: (0, 5, 0),
     HOSTS: (0, 5, 0),
+    PAIRS: (0, 5, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

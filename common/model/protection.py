@@ -13,6 +13,8 @@ class Protection:
     """What the user has asked for. It belongs to no release, so no deploy or rollback ends it."""
 
     max_loss_seconds: Seconds = DEFAULT_MAX_LOSS_SECONDS
+    failover_after_seconds: Seconds | None = 0.0
+    """For how long a lost node is waited for at least; None: there is no failover. Needs ``pairs``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,3 +29,4 @@ class ServiceProtection:
     """0.0 for a service that writes to no protected volume."""
     group: str = ""
     """The volumes of services with the same stack and group are kept on one node; "": they stay where they are."""
+    failover_after_seconds: Seconds | None = 0.0

@@ -12,6 +12,7 @@ from typing import Final
 from common.model.fields import Seconds, Timestamp
 from common.model.history import History
 from common.model.meta import Stored
+from common.model.pair import Pair
 
 FREEZES_KEPT: Final = 10
 LAST_SYNC_SECONDS_MAX: Final = 120.0
@@ -155,6 +156,8 @@ class Standby(Stored):
     """New volumes of its group. Syncs copy them too, and the first that succeeds adds them. Needs ``protection``."""
     is_deleted_by_user: bool = False
     """A user has asked for the ``deleting``, so it needs no newer data. Needs ``guards``."""
+    pair: Pair | None = None
+    """Needs ``pairs``."""
 
     @property
     def is_deleting(self) -> bool:

@@ -10,6 +10,7 @@ from common.model.endpoint import HostPort, PortConfig
 from common.model.fields import NOT_IN_JSON, CalendarTime, Timestamp, called
 from common.model.meta import Stored
 from common.model.node import Node, is_down_or_removed
+from common.model.pair import Grantor
 from common.model.placement import Placement
 from common.model.policies import RestartCondition, RestartPolicy, UpdateOrder
 from common.model.resources import GenericResource, ResourceRequirements
@@ -193,6 +194,10 @@ class TaskLease:
     """The longest lease that the node may enforce until it has acknowledged this one; 0.0: it may enforce none."""
     is_extended: bool = False
     """``seconds`` includes the extension for a restart of swarmd."""
+    grantor: Grantor | None = None
+    """With one, the node pauses the task when the lease ends, and resumes it on a new one. Needs ``pairs``."""
+    former_standbys: tuple[str, ...] = ()
+    """Those whose grants the node may accept until it has acknowledged this lease."""
 
 
 class ReplaceReason(StrEnum):

@@ -1,0 +1,104 @@
+"""A pair: the source and the standby of a protected stack, which sync and renew leases without a leader.
+
+``docs/contributors/pairs.md`` has the protocol, and why it is safe.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from common.model.fields import Seconds, Timestamp
+
+GRANT_SECONDS: Final = 20.0
+"""How long writers may run after the source has sent a request that its standby has granted."""
+RENEW_SECONDS: Final = 1.0
+"""Between two requests."""
+PAUSE_SECONDS: Final = 5.0
+"""A source pauses its writers after this long without a leader and without its standby."""
+REBOOT_WAIT_SECONDS: Final = 300.0
+"""How long a failover that would lose writes waits for the source, if both hosts were down."""
+ENDED_TASKS_MAX: Final = 256
+"""With more writers, a handover waits for their leases."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Grantor:
+    """The standby whose node may renew the lease of a task."""
+
+    standby_id: str
+    pair_id: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PairTerms:
+    """What the leader tells both nodes."""
+
+    id: str
+    """A new one follows each revocation, so that no later grant resumes a task that the managers have given up."""
+    interval_seconds: Seconds = 0.0
+    """Between two routine syncs; 0.0: there are none."""
+    is_revoked: bool = False
+    """The target grants nothing, and asks the source to hand over."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PairStatus:
+    """What the target reports. It does not change while all is well."""
+
+    fenced_id: str = ""
+    """The revoked pair whose last grant has ended. The target makes no further routine sync."""
+    is_linked: bool = False
+    """It reaches the source directly, and so can renew its leases."""
+    has_rebooted: bool = False
+    """Its host has booted since it last reached the source."""
+    is_failing: bool = False
+    """Its last sync has failed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pair:
+    """The part of a ``Standby`` that makes it a pair."""
+
+    terms: PairTerms
+    status: PairStatus = field(default_factory=PairStatus)
+    handed_over: tuple[str, ...] = ()
+    """The writers that have ended before the last sync, which their node could tell only the target."""
+
+    @property
+    def is_fenced(self) -> bool:
+        """Whether no task runs on a grant of the target, or ever will on one of this pair."""
+        return self.terms.is_revoked and self.status.fenced_id == self.terms.id
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RoutineSync:
+    """A sync that the target has made on its own clock."""
+
+    data_at: Timestamp
+    """As in ``Standby``."""
+    volumes: Mapping[str, Timestamp]
+    """The creation time of each on the source."""
+    ended_tasks: tuple[str, ...] = ()
+    """If no writer could run on the source when it began: those that had ended."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PairReport:
+    """From the target; the source sends only ``freezes``."""
+
+    status: PairStatus | None = None
+    sync: RoutineSync | None = None
+    """The latest one, unless a requested sync has followed it."""
+    sync_seconds: Seconds = 0.0
+    size_bytes: int = 0
+    freezes: tuple[Seconds, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SyncFigures:
+    """The fields of a ``Standby`` that a routine sync changes. Managers share them without a Raft entry."""
+
+    data_at: Timestamp
+    ended_at: Timestamp
+    size_bytes: int
+    freezes: tuple[Seconds, ...]
