@@ -38,7 +38,7 @@ GUARDS: Final = "guards"
 HOSTS: Final = "hosts"
 """Managers keep swarm time, and retire subnets of ingress; agents report their clocks, and measure paths."""
 PAIRS: Final = "pairs"
-"""Managers store pairs, and what a failover needs of a host; a source and its standby sync and renew leases by themselves."""
+"""Managers store pairs, and what a failover needs of a host; pairs sync and renew leases by themselves."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),

@@ -48,6 +48,8 @@ class RecoveredGroup:
     activation_id: str = ""
     failover: Failover | None = None
     """Set if the managers have started it by themselves."""
+    is_source_off: bool = False
+    """The user has confirmed that, because a standby that cannot be reached may renew its leases. Needs ``pairs``."""
 
     @property
     def is_open(self) -> bool:

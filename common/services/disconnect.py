@@ -35,6 +35,7 @@ from common.labels import table
 from common.model.container_spec import ContainerSpec, MountType
 from common.model.copy import changed
 from common.model.node import Node
+from common.model.pair import Grantor
 from common.model.task import Task, TaskState
 from common.services.volume_labels import keeps_anonymous_volumes
 from common.text.numbers import seconds
@@ -129,6 +130,18 @@ def certain_lease(task: Task) -> float | None:
 def is_acknowledged(task: Task) -> bool:
     """Whether the node has reported that it enforces the present ``Task.lease``."""
     return task.lease is not None and task.status.acknowledged_lease == task.lease.number
+
+
+def grantor_of(task: Task | None) -> Grantor | None:
+    """The standby whose grants renew the lease on a node that has received the task."""
+    return task.lease.grantor if task and task.lease else None
+
+
+def granting_standbys(task: Task) -> list[str]:
+    """The ids of all standbys whose grants its node may be accepting."""
+    former = () if task.lease is None or is_acknowledged(task) else task.lease.former_standbys
+    grantor = grantor_of(task)
+    return sorted({*former, grantor.standby_id} if grantor else former)
 
 
 def is_leased(task: Task) -> bool:

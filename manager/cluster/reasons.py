@@ -53,6 +53,15 @@ class Code(Enum):
         "`{command}` gives them up", _RECOVER)
     WRITER_STAYS = Wording("{services} still writes to it, and does not follow it")
     NOT_FENCED = Wording("the failover waits for the old task{detail}")
+    NOT_REVOKED = Wording("the failover waits until node {node} has stopped renewing the lease of the old task")
+    GRANTOR_UNREACHABLE = Wording(
+        "an earlier standby cannot be reached, and may still renew the lease of the old task; "
+        "if node {node} is off, run `{command}`", _RECOVER)
+    CANNOT_HAND_OVER = Wording(
+        "node {node} still runs it, and syncs fail, so a failover would lose writes; "
+        "`{command}` gives them up", _RECOVER)
+    AWAITS_SOURCE = Wording(
+        "it waits {seconds} for node {node}, {detail}; `{command}` does not wait", _RECOVER)
     ROLLED_BACK = Wording("the swarm's state was rolled back, so the node may run tasks that it does not show")
     CLOCK_SET_BACK = Wording("the managers' clocks have been set back, so the age of the standby is unknown")
     STANDBY_DOWN = Wording("its standby is on node {node}, which is down too")
