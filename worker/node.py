@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Never, Self
 from common.aio.gather import run_alongside
 from common.errors import SystemFailureError
 from common.events import EventLog
-from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
 from common.system.disk_space import is_disk_full
 from worker.agent.interfaces import AssignmentHandler
@@ -32,6 +31,7 @@ from worker.parts.options import WorkerOptions
 
 if TYPE_CHECKING:
     from worker.volumes.peers.dialing import SourceLinks
+    from worker.volumes.standbys.source import StandbySource
 
 log = logging.getLogger("swarmd.worker")
 
@@ -64,6 +64,8 @@ class WorkerNode:
         )
         self.images.of_standbys = sync.standbys.images
         engine.volumes.has_standby = sync.standbys.has_volume
+        sync.standbys.writers = self.agent.paired_tasks
+        sync.standbys.has_disk_failed = lambda: bool(self.description.disk_failure)
         return sync
 
     def _assignment_handlers(self, node_id: str, sources: "SourceLinks") -> list[AssignmentHandler]:
@@ -123,7 +125,7 @@ class WorkerNode:
         deps = volume_disks.DiskDependencies(
             root=description.disk,
             volumes=volumes,
-            with_standby=lambda: {name for one in standbys() for name in one.volumes},
+            with_standby=lambda: {name for one in standbys() for name in one.assigned.volumes},
             stopping_tasks=self.agent.stopping_tasks,
             changed=description.changed.ring,
             clock=self._clock,
@@ -151,11 +153,11 @@ class WorkerNode:
         """Runs the agent until cancelled; containers keep running. ``blobs`` and ``sources`` lead to other nodes."""
         await self.agent.run(node_id, connect, blobs, self._assignment_handlers(node_id, sources))
 
-    def standbys_of_own_volumes(self) -> list[AssignedStandby]:
+    def standbys_of_own_volumes(self) -> list["StandbySource"]:
         """The standbys whose source is this node, as a manager has last assigned them."""
         if not self.agent.is_in_swarm():
             return []
-        return [one.assigned for one in self.volume_sync.standbys.sources.active().values()]
+        return list(self.volume_sync.standbys.sources.active().values())
 
     async def _restore_host(self) -> None:
         """Removes everything from the host if no container is left; in a swarm the network stays."""

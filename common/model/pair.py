@@ -4,7 +4,7 @@
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from common.model.fields import Seconds, Timestamp
@@ -17,6 +17,8 @@ PAUSE_SECONDS: Final = 5.0
 """A source pauses its writers after this long without a leader and without its standby."""
 REBOOT_WAIT_SECONDS: Final = 300.0
 """How long a failover that would lose writes waits for the source, if both hosts were down."""
+PROTECTED_FROZEN_SHARE_MAX: Final = 0.05
+"""The share of the time for which syncs may freeze a protected stack: half a second at the usual interval."""
 ENDED_TASKS_MAX: Final = 256
 """With more writers, a handover waits for their leases."""
 
@@ -69,13 +71,26 @@ class Pair:
         """Whether no task runs on a grant of the target, or ever will on one of this pair."""
         return self.terms.is_revoked and self.status.fenced_id == self.terms.id
 
+    def revoked(self) -> "Pair":
+        """With the order to stop granting."""
+        return replace(self, terms=replace(self.terms, is_revoked=True))
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RoutineSync:
-    """A sync that the target has made on its own clock."""
+class SwarmMoment:
+    """A lower bound of swarm time that a node can keep."""
 
-    data_at: Timestamp
-    """As in ``Standby``."""
+    at: Timestamp = 0.0
+    last_gap_at: Timestamp = 0.0
+    """``SwarmTime.last_gap_at`` when a leader told it. A later gap may have been estimated too short."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LatestSync:
+    """What the target knows about the data that it has."""
+
+    began: SwarmMoment
+    """The source has read the volumes after this."""
     volumes: Mapping[str, Timestamp]
     """The creation time of each on the source."""
     ended_tasks: tuple[str, ...] = ()
@@ -87,8 +102,7 @@ class PairReport:
     """From the target; the source sends only ``freezes``."""
 
     status: PairStatus | None = None
-    sync: RoutineSync | None = None
-    """The latest one, unless a requested sync has followed it."""
+    sync: LatestSync | None = None
     sync_seconds: Seconds = 0.0
     size_bytes: int = 0
     freezes: tuple[Seconds, ...] = ()

@@ -1,18 +1,18 @@
 """A standby: a copy on another node of volumes that are used together, which syncs keep up to date.
 
-The leader requests every sync, and the source reads the volumes only after that. So the time of the request is a lower
-bound for the time of the data, and no node's clock is trusted.
+The source reads the volumes only after a request of the leader, or in a pair of the target. So the time of the request
+is a lower bound for the time of the data, and no wall clock is trusted.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
 from common.model.fields import Seconds, Timestamp
 from common.model.history import History
 from common.model.meta import Stored
-from common.model.pair import Pair
+from common.model.pair import Pair, SyncFigures
 
 FREEZES_KEPT: Final = 10
 LAST_SYNC_SECONDS_MAX: Final = 120.0
@@ -178,6 +178,23 @@ class Standby(Stored):
     def names(self) -> tuple[str, ...]:
         """The names of the volumes, sorted."""
         return tuple(volume.name for volume in self.volumes)
+
+    @property
+    def figures(self) -> SyncFigures:
+        """What routine syncs change."""
+        return SyncFigures(
+            data_at=self.data_at,
+            ended_at=self.ended_at,
+            size_bytes=self.target.size_bytes,
+            freezes=self.freezes,
+        )
+
+    def with_figures(self, new: SyncFigures) -> "Standby":
+        """The same version with other figures."""
+        target = replace(self.target, size_bytes=new.size_bytes)
+        return replace(
+            self, data_at=new.data_at, ended_at=new.ended_at, target=target, freezes=new.freezes
+        )
 
     def volume(self, name: str) -> StandbyVolume:
         """One of its volumes."""

@@ -17,7 +17,7 @@ from common.model.meta import Stored
 
 SWARM_TIME_ID: Final = "time"
 UNRECORDED_SECONDS_MAX: Final = 35.0
-"""While a standby exists, the leader stores a timestamp at least so often."""
+"""While a standby ages, the leader stores a timestamp at least so often."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,6 +64,12 @@ class SwarmTime(Stored):
     def offset_seconds(self) -> float:
         """Calendar time minus swarm time, at present."""
         return self.periods[-1].offset_seconds
+
+    @property
+    def last_gap_at(self) -> float:
+        """When the latest gap has ended; 0.0 without one."""
+        ends = (period.began_at for period in self.periods if period.gap_seconds is not None)
+        return max(ends, default=0.0)
 
     def offset_of(self, node_id: str) -> float:
         """A node's wall clock minus swarm time, at present."""

@@ -13,6 +13,7 @@ from common.model.config import Config
 from common.model.engine_json import in_nanoseconds
 from common.model.fields import Timestamp
 from common.model.node import NodeDescription, Role
+from common.model.pair import SwarmMoment, SyncFigures
 from common.model.secret import Secret
 from common.model.swarm_time import ClockReading
 from common.model.task import Task, TaskStatus
@@ -40,6 +41,7 @@ from common.protocol.network_records import Record
 from common.protocol.route_messages import PROTOCOL_OF_FAILING_ROUTES, RouteResults, WatchRoutes
 from common.protocol.volume_messages import (
     MoveReports,
+    PairReports,
     SendVolumes,
     VolumeAssignments,
     VolumeInventory,
@@ -204,6 +206,7 @@ class SessionOpened:
     """The ``PROTOCOL_VERSION`` of the manager: it does not know the messages of a later one."""
     allowance_seconds: float = 0.0
     """As in ``Heartbeat``."""
+    sent: SwarmMoment | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -238,6 +241,9 @@ class HeartbeatTaken:
     """As in ``SessionOpened``."""
     allowance_seconds: float = 0.0
     """As in ``Heartbeat``."""
+    sent: SwarmMoment | None = None
+    sync_figures: Mapping[str, SyncFigures] = field(default_factory=dict)
+    """For managers: those of all pairs, by standby."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -354,7 +360,7 @@ class NetworkAttached:
 
 
 KindAssignment = VolumeAssignments | SendVolumes | MeasureLoad | WatchRoutes
-KindReport = VolumeInventory | MoveReports | LoadReport | RequestsHeld | RouteResults
+KindReport = VolumeInventory | MoveReports | PairReports | LoadReport | RequestsHeld | RouteResults
 """The messages of assignment kinds other than tasks. Each side routes them to the kind that declares them."""
 FromAgent = (
     Register

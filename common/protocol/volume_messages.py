@@ -13,6 +13,7 @@ from common.encoding.codec import tagged
 from common.model.backup import PartDump, PartPhase, PartProgress
 from common.model.fields import Seconds, Timestamp
 from common.model.history import HistoryNote
+from common.model.pair import PairReport, PairTerms
 from common.model.read_check import ReadResult
 from common.model.restore import AssignedRestore, RestoreProgress
 from common.model.standby import StandbyProgress
@@ -50,6 +51,13 @@ class MoveReports:
     read_checks: Mapping[str, ReadResult] = field(default_factory=dict)
     leftovers: tuple[str, ...] = ()
     """The failed moves of which the node still has installed volumes."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PairReports:
+    """By standby. Only a manager that has assigned a pair is sent this."""
+
+    pairs: Mapping[str, PairReport] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -166,6 +174,7 @@ class AssignedStandby:
     """With the order to delete it: the target keeps it after all if it has files in one of these volumes."""
     joining: tuple[str, ...] = ()
     """Those of ``volumes`` that the next sync adds. The standby is complete without them."""
+    pair: PairTerms | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -215,4 +224,4 @@ class SendVolumes:
     """Or the id of a standby."""
 
 
-tagged(VolumeInventory, MoveReports, VolumeAssignments, SendVolumes)
+tagged(VolumeInventory, PairReports, MoveReports, VolumeAssignments, SendVolumes)

@@ -22,6 +22,8 @@ Why the fence holds. Each side uses its own clock: times of two machines are nev
    acknowledges once the lease is on its disk and in its supervisor.
 5. Agents up to release 0.3.0 allow a protected task its whole grace period. So does the fence, for such a node and for
    an extended lease: the swarmd that has exited may return as one of them, and be unable to report that.
+6. A standby may renew a lease too. The fence then also waits for the end of its grants, and the task may be paused
+   instead of stopped: see ``docs/contributors/pairs.md``.
 
 This assumes clocks within ``CLOCK_DRIFT``, a supervisor and a kernel that kill within ``KILL_SECONDS``, and that no
 node is rolled back to 0.3.0 within a lease of its last contact, unless it has obtained the extension.
@@ -196,6 +198,8 @@ def _has_short_stop(task: Task, node: Node | None) -> bool:
     """Whether its node is known to limit the grace period of the task. An acknowledgement outlasts a rollback."""
     if task.lease is None or not task.lease.seconds or task.lease.is_extended:
         return False
+    if task.lease.grantor and task.lease.certain_seconds == task.lease.seconds:
+        return node is None or supports(node, PROTECTION)  # only its grantor has changed
     if node is None:
         return is_acknowledged(task)
     # A task that was assigned to a silent node is never acknowledged, but came with its lease if it came at all.

@@ -48,6 +48,8 @@ class Code(Enum):
     WRITER_WITHOUT_MAX_LOSS = Wording("{services} also writes to {volumes}, and has no --failover-max-loss")
     WRITER_WITHOUT_LEASE = Wording("{services} also writes to {volumes}, and has no --disconnect-stop-after")
     TASK_WITHOUT_LEASE = Wording("a task of {services} has no --disconnect-stop-after, so it is not certain to stop")
+    LEASE_SUSPENDED = Wording(
+        "{services} may still run: it has no lease while its manager restarts with autolock, or without a standby")
     UNSYNCED_STOP = Wording(
         "its standby lacks the last writes before the planned stop of {services}, so it waits for node {node}; "
         "`{command}` gives them up", _RECOVER)

@@ -43,7 +43,7 @@ def checked_updates(
         work = assigned(current).get(key)
         if work is None or work.progress.error or (checked := check(work, reports[key])) is None:
             return None
-        progress = _bounded(checked)
+        progress = bounded(checked)
         if progress.error:
             progress = changed(work.progress, error=progress.error)
         return (
@@ -97,14 +97,18 @@ def standby_updates(
     """Records each side's report. A standby has many syncs, so an error is not final."""
 
     def change(key: str, current: State) -> Change | None:
-        standby, report = current.standbys.get(key), _bounded(reports[key])
+        standby, report = current.standbys.get(key), bounded(reports[key])
         if standby is None:
             return None
         if node_id == standby.target_id:
+            if standby.pair and standby.is_complete and report.has_data:  # the pair reports it
+                report = changed(report, size_bytes=standby.target.size_bytes)
             after = changed(standby, target=report)
         elif node_id == standby.source_id and report.ended_id:  # a restart forgets the last freeze
             after = changed(standby, source=report)
-            if report.ended_id != standby.source.ended_id:
+            if report.ended_id != standby.source.ended_id and not (
+                standby.pair and standby.data_at
+            ):
                 freezes = (*standby.freezes, report.frozen_seconds)
                 after = changed(after, freezes=freezes[-FREEZES_KEPT:])
         else:
@@ -114,13 +118,13 @@ def standby_updates(
     return effective_updates(state, {key: partial(change, key) for key in reports})
 
 
-def _bounded(value: Any, kind: object = None) -> Any:  # noqa: ANN401 - returns the type that it is given
+def bounded(value: Any, kind: object = None) -> Any:  # noqa: ANN401 - returns the type that it is given
     """Limits text, counts, durations and times at any depth. The size of a collection is left to the ``Check``."""
     if is_dataclass(value):
-        parts = {one.name: _bounded(getattr(value, one.name), one.type) for one in fields(value)}
+        parts = {one.name: bounded(getattr(value, one.name), one.type) for one in fields(value)}
         return changed(value, **parts)
     if type(value) is tuple:
-        return tuple(map(_bounded, value))
+        return tuple(map(bounded, value))
     if type(value) is int:
         return min(max(value, 0), _COUNT_MAX)
     if type(value) is float:

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Never, Protocol
 
 from common.errors import InvalidInputError, NotLeaderError, SwarmdError, UnavailableError
-from common.model.node import NodeDescription
+from common.model.node import NodeDescription, Role
+from common.model.pair import SwarmMoment, SyncFigures
 from common.model.swarm_time import ClockReading
 from common.protocol.channel import Channel
 from common.protocol.image_messages import (
@@ -320,6 +321,7 @@ class Session:
                 managers=self._owner.managers(),
                 protocol=PROTOCOL_VERSION,
                 allowance_seconds=self.granted_seconds,
+                sent=self._moment(),
             )
         )
         for node_told in self._assignments.node_changes():
@@ -357,8 +359,19 @@ class Session:
                 heartbeat_period_seconds=self.period_seconds,
                 managers=self._owner.managers(),
                 allowance_seconds=self.granted_seconds,
+                sent=self._moment(),
+                sync_figures=self._sync_figures(),
             )
         )
+
+    def _moment(self) -> SwarmMoment:
+        return SwarmMoment(at=self._clock.now(), last_gap_at=self._owner.state.time.last_gap_at)
+
+    def _sync_figures(self) -> dict[str, SyncFigures]:
+        state = self._owner.state
+        node = state.nodes.get(self.node_id)
+        standbys = state.standbys.values() if node and node.spec.role is Role.MANAGER else ()
+        return {standby.id: standby.figures for standby in standbys if standby.pair}
 
     async def _kind_messages(self) -> list[KindAssignment]:
         """The changes of all kinds. None is outdated when this returns: the tasks that follow depend on them."""

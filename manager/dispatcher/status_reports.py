@@ -11,7 +11,7 @@ from common.model.node import EVENTS_KEPT, Node, NodeDescription, NodeState, Nod
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, may_run
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
-from common.services.disconnect import is_leased
+from common.services.disconnect import granting_standbys, is_leased
 from manager.dispatcher.failures import AdmitOutput, failure_of
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
 from manager.dispatcher.status_writer import StatusUpdate
@@ -145,7 +145,7 @@ def orphans(node_id: str, tasks: Iterable[Task], now: float) -> list[StatusUpdat
             key=task.id, change=_observation(node_id, task.id, _orphaned(task.status, now))
         )
         for task in tasks
-        if may_run(task)
+        if may_run(task) and not granting_standbys(task)  # a standby renews without a time limit
     ]
 
 

@@ -3,15 +3,15 @@
 Until then such a task stays wanted on its node, and its slot gets no replacement.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
 from common.model.node import Node, is_down
 from common.model.task import Task
-from common.services.disconnect import silence_seconds_until_stopped
+from common.services.disconnect import granting_standbys, silence_seconds_until_stopped
 from manager.orchestrator.node_loss import orphaned
 from manager.orchestrator.slots import has_ended, was_assigned
-from manager.store.changes import Change
+from manager.store.changes import Change, Update
 from manager.store.decision import Decision, soonest
 
 LEASE_EXPIRED = (
@@ -27,6 +27,9 @@ class SilentNode:
     tasks: Collection[Task]
     silent_seconds: float
     """How long it has surely been without contact to a manager, as measured by this one."""
+    may_be_renewed: Callable[[Task], bool] = lambda _: False
+    is_handed_over: Callable[[Task], bool] = lambda _: False
+    """As in ``manager.volumes.grants``."""
 
 
 class Silences:
@@ -61,12 +64,20 @@ def decide(view: SilentNode, now: float) -> Decision:
     """Orphans the tasks whose lease has surely expired, and schedules the next check."""
     changes: list[Change] = []
     later: list[float] = []
+    may_be_paused = False
     for task in view.tasks:
         needed = silence_seconds_until_stopped(task, view.node)
         if needed is None or has_ended(task) or not was_assigned(task):
             continue
-        if needed <= view.silent_seconds:
+        if view.may_be_renewed(task):
+            continue
+        if needed <= view.silent_seconds or view.is_handed_over(task):
+            may_be_paused = may_be_paused or bool(granting_standbys(task))
             changes.append(orphaned(task, now, LEASE_EXPIRED))
         else:
             later.append(now + needed - view.silent_seconds)
+    if (
+        may_be_paused
+    ):  # a node that has returned meanwhile resumes it: the store then rejects the entry
+        changes.append(Update(object=view.node))
     return Decision(changes=tuple(changes), look_again_at=soonest(*later))

@@ -1,10 +1,13 @@
 """The orchestrator's smaller controllers: which keys a change touches, and the view that each decision gets."""
 
 from collections.abc import Iterable
+from functools import partial
 
 from common.model.cluster import DEFAULT_TASK_HISTORY, Cluster
 from common.model.node import Node, Role, is_down
+from common.model.recovery import Recovery
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy
 from common.services.disconnect import is_leased
@@ -221,7 +224,7 @@ class TaskLeaseLoop:
     """Changes the leases of protected tasks in place; its key is a service id."""
 
     name = "leases of protected tasks"
-    kinds = (Node, Service, Task)
+    kinds = (Node, Service, Task, Standby)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -241,18 +244,26 @@ class TaskLeaseLoop:
                 return (key,) if task.lease or (found and found.protection) else ()
             case Node() as old, Node() as node if _lease_facts(old) != _lease_facts(node):
                 own = {one.service_id for one in state.tasks_of_node(node.id) if one.lease}
-                if Role.MANAGER in (old.spec.role, node.spec.role):
+                if Role.MANAGER in (old.spec.role, node.spec.role) or state.standbys_by_target.of(
+                    node.id
+                ):
                     return own.union(_protected(state))
                 return own.union(_protected(state, node.id))
-            case _:
-                return ()
+            case old, new:
+                sources = {item.source_id for item in (old, new) if isinstance(item, Standby)}
+                is_member_change = isinstance(old or new, Node) and not (old and new)
+                if is_member_change or (sources and not (old and new)):
+                    return _protected(state)
+                return [
+                    key for source in sorted(sources - {""}) for key in _protected(state, source)
+                ]
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Changes the leases of one service's tasks."""
         from manager.orchestrator import task_leases  # noqa: PLC0415 - only with protection
 
         service = state.services.get(key)
-        return _NOTHING if service is None else task_leases.decide(state, service)
+        return _NOTHING if service is None else task_leases.decide(state, service, now)
 
 
 def _protected(state: State, node_id: str = "") -> list[str]:
@@ -273,7 +284,7 @@ class LeaseLoop:
     """
 
     name = "leases"
-    kinds = (Node, Task)
+    kinds = (Node, Task, Standby, Recovery)
     settle_seconds = 0.0
 
     def __init__(self, clock: Clock) -> None:
@@ -285,8 +296,8 @@ class LeaseLoop:
         self._silences.begin(state.nodes.values(), self._clock.monotonic())
         return [node.id for node in state.nodes.values() if is_down(node)]
 
-    def touched(self, state: State, changed: Changed) -> Iterable[str]:  # noqa: ARG002 - a Loop's
-        """A node that is down, and the node of a task with a lease that was just assigned."""
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """A node that is down, also if grants end, and the node of a task with a lease that was just assigned."""
         match changed.new or changed.old:
             case Node(id=node_id) as node:
                 present = None if changed.new is None else node
@@ -294,6 +305,10 @@ class LeaseLoop:
                 return (node_id,) if is_down(node) else ()
             case Task(node_id=node_id, status=status) as task if status.state == TaskState.ASSIGNED:
                 return (node_id,) if is_leased(task) else ()
+            case Standby(pair=pair) if pair and pair.terms.is_revoked:
+                return [node.id for node in state.nodes.values() if is_down(node)]
+            case Recovery(node_id=node_id):
+                return (node_id,)
             case _:
                 return ()
 
@@ -302,8 +317,16 @@ class LeaseLoop:
         node = state.nodes.get(key)
         if node is None or not is_down(node):
             return _NOTHING
+        from manager.volumes import grants  # noqa: PLC0415 - only once a node is down
+
         seconds = self._silences.seconds(node, self._clock.monotonic())
-        view = SilentNode(node=node, tasks=state.tasks_of_node(key), silent_seconds=seconds)
+        view = SilentNode(
+            node=node,
+            tasks=state.tasks_of_node(key),
+            silent_seconds=seconds,
+            may_be_renewed=partial(grants.may_be_renewed, state),
+            is_handed_over=partial(grants.is_handed_over, state),
+        )
         return lease_expiry.decide(view, now)
 
 

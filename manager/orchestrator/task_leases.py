@@ -4,26 +4,30 @@ A swarmd that is about to exit announces that, and the leases that would expire 
 is back. ``common.services.disconnect`` explains when the managers rely on a change.
 """
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 
 from common.features import PROTECTION, supports
 from common.model.copy import changed
 from common.model.node import Node, is_down, is_down_or_disconnected, is_shutting_down
+from common.model.pair import Grantor
 from common.model.service import Service
 from common.model.task import Task, TaskLease, TaskState, may_run
 from common.services.disconnect import (
     EXTENSION_SECONDS,
     STOP_AFTER_LABEL,
     certain_lease,
+    granting_standbys,
+    grantor_of,
     is_acknowledged,
     is_leased,
-    is_protected,
     stop_after_seconds,
 )
 from common.services.service_volumes import volumes_of_service
 from common.services.standby_labels import accepted_loss_of, lease_of
 from manager.cluster.quorum import has_quorum_without, managers_in
+from manager.orchestrator import grantors
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision
 from manager.store.state import State
@@ -66,30 +70,39 @@ def _wanted_seconds(service: Service, task: Task) -> float:
     return own or service.protection.lease_seconds
 
 
-def decide(state: State, service: Service) -> Decision:
+def decide(state: State, service: Service, now: float) -> Decision:
     """Brings the leases of the service's tasks in line with its protection, and with restarts of swarmd."""
     tasks = state.tasks_of_service(service.id)
     if service.protection is None and not any(task.lease for task in tasks):
         return Decision()
     is_leaderless = _will_lose_quorum(state)
-    updates = []
+    standbys = grantors.standbys_of_stack(state, service)
+    updates, due = [], math.inf
     for task in tasks:
         if task.status.state < TaskState.ASSIGNED:
             lease = first_lease(service, task)
         elif may_run(task) and (node := state.nodes.get(task.node_id)) and not is_down(node):
             extend = _needs_extension(node, is_leaderless=is_leaderless)
-            lease = _next_lease(task, _wanted_seconds(service, task), extend=extend)
+            seconds, grantor = _wanted_seconds(service, task), None
+            if seconds and grantors.follows_pairs(state, task, node):
+                if now < (until := grantors.needed_until(state, service, node, standbys)):
+                    grantor, due = grantors.grantor_for(state, task, standbys), min(due, until)
+                else:
+                    seconds = 0.0
+            lease = _next_lease(task, seconds, grantor, extend=extend)
         else:  # A change would not reach the node, and would take away what the managers rely on.
             continue
         if lease != task.lease:
             updates.append(Update(object=changed(task, lease=lease)))
-    return Decision(changes=tuple(updates))
+    return Decision(changes=tuple(updates), look_again_at=None if due == math.inf else due)
 
 
-def _next_lease(task: Task, seconds: float, *, extend: bool) -> TaskLease | None:
+def _next_lease(
+    task: Task, seconds: float, grantor: Grantor | None, *, extend: bool
+) -> TaskLease | None:
     old, extend = task.lease, extend and bool(seconds)
     seconds += EXTENSION_SECONDS if extend else 0.0
-    if seconds == (old.seconds if old else 0.0):
+    if seconds == (old.seconds if old else 0.0) and grantor == grantor_of(task):
         return old
     before, after = certain_lease(task), seconds or stop_after_seconds(task.service_labels)
     return TaskLease(
@@ -97,6 +110,8 @@ def _next_lease(task: Task, seconds: float, *, extend: bool) -> TaskLease | None
         number=(old.number if old else 1) + 1,
         certain_seconds=max(before, after) if before and after else 0.0,
         is_extended=extend,
+        grantor=grantor,
+        former_standbys=tuple(granting_standbys(task)),
     )
 
 
@@ -128,7 +143,9 @@ def awaited_extensions(state: State, exiting_id: str) -> Iterator[Task]:
             node = state.nodes.get(task.node_id)
             if node is None or is_down_or_disconnected(node) or not may_run(task):
                 continue
-            is_done = task.lease is not None and task.lease.is_extended and is_acknowledged(task)
+            if task.lease is None:
+                continue
+            is_done = (task.lease.is_extended or not task.lease.seconds) and is_acknowledged(task)
             is_needed = _needs_extension(node, is_leaderless=is_leaderless, exiting_id=exiting_id)
-            if is_protected(task) and is_needed and not is_done:
+            if is_needed and not is_done:
                 yield task

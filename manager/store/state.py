@@ -12,8 +12,10 @@ from common.model.failure import Failure
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import Node
+from common.model.pair import SyncFigures
 from common.model.secret import Secret
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.swarm_time import SWARM_TIME_ID, WALL_TIME, SwarmTime
 from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
@@ -302,6 +304,17 @@ class State(SwarmTables):
         for item in changed:
             self._tables[type(item.new or item.old)].put(item.old, item.new)
         self.index = index
+
+    def note_syncs(self, figures: Mapping[str, SyncFigures]) -> None:
+        """Takes in routine syncs, by standby. This is the only change without an entry.
+
+        Whether an entry applies never depends on these fields. Older values are still true as lower bounds, so
+        managers may differ in them, and an entry may put earlier ones back.
+        """
+        for key, new in figures.items():
+            old = self.standbys.get(key)
+            if old and old.pair and 0 < old.data_at <= new.data_at and old.figures != new:
+                self._tables[Standby].put(old, old.with_figures(new))
 
     def become(self, other: "State") -> None:
         """Takes over the content of ``other``, which must not be used afterwards. Only the state machine calls this."""

@@ -162,7 +162,15 @@ def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
         return {one.target_id for one in state.standbys_by_source.of(changed.new.node_id)}
     versions = [one for one in (changed.old, changed.new) if isinstance(one, Standby)]
     orders = [
-        (one.source_id, one.sync_id, one.activation, one.has_last_writes, one.volumes, one.joining)
+        (
+            one.source_id,
+            one.sync_id,
+            one.activation,
+            one.has_last_writes,
+            one.volumes,
+            one.joining,
+            one.pair and one.pair.terms,
+        )
         for one in versions
     ]
     if len(orders) > 1 and orders[0] == orders[1]:

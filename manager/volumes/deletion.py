@@ -232,6 +232,8 @@ def _source(state: State, move: VolumeMove, name: str) -> list[VolumeCopy]:
 
 def written_until(state: State, standby: Standby) -> float:
     """The time of its data; infinite if no sync is recorded, or a rollback of the swarm may have lost later ones."""
+    if standby.pair and standby.pair.terms.is_revoked and not standby.pair.is_fenced:
+        return math.inf  # it may be cut off together with its source
     return standby.data_at if standby.data_at > rolled_back_at(state) else math.inf
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Final, Never
+from typing import TYPE_CHECKING, Final, Never
 
 from common.aio.doorbell import Doorbell
 from common.aio.write_retry import WriteRetry
@@ -37,7 +37,7 @@ from worker.agent.interfaces import (
     Images,
     PublishedPorts,
 )
-from worker.agent.lease import LOOK_SECONDS, Lease, lease_file
+from worker.agent.lease import LOOK_SECONDS, NEVER, Lease, lease_file
 from worker.agent.network_attachments import (
     AttachmentReports,
     NetworkAttachments,
@@ -53,6 +53,9 @@ from worker.agent.task_machine import is_container_gone, is_final, may_have_run
 from worker.agent.task_runner import TaskDependencies, TaskRunner
 from worker.containers.record import Container
 from worker.task_logs.keeper import TaskLogs
+
+if TYPE_CHECKING:
+    from worker.agent.paired_tasks import PairedTasks
 
 TURN_SECONDS: Final = 0.01
 """How long tasks and records are restored or applied before the event loop's other tasks run."""
@@ -123,6 +126,9 @@ class Agent:
         self._runners: dict[str, TaskRunner] = {}
         self._running: asyncio.TaskGroup | None = None
         self._sessions: SessionLoop | None = None
+        self._paired: PairedTasks | None = None
+        self._applied_session: int | None = None
+        """The number of the last session whose assignments all runners have got."""
         self._secrets_and_configs = SecretsAndConfigs()
         self._is_first_since_boot = False
         self._closed_volumes: Collection[str] = ()
@@ -276,28 +282,55 @@ class Agent:
             await self._leased.wait()
             if not self._lease.is_saved:
                 self._has_unsaved_contact.set()
-            await self._send_run_limits()
             leased = [runner for runner in self._runners.values() if runner.is_leased]
             self._stop_expired_tasks()
+            await self._enforce_leases()
             if leased:
                 await self._deps.clock.sleep(LOOK_SECONDS)
             else:
                 self._leased.clear()
 
+    async def _enforce_leases(self) -> None:
+        """A container is paused, or the supervisor has its limits, at every moment."""
+        is_protected = any(task and task.lease for task in self._lease.tasks())
+        if not (is_protected and self._sessions and (paired := self.paired_tasks())):
+            await self._send_run_limits()
+            return
+        resumed = await paired.pause()
+        if await self._send_run_limits(resumed):
+            await paired.resume(resumed)
+        if paired.must_hurry():
+            self._sessions.hurry.ring()
+
+    def paired_tasks(self) -> "PairedTasks | None":
+        """None until the tasks of the state file are restored."""
+        from worker.agent.paired_tasks import PairedTasks  # noqa: PLC0415 - only with protection
+
+        if self._paired is None and self._sessions is not None:
+            lease = self._lease
+            self._paired = PairedTasks(
+                self._runners,
+                self._deps.containers,
+                lease,
+                lambda: self._applied_session == lease.sessions,
+            )
+        return self._paired
+
     def _stop_expired_tasks(self) -> None:
         for runner in self._runners.values():
-            if runner.is_leased and self._lease.is_over(runner.task):
+            if runner.is_leased and runner.has_expired:
                 runner.cut_off()
 
-    async def _send_run_limits(self) -> None:
-        """The supervisor ends the tasks should this process not be there to do it. Then their leases hold."""
+    async def _send_run_limits(self, resumed: Collection[TaskRunner] = ()) -> bool:
+        """The supervisor ends the tasks should this process not be there to do it. Returns whether it knows."""
         limits, enforced = {}, []
         for runner in self._runners.values():
             task = runner.task
             if task is None or not runner.is_leased or not (limit := self._lease.limits(task)):
                 continue
             if (container := runner.container()) is not None:  # otherwise its start sets them
-                limits[container.id] = limit
+                stays_paused = runner.is_held and runner not in resumed
+                limits[container.id] = (NEVER, NEVER) if stays_paused else limit
             if task.lease is not None and self._state_file.is_saved(task.id):
                 enforced.append((runner, task.lease.number))
         try:
@@ -308,10 +341,12 @@ class Agent:
                 "cannot send the run limits; tasks will outlive their lease if swarmd stops: %s",
                 error,
             )
-            return
+            self._limits = {}  # they may have arrived
+            return False
         self._limits = limits
         for runner, number in enforced:
             runner.acknowledge_lease(number)
+        return True
 
     def awaits_extension(self) -> bool:
         """Whether a protected task has yet to get the longer lease for a restart of swarmd."""
@@ -395,10 +430,10 @@ class Agent:
         self._dataplane_sync.set_records(
             assignments.records, assignments.changed_records, assignments.number
         )
-        self._backlog = self._apply(assignments)
+        self._backlog = self._apply(assignments, self._lease.sessions)
         self._continue_backlog()
 
-    def _apply(self, assignments: AssignmentSet) -> Iterator[None]:
+    def _apply(self, assignments: AssignmentSet, session: int) -> Iterator[None]:
         """Yields after each step. The next set may replace it at any of them, and plans what is left again."""
         self._present = self._containers_of_tasks()
         plan = reconcile(
@@ -417,6 +452,7 @@ class Agent:
         for task_id in plan.forget:
             self._forget(self._runners[task_id])
             yield
+        self._applied_session = session
         # Only now: a task that has yet to learn that it must stop would fail for its missing secrets.
         self._set_secrets_and_configs(assignments)
         yield from self._state_file.save_records(assignments.records)

@@ -1,4 +1,4 @@
-"""How long this node's tasks may run without a manager, counted from the last contact.
+"""How long this node's tasks may run without a manager, counted from the last contact or a standby's last grant.
 
 The time of the last contact is kept in a file for the next agent. The file is valid for one boot: after a reboot no
 container runs, and leases count as expired until a manager answers. The file is replaced without fsync, since a crash
@@ -7,16 +7,19 @@ of the machine ends the boot, too.
 
 import logging
 import math
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from common.encoding.codec import CodecError, decode, encode
+from common.model.pair import GRANT_SECONDS, Grantor, SwarmMoment
 from common.model.task import Task
 from common.services.disconnect import (
+    CLOCK_DRIFT,
     enforced_lease,
     expired_grace_seconds,
+    grantor_of,
     is_protected,
     kill_seconds,
 )
@@ -33,11 +36,20 @@ _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Granted:
+    """The time of the last request that a standby has granted."""
+
+    grantor: Grantor
+    at: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Answered:
     """The time of the last contact with a manager."""
 
     boot_id: str
     at: float
+    grants: tuple[Granted, ...] = ()
 
 
 def lease_file(state_path: Path) -> Path:
@@ -52,7 +64,12 @@ class Lease:
         self._file, self._clock = file, clock
         self._boot_id = ""
         self._last_contact: float | None = None
-        self._written: float | None = None
+        self._grants: Mapping[Grantor, float] = {}
+        """Replaced as a whole: ``save`` may run in another thread."""
+        self._written: tuple[float | None, Mapping[Grantor, float]] = None, {}
+        self._told: tuple[SwarmMoment, float] | None = None
+        self.sessions = 0
+        """How many have been opened."""
         self._has_logged_failure = False
         self.before_renewal: Callable[[], None] = lambda: None
         """Called before the moment moves on: what ran out while everything was frozen is not renewed."""
@@ -66,7 +83,7 @@ class Lease:
             OSError: the file is there and cannot be read.
         """
         self._boot_id = self._clock.boot_id()
-        self._last_contact = self._written = None
+        self._last_contact, self._grants = self._written = None, {}
         try:
             known = decode(Answered, self._file.read_bytes())
         except FileNotFoundError:
@@ -75,7 +92,8 @@ class Lease:
             _log.warning("cannot read the time of the last contact with a manager: %s", error)
             return
         if known.boot_id == self._boot_id and known.at <= self._clock.seconds():
-            self._last_contact = self._written = known.at
+            grants = {grant.grantor: grant.at for grant in known.grants}
+            self._last_contact, self._grants = self._written = known.at, grants
 
     def now(self) -> float:
         """Now, for ``renew`` once what is sent now was answered."""
@@ -90,10 +108,40 @@ class Lease:
             self.before_renewal()
             self._last_contact = sent_at
 
+    def grant(self, grantor: Grantor, sent_at: float) -> None:
+        """Extends the leases that name this grantor, which has granted a request sent at that time."""
+        self.before_renewal()
+        named = set(map(grantor_of, self.tasks()))
+        grants = {**self._grants, grantor: sent_at}
+        self._grants = {key: at for key, at in grants.items() if key in named}
+
+    def give_up_grants(self, standby_id: str) -> None:
+        """No task will run on what this standby has granted so far."""
+        self._grants = {key: at for key, at in self._grants.items() if key.standby_id != standby_id}
+
+    def leader_silence(self) -> float:
+        """The seconds since the last contact with a leader."""
+        return math.inf if self._last_contact is None else self.now() - self._last_contact
+
+    def grantor_silence(self, grantor: Grantor) -> float:
+        """The seconds since the last request that it has granted."""
+        return self.now() - self._grants.get(grantor, -math.inf)
+
+    def note_time(self, sent: SwarmMoment | None) -> None:
+        """Takes the time in a leader's answer."""
+        self._told = sent and (sent, self.now())
+
+    def swarm_moment(self) -> SwarmMoment | None:
+        """A swarm time that has certainly passed; None until a leader has answered."""
+        if self._told is None:
+            return None
+        sent, received_at = self._told
+        return replace(sent, at=sent.at + (self.now() - received_at) * (1 - CLOCK_DRIFT))
+
     @property
     def is_saved(self) -> bool:
         """Whether the disk has the time of the last contact."""
-        return self._last_contact == self._written
+        return self._last_contact is None or (self._last_contact, self._grants) == self._written
 
     def save(self) -> None:
         """Writes the time to disk. It may run in another thread.
@@ -102,7 +150,9 @@ class Lease:
         """
         if self._last_contact is None or self.is_saved:
             return
-        answered = Answered(boot_id=self._boot_id, at=self._last_contact)
+        grants = self._grants
+        granted = tuple(Granted(grantor=key, at=at) for key, at in grants.items())
+        answered = Answered(boot_id=self._boot_id, at=self._last_contact, grants=granted)
         fresh = self._file.with_name(self._file.name + NEW_SUFFIX)
         try:
             fresh.write_bytes(encode(answered))
@@ -112,7 +162,7 @@ class Lease:
                 _log.exception("cannot save the time of the last contact with a manager")
             self._has_logged_failure = True
             return
-        self._written, self._has_logged_failure = answered.at, False
+        self._written, self._has_logged_failure = (answered.at, grants), False
 
     def left_seconds(self, task: Task | None) -> float | None:
         """How long the task may still run if no manager answers; less than 0: it is over. None: for ever."""
@@ -121,7 +171,11 @@ class Lease:
             return None
         if self._last_contact is None:
             return -float("inf")
-        return self._last_contact + after - self._clock.seconds()
+        return max(self._last_contact + after, self._granted_until(task)) - self._clock.seconds()
+
+    def _granted_until(self, task: Task | None) -> float:
+        grantor = grantor_of(task)
+        return self._grants.get(grantor, -math.inf) + GRANT_SECONDS if grantor else -math.inf
 
     def spare_seconds(self) -> float:
         """Until the next lease expires."""
@@ -136,7 +190,7 @@ class Lease:
             return None if task.lease is None else (NEVER, NEVER)
         if self._last_contact is None:
             return None
-        ends = self._last_contact + after
+        ends = max(self._last_contact + after, self._granted_until(task))
         kill = kill_seconds(task.spec.container_spec, protected=is_protected(task))
         return ends + LATE_SECONDS, ends + kill
 

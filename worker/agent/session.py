@@ -142,6 +142,8 @@ class SessionLoop:
         self._outage = _Outage(deps.clock)
         self._period_seconds = DEFAULT_HEARTBEAT_SECONDS
         self._manager_allowance = 0.0
+        self.hurry = Doorbell(deps.clock)
+        """Rung while tasks will be paused unless a leader answers: it ends the wait for a heartbeat or a retry."""
         self.is_open = False
 
     @property
@@ -170,7 +172,7 @@ class SessionLoop:
             if self.allowance_seconds:  # a slow manager serves fewer handshakes in a second
                 pause += rng.uniform(0.0, min(self.allowance_seconds, self._period_seconds))
             affordable = LEASE_PAUSE_SHARE * self._deps.lease.spare_seconds()
-            await clock.sleep(min(pause, max(BACKOFF_BOUND_SECONDS_MIN, affordable)))
+            await self.hurry.wait(min(pause, max(BACKOFF_BOUND_SECONDS_MIN, affordable)))
 
     def _backoff(self) -> Iterator[float]:
         bound = max(BACKOFF_BOUND_SECONDS_MIN, self._period_seconds)
@@ -182,6 +184,7 @@ class SessionLoop:
         self._period_seconds = answer.heartbeat_period_seconds
         self._manager_allowance = bounded_allowance(answer.allowance_seconds)
         self.is_open = True
+        self._deps.lease.note_time(answer.sent)
         self._outage.end()
 
     async def _run_session(self) -> "_Session | None":
@@ -335,6 +338,7 @@ class _Session:
             case SessionOpened(heartbeat_period_seconds=seconds, protocol=protocol):
                 self._period_seconds, self._protocol = seconds, protocol
                 self._keeper.note_open(message)
+                self._deps.lease.sessions += 1
                 self._deps.lease.renew(self._heartbeat_sent_at)
                 self._open(group)
             case SessionRefused(reason=reason):
@@ -373,7 +377,7 @@ class _Session:
 
     async def _send_heartbeats(self, group: asyncio.TaskGroup) -> Never:
         while True:
-            await self._deps.clock.sleep(self._period_seconds)
+            await self._keeper.hurry.wait(self._period_seconds)
             self._heartbeat_answered.clear()
             self._heartbeat_sent_at = self._deps.lease.now()
             alarm = group.create_task(self._end_unless_answered())
@@ -388,7 +392,11 @@ class _Session:
         Lag extends the wait to half of what was left of a lease at most: slower answers could not keep that anyway.
         """
         limit = max(ANSWER_SECONDS_MIN, self._period_seconds)
-        await _sleep_awake(self._deps.clock, limit)
+        await _sleep_awake(self._deps.clock, ANSWER_SECONDS_MIN)
+        if self._keeper.hurry.is_rung:
+            limit = ANSWER_SECONDS_MIN
+        elif limit > ANSWER_SECONDS_MIN:
+            await _sleep_awake(self._deps.clock, limit - ANSWER_SECONDS_MIN)
         affordable = max(0.0, self._deps.lease.spare_seconds() - limit) / 2
         if allowance := min(self._keeper.allowance_seconds, affordable):
             await _sleep_awake(self._deps.clock, allowance)

@@ -5,12 +5,14 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, Never
 
 from common.errors import SwarmdError
+from common.model.pair import RENEW_SECONDS, PairReport
 from common.model.standby import StandbyProgress
-from common.protocol.volume_messages import MOVE_REPORTS_MAX, AssignedStandby
-from common.system.clock import Clock
+from common.protocol.volume_messages import MOVE_REPORTS_MAX, AssignedStandby, PairReports
+from common.system.clock import BootClock, Clock, SystemBootClock
 from worker.agent.attempts import Attempts
 from worker.volumes.local import LocalVolumes
 from worker.volumes.records import on_disk
@@ -19,6 +21,9 @@ from worker.volumes.standbys.slots import SyncSlots
 if TYPE_CHECKING:
     from worker.volumes.freezer import VolumeFreezer
     from worker.volumes.peers.dialing import TargetDependencies
+    from worker.volumes.standbys.pair_file import PairFile
+    from worker.volumes.standbys.pair_source import Writers
+    from worker.volumes.standbys.pair_target import PairTarget
     from worker.volumes.standbys.source import StandbySource
     from worker.volumes.standbys.target import StandbyTarget
 
@@ -47,10 +52,40 @@ class StandbySync:
         self._deleting: dict[str, AssignedStandby] = {}
         self._deleted: frozenset[str] = frozenset()
         self._needs_sweep = True
+        self._pairs: Attempts[AssignedStandby, PairTarget] = Attempts(self._new_pair)
+        self._file: PairFile | None = None
+        self._is_current = False
+        """Whether a manager has sent the assignments."""
+        self.writers: Callable[[], Writers | None] = lambda: None
+        self.has_disk_failed: Callable[[], bool] = bool
+        self.boot_clock: BootClock = SystemBootClock()
+
+    def restore(self, node_id: str) -> None:
+        """Continues the pairs of an earlier agent, until a manager sends assignments."""
+        self._is_current, self._file = False, None
+        if self._file_path.exists():
+            self._follow(node_id, self._pair_file().load())
+
+    @property
+    def _file_path(self) -> Path:
+        return (self._volumes.assigned.path or self._volumes.root).with_name("pairs")
+
+    def _pair_file(self) -> "PairFile":
+        from worker.volumes.standbys.pair_file import PairFile  # noqa: PLC0415 - only with protection
+
+        self._file = self._file or PairFile(self._file_path, self.boot_clock)
+        return self._file
 
     def assign(self, node_id: str, standbys: Sequence[AssignedStandby]) -> None:
         """Replaces the assignments; notify ``volumes.changed`` afterwards."""
+        self._is_current = True
+        if self._file or any(standby.pair for standby in standbys):
+            self._pair_file().assign(standbys)
+        self._follow(node_id, standbys)
+
+    def _follow(self, node_id: str, standbys: Sequence[AssignedStandby]) -> None:
         own = [one for one in standbys if one.target_id == node_id]
+        self._pairs.assign({standby.id: standby for standby in own if standby.pair})
         kept = {one.id: one for one in own if one.volumes}
         deleting = {one.id: one for one in own if not one.volumes}
         self._needs_sweep |= self._kept.keys() != kept.keys() or deleting != self._deleting
@@ -73,6 +108,18 @@ class StandbySync:
         found |= {key: StandbyProgress(ended_id=key) for key in sorted(self._deleted)}
         return dict(islice(found.items(), MOVE_REPORTS_MAX))
 
+    def pair_reports(self) -> PairReports:
+        """Of each pair that has something to report."""
+        found = {
+            key: PairReport(freezes=source.pair.freezes)
+            for key, source in self.sources.active().items()
+            if source.assigned.pair
+        }
+        found |= {
+            key: report for key, pair in self._pairs.active().items() if (report := pair.report())
+        }
+        return PairReports(pairs=dict(islice(found.items(), MOVE_REPORTS_MAX)))
+
     def images(self) -> set[str]:
         """The images that the standbys on this node need."""
         return {image.image for standby in self._kept.values() for image in standby.images}
@@ -86,12 +133,15 @@ class StandbySync:
         return any(name in standby.volumes for standby in self._kept.values())
 
     async def run(self) -> Never:
-        """Follows the assignments until cancelled. A manager must have sent them."""
+        """Follows the assignments until cancelled. Only those of a manager remove anything."""
         changed = self._volumes.changed
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self.sources.run(changed))
+                group.create_task(self._pairs.run(changed))
                 group.create_task(self._targets.run(changed))
+                group.create_task(self._store_pairs())
+                await changed.until(lambda: self._is_current)
                 while True:
                     is_done = await self._sweep()
                     await changed.until(
@@ -100,6 +150,12 @@ class StandbySync:
         finally:
             self._kept, self._deleting, self._deleted = {}, {}, frozenset()
         raise AssertionError("unreachable: runs until cancelled")
+
+    async def _store_pairs(self) -> Never:
+        while True:
+            await self._volumes.changed.until(lambda: bool(self._file and not self._file.is_stored))
+            await self._pair_file().store()
+            await self._clock.sleep(RENEW_SECONDS)
 
     async def _sweep(self) -> bool:
         deleting = frozenset(self._deleting)
@@ -120,14 +176,35 @@ class StandbySync:
         return self._deleting.get(key)
 
     def _new_source(self, assigned: AssignedStandby) -> "StandbySource":
+        from worker.volumes.standbys.pair_source import PairSource  # noqa: PLC0415 - rarely needed
         from worker.volumes.standbys.source import StandbySource  # noqa: PLC0415 - rarely needed
 
-        return StandbySource(assigned, self._volumes, self._freezer(), self._sending, self._clock)
+        def has_failed() -> bool:
+            return self.has_disk_failed() or not self._volumes.failures.keys().isdisjoint(
+                source.assigned.volumes
+            )
+
+        pair = PairSource(assigned.id, self.writers, has_failed, self._clock)
+        source = StandbySource(
+            assigned, self._volumes, self._freezer(), self._sending, self._clock, pair
+        )
+        return source
+
+    def _new_pair(self, assigned: AssignedStandby) -> "PairTarget":
+        from worker.volumes.standbys.pair_target import PairTarget  # noqa: PLC0415 - rarely needed
+
+        return PairTarget(assigned, self._target_dependencies(), self._pair_file(), self.writers)
 
     def _new_target(self, assigned: AssignedStandby) -> "StandbyTarget":
         from worker.volumes.standbys.target import StandbyTarget  # noqa: PLC0415 - rarely needed
 
-        return StandbyTarget(assigned, self._target_dependencies(), self._receiving)
+        return StandbyTarget(
+            assigned,
+            self._target_dependencies(),
+            self._receiving,
+            partial(self._pairs.by_id.get, assigned.id),
+            lambda: self._is_current,
+        )
 
 
 async def sweep_standbys(

@@ -18,7 +18,7 @@ from common.model.endpoint import HostPort, PortConfig, PublishMode
 from common.model.node import NodeDescription
 from common.model.task import OutputLine, PortStatus, Task, TaskState, TaskStatus
 from common.routes.labels import routed_ports
-from common.services.disconnect import enforced_lease
+from common.services.disconnect import PROTECTED_GRACE_SECONDS_MAX, enforced_lease, grantor_of
 from common.services.rollout_labels import update_deadline_seconds
 from common.services.service_labels import PullPolicy, drain_seconds, pull_policy
 from common.services.task_image import follows_tag, task_image
@@ -169,6 +169,16 @@ class TaskRunner:
         return has_lease and not is_final(self.status)
 
     @property
+    def is_held(self) -> bool:
+        """Whether its container is paused until it has a new lease."""
+        return bool(self._container_id) and self._deps.containers.is_held(self._container_id)
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether its lease is over, and it was not paused in time."""
+        return self._deps.lease.is_over(self.task) and not self.is_held
+
+    @property
     def reported_status(self) -> TaskStatus:
         """The status as managers get it."""
         if self.status.acknowledged_lease == self._acknowledged_lease:
@@ -288,7 +298,7 @@ class TaskRunner:
             now=now,
             fault=fault and replace(fault, at=fault.at + offset),
             port_status=_port_status(given),
-            is_cut_off=self._is_cut_off or self._deps.lease.is_over(self.task),
+            is_cut_off=self._is_cut_off or self.has_expired,
             is_lost_with_host=self.is_lost_with_host,
             is_shutting_down=self.is_shutting_down,
             may_have_files=not self.has_files
@@ -437,6 +447,10 @@ class TaskRunner:
                     await self._start(container_id)
             case Stop(container_id=container_id, grace_seconds=grace_seconds):
                 lease = self._deps.lease
+                if self.is_held:
+                    grace_seconds = 0.0
+                elif self._is_cut_off and grantor_of(self.task):  # a handover waits for it
+                    grace_seconds = min(grace_seconds, PROTECTED_GRACE_SECONDS_MAX)
                 await self._drain(lease.grace_seconds(self.task, grace_seconds))
                 left = lease.grace_seconds(self.task, grace_seconds)
                 await containers.stop(container_id, grace_seconds=left)
@@ -481,7 +495,7 @@ class TaskRunner:
         task, connections = self.task, self._deps.connections
         if task is None or connections is None or not container.pid or self.status.err:
             return
-        if not routed_ports(task.service_labels):
+        if not routed_ports(task.service_labels) or self.is_held:
             return
         wanted = self._drain_seconds(default=math.inf)
         longest = self._deps.lease.grace_seconds(task, max(grace_seconds, REQUEST_SECONDS))

@@ -17,6 +17,7 @@ from common.protocol.volume_messages import (
     AssignedPart,
     MoveImage,
     MoveReports,
+    PairReports,
     SendVolumes,
     VolumeAssignments,
     VolumeInventory,
@@ -111,6 +112,7 @@ class VolumeSync:
         inventory = Inventory(self._volumes)
         sent_inventory: VolumeInventory | None = None
         sent_reports: MoveReports | None = None
+        sent_pairs = PairReports()
         await changed.until(lambda: self._is_reporting)
         checked_at = clock.monotonic()
         while True:
@@ -131,6 +133,8 @@ class VolumeSync:
                 await channel.send(sent_inventory := current)
             if reports != sent_reports:
                 await channel.send(sent_reports := reports)
+            if (pairs := self.standbys.pair_reports()) != sent_pairs:
+                await channel.send(sent_pairs := pairs)
             await clock.sleep(GATHER_SECONDS)
             interval = inventory.recheck_seconds
             left = None if interval is None else checked_at + interval - clock.monotonic()
@@ -162,15 +166,16 @@ class VolumeSync:
         self._node_id, self._links, self._is_assigned = node_id, links, False
         self._resumed = frozenset(self._volumes.assigned.moves)
         self._is_reporting = False
+        self.standbys.restore(node_id)
         return self
 
     async def run(self) -> Never:
-        """Follows the assignments until cancelled. Stored ones only protect volumes: it acts on a manager's word."""
+        """Follows the assignments until cancelled. Stored ones only protect volumes, and continue pairs."""
         changed = self._volumes.changed
-        await changed.until(lambda: self._is_assigned)
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._remove_expired())
             group.create_task(self.standbys.run())
+            await changed.until(lambda: self._is_assigned)
+            group.create_task(self._remove_expired())
             group.create_task(self._read_checks.run())
             for attempts in (self._sources, self._targets, self._parts, self._restores):
                 group.create_task(attempts.run(changed))

@@ -30,6 +30,7 @@ from worker.parts.networks import NetworkParts
 
 if TYPE_CHECKING:
     from worker.agent.last_sync import Standbys
+    from worker.agent.paired_tasks import PairedTasks
 
 REMOVALS_AT_A_TIME = 16
 log = logging.getLogger("swarmd.worker")
@@ -133,6 +134,10 @@ class AgentParts:
                 networks.host.show_failures(())
         raise AssertionError("unreachable: the agent runs until cancelled")
 
+    def paired_tasks(self) -> "PairedTasks | None":
+        """None without an agent that knows its tasks."""
+        return self._agent.paired_tasks() if self._agent else None
+
     def awaits_extension(self) -> bool:
         """Whether a protected task on this node has yet to get the longer lease for a restart."""
         return self._agent is not None and self._agent.awaits_extension()
@@ -158,8 +163,10 @@ class AgentParts:
             return
         self._description.show_exit(is_shutdown=is_shutdown)
         if is_shutdown:
-            agent.stop_writers({name for one in standbys() for name in one.volumes})
-            await last_sync.await_last_writes(standbys, agent.is_shutting_tasks_down, self._clock)
+            agent.stop_writers({name for one in standbys() for name in one.assigned.volumes})
+            await last_sync.await_last_writes(
+                standbys, agent.is_shutting_tasks_down, lambda: agent.has_session, self._clock
+            )
         else:
             await last_sync.await_next_sync(standbys, self._clock)
 

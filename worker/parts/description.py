@@ -58,6 +58,11 @@ class Description:
         if self.volume_disks is not None:
             self.volume_disks.publish()
 
+    @property
+    def disk_failure(self) -> str:
+        """Why the node counts as down; "" if its disks work."""
+        return self.disk.failure or (self.volume_disks.failure if self.volume_disks else "")
+
     def describe(self) -> NodeDescription:
         """The description of this node for the managers."""
         machine = describe(
@@ -78,7 +83,7 @@ class Description:
             host=self._networks.host.report,
             wireguard_key=self._networks.encryption.public_keys,
             disk_fault=(disks and disks.fault) or self.disk.fault,
-            disk_failure=self.disk.failure or (disks.failure if disks else ""),
+            disk_failure=self.disk_failure,
             damage=self.damage.summary,
             image_port=self._image_port,
             snapshot_fault=self._snapshot_fault,

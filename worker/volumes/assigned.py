@@ -63,7 +63,7 @@ class AssignedVolumes:
     """Changes take effect in memory at once; ``save`` makes them durable."""
 
     def __init__(self) -> None:
-        self._path: Path | None = None
+        self.path: Path | None = None
         self._state = self._saved = _State()
         self._moving: dict[str, AssignedMove] = {}
         self._sleeping_service_of: dict[str, str] = {}  # by the name of a volume
@@ -79,7 +79,7 @@ class AssignedVolumes:
         Raises:
             OSError: the disk failed.
         """
-        self._path = path
+        self.path = path
         if path is None:
             return
         self._is_all_frozen = not path.exists() and path.with_suffix(_FROZEN).exists()
@@ -101,7 +101,7 @@ class AssignedVolumes:
             OSError: the disk is full or failed.
         """
         async with self._saving:
-            state, path = self._state, self._path
+            state, path = self._state, self.path
             if (
                 self._is_all_frozen
             ):  # nothing is known about the freeze that the file's name stands for
@@ -121,7 +121,7 @@ class AssignedVolumes:
         try:
             await self.save()
         except OSError:
-            is_renamed = self._path is not None and not self._path.exists()
+            is_renamed = self.path is not None and not self.path.exists()
             if not (is_renamed and all(name in self._saved.volumes for name in names)):
                 raise
 

@@ -27,6 +27,8 @@ class Generation:
     started_at: float
     trees: Mapping[str, TreeRecord]
     size_bytes: int = 0
+    pair_record: bytes = b""
+    """In a pair, the encoded ``LatestSync``: the managers do not store it."""
 
 
 class StandbyDirectory:

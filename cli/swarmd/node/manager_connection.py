@@ -12,6 +12,7 @@ from typing import Final, Generic, Protocol, TypeVar
 
 from cli.swarmd.node.manager_client import MISDIRECTED
 from common.errors import ForbiddenError, SwarmdError, UnavailableError
+from common.model.pair import SyncFigures
 from common.pki.files import Tls
 from common.pki.identity import PeerIdentity
 from common.protocol import byte_stream
@@ -96,6 +97,7 @@ class ObservedChannel:
         swarm, ``on_node_told`` the role and the roots of its certificate, ``on_dial_back`` a request to connect a
         manager to this node's API.
         """
+        self.on_sync_figures: Callable[[Mapping[str, SyncFigures]], None] = lambda _: None
         self._channel = channel
         self._on_managers, self._on_rejected = on_managers, on_rejected
         self._on_node_told, self._on_dial_back = on_node_told, on_dial_back
@@ -114,6 +116,8 @@ class ObservedChannel:
                 self._on_rejected(reason)
             case NodeTold():
                 self._on_node_told(message)
+            case HeartbeatTaken(sync_figures=figures):
+                self.on_sync_figures(figures)
             case DialBack():
                 self._on_dial_back(message)
             case _:

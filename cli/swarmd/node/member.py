@@ -354,13 +354,16 @@ class Member:
         return self._observed(await self._dialer.dispatcher(address, headers), self._on_rejection)
 
     def _observed(self, channel: Channel, on_rejected: Callable[[str], None]) -> Channel:
-        return ObservedChannel(
+        observed = ObservedChannel(
             channel,
             self._on_managers,
             on_rejected,
             self.renewal.on_node_told,
             self._tunnel.on_dial_back,
         )
+        if self.manager is not None:
+            observed.on_sync_figures = self.manager.store.state.note_syncs
+        return observed
 
     async def _dial_back(self, call_id: str) -> ByteStream:
         """Opens the byte stream to the leader that answers a ``DialBack``."""

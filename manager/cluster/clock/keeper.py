@@ -1,6 +1,7 @@
 """Keeps the record of swarm time while this manager leads, from the clock readings in heartbeats."""
 
 import logging
+import math
 from dataclasses import replace
 from typing import Final, Never
 
@@ -8,6 +9,7 @@ from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError
 from common.features import HOSTS, is_enabled
 from common.model.node import Role
+from common.model.standby import Standby
 from common.model.swarm_time import UNRECORDED_SECONDS_MAX, ClockReading, SwarmTime
 from manager.cluster.clock import rules
 from manager.cluster.clock.clocks import SwarmClock
@@ -82,9 +84,21 @@ class TimeKeeper:
         """A gap begins at the last stored timestamp, which bounds what a reboot makes unknown."""
         state, now = self._state, self._clock.now()
         written_at = max(item.updated_at for item in (state.time, *state.standbys.values()))
-        if state.standbys:
-            return now - written_at >= UNRECORDED_SECONDS_MAX - 2 * ROUND_SECONDS
+        longest = UNRECORDED_SECONDS_MAX - 2 * ROUND_SECONDS
+        if any(_overdue_seconds(standby, now) >= longest for standby in state.standbys.values()):
+            return now - written_at >= longest
         if now - max(written_at, self._copies_checked_at) < STALE_COPIES_SECONDS:
             return False
         self._copies_checked_at = now
         return any(copy.stale or copy.node_id not in state.nodes for copy in state.copies.values())
+
+
+def _overdue_seconds(standby: Standby, now: float) -> float:
+    """The target of a pair stores the time of each sync, which serves as well while they are punctual."""
+    if standby.pair is None:
+        return math.inf
+    return (
+        0.0
+        if standby.has_last_writes
+        else now - standby.data_at - standby.pair.terms.interval_seconds
+    )

@@ -68,6 +68,6 @@ def _source_for(state: State, node_id: str, key: str) -> str:
     move, standby = state.moves.get(key), state.standbys.get(key)
     if move is not None and move.is_active and move.target_id == node_id:
         return move.source_id
-    if standby is not None and standby.sync_id and standby.target_id == node_id:
+    if standby is not None and (standby.sync_id or standby.pair) and standby.target_id == node_id:
         return standby.source_id
     raise ForbiddenError(f"node {node_id} is not the target of an active move or sync {key}")

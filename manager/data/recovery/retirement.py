@@ -4,7 +4,10 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 
 from common.model.node import NodeState
+from common.model.pair import RENEW_SECONDS
 from common.model.standby import Standby
+from common.model.task import may_run
+from common.services.disconnect import granting_standbys
 from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -36,12 +39,13 @@ def retire(state: State, standby: Standby) -> Change:
 def start_deletion(standby: Standby, *, is_deleted_by_user: bool = False) -> Change:
     """Takes it out of service. Its node gets the order to delete the data only while ``judge`` permits that."""
     order = replace(standby, deleting=standby.volumes or standby.deleting, volumes=(), source_id="")
+    order = replace(order, pair=order.pair and order.pair.revoked())
     return Update(
         object=replace(order, sync_id="", activation=None, is_deleted_by_user=is_deleted_by_user)
     )
 
 
-def await_deletion(state: State, standby: Standby) -> Decision:
+def await_deletion(state: State, standby: Standby, now: float) -> Decision:
     """Deletes the record of a standby in deletion once its node has deleted the data, or is not to."""
     target = state.nodes.get(standby.target_id)
     if (
@@ -49,6 +53,9 @@ def await_deletion(state: State, standby: Standby) -> Decision:
         or standby.target.ended_id == standby.id
         or (target.status.state is NodeState.READY and judge(state, standby).must_keep)
     ):
+        tasks = state.tasks.values() if standby.pair and target else ()
+        if any(may_run(task) and standby.id in granting_standbys(task) for task in tasks):
+            return Decision(look_again_at=now + RENEW_SECONDS)  # their fence needs the record
         return Decision(changes=(detach(standby),))
     return Decision()
 

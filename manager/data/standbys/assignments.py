@@ -1,6 +1,9 @@
 """What each agent is sent about the standbys of which it is the source or the target."""
 
+from dataclasses import replace
+
 from common.model.node import share_address
+from common.model.pair import PairTerms
 from common.model.standby import Standby
 from common.protocol.volume_messages import AssignedActivation, AssignedStandby
 from manager.store.state import State
@@ -30,6 +33,7 @@ def _deleting(state: State, standby: Standby) -> AssignedStandby:
         source_id="",
         target_id=standby.target_id,
         empty_volumes=confirmation.empty,
+        pair=_terms(standby),
     )
 
 
@@ -46,7 +50,15 @@ def _assigned(state: State, standby: Standby, *, is_target: bool) -> AssignedSta
         activation=_activation(state, standby) if is_target else None,
         has_last_writes=standby.has_last_writes and not is_target,
         joining=tuple(one.name for one in standby.joining),
+        pair=_terms(standby),
     )
+
+
+def _terms(standby: Standby) -> PairTerms | None:
+    if standby.pair is None:
+        return None
+    has_ended = standby.activation or standby.is_deleting
+    return replace(standby.pair.terms, interval_seconds=0.0) if has_ended else standby.pair.terms
 
 
 def _activation(state: State, standby: Standby) -> AssignedActivation | None:

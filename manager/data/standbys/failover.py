@@ -10,6 +10,7 @@ Why that is safe. ``failover_plan`` returns a ``Reason`` unless steps 1 to 6 hol
 2. On a node that is down, all those tasks have ended, and ``Standby.fenced_at`` is stored. The leader ends a task with
    a lease only after its fence (``common.services.disconnect``). It orphans one without a lease after a day, which
    exceeds any accepted loss. Removing a node orphans its tasks at once, so a removed node has no failover.
+   The target of a pair has confirmed the end of its grants, and the age of its data (``revocation``).
 3. On a node that is up, no lease expires. Writers that do not follow the volumes have ended. The recovery stops the
    others, and ``fenced_at`` is taken as the latest time at which they can end (``lost_volumes``).
 4. The standby is complete, on a node that is not down, and has every write from before its ``data_at``. A volume
@@ -39,6 +40,7 @@ from common.model.task import Task, TaskState, may_run
 from common.model.volume import Failover
 from common.services.disconnect import (
     fence_seconds,
+    granting_standbys,
     is_leased,
     lease_wait,
     silence_seconds_until_stopped,
@@ -47,7 +49,7 @@ from common.services.standby_labels import accepted_loss_of, lease_of
 from manager.cluster.reasons import Code, Reason
 from manager.data.recovery.plan import Plan, Wanted, plan, recovery_of
 from manager.data.recovery.start import start
-from manager.data.standbys import lost_volumes, stops
+from manager.data.standbys import lost_volumes, revocation, stops
 from manager.data.standbys.covers import Cover, covers, needed_names
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.decision import Decision, NewId
@@ -95,12 +97,49 @@ def decide(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
         return Decision(changes=claims)
     groups = list(filter(wants_failover, groups_on(state, node_id))) if is_due else []
     groups = [one for one in groups if lost_volumes.is_unavailable(state, node_id, one.copies)]
+    if revocations := tuple(_revocations(state, node_id, groups, now)):
+        return Decision(changes=revocations)
     for group in groups:
         if isinstance(planned := failover_plan(state, group, now), Plan):
             return Decision(changes=tuple(start(state, planned, None, now, new_id)))
     return Decision(
         changes=tuple(_outlook_marks(state, node_id, groups, now)),
         look_again_at=now + RECHECK_SECONDS if groups or successors else None,
+    )
+
+
+def _revocations(
+    state: State, node_id: str, groups: Iterable[VolumeGroup], now: float
+) -> Iterator[Change]:
+    """A failover that is due also ends the other pairs that renew the leases of its writers."""
+    due = set[str]()
+    for cover in (cover for group in groups for cover in covers(state, group)):
+        if _is_due(state, cover, now):
+            writers = running_writers(state, node_id, cover.group.names)
+            due.update((cover.standby.id,), *map(granting_standbys, writers))
+    for standby in state.standbys_by_source.of(node_id):
+        if standby.pair and revocation.must_revoke(
+            state, standby, now, is_failover_due=standby.id in due
+        ):
+            yield Update(object=replace(standby, pair=standby.pair.revoked()))
+
+
+def _is_due(state: State, cover: Cover, now: float) -> bool:
+    """Whether only the fence is missing."""
+    return (
+        wants_failover(cover.group)
+        and not _awaited_source(state, cover.group, cover.standby, now)
+        and isinstance(_plan_from(state, cover, now, waits=False), Plan)
+    )
+
+
+def _awaited_source(
+    state: State, group: VolumeGroup, standby: Standby, now: float
+) -> Reason | None:
+    if not is_down(state.nodes.get(group.node_id)):
+        return None
+    return revocation.why_source_is_awaited(
+        state, group, standby, _silent_seconds(state, group, now)
     )
 
 
@@ -167,8 +206,10 @@ def _why_writers_prevent_it(state: State, group: VolumeGroup) -> Reason | None:
 
 
 def _without_lease(tasks: Iterable[Task]) -> Reason | None:
-    name = next((task.service_name for task in tasks if not is_leased(task)), "")
-    return Reason(Code.TASK_WITHOUT_LEASE, services=(name,)) if name else None
+    if (task := next((task for task in tasks if not is_leased(task)), None)) is None:
+        return None
+    code = Code.LEASE_SUSPENDED if task.lease else Code.TASK_WITHOUT_LEASE
+    return Reason(code, services=(task.service_name,))
 
 
 def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | Reason:
@@ -181,6 +222,9 @@ def failover_plan(state: State, group: VolumeGroup, now: float) -> Plan | Reason
         planned = _plan_from(state, cover, now, waits=True) if wants_failover(cover.group) else None
         if isinstance(planned, Plan):
             return planned
+        if planned and planned.code is Code.NOT_REVOKED:  # an obstacle puts the revocation off
+            tried = _plan_from(state, cover, now, waits=False)
+            planned = tried if isinstance(tried, Reason) else planned
         reason = reason or planned
     return reason or _left_behind(group) or Reason(Code.NO_STANDBY)
 
@@ -198,6 +242,7 @@ def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan |
     if is_down(state.nodes.get(group.node_id)):
         why = why or _without_lease(running_writers(state, group.node_id, group.names))
     if waits:
+        why = why or _awaited_source(state, group, standby, now)
         why = why or _old_writers(state, group, standby) or _why_unusable(state, group, standby)
         why = why or _idle_writer(state, group, standby, now) or _other_recovery(state, group, now)
     else:
@@ -246,6 +291,10 @@ def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> Reason |
     writers = lost_volumes.awaited_writers(state, group)
     if writers and not is_down(state.nodes.get(group.node_id)):
         return Reason(Code.WRITER_STAYS, services=(writers[0].service_name,))
+    if is_down(state.nodes.get(group.node_id)) and (
+        why := revocation.why_grants_are_open(state, group, standby)
+    ):
+        return why
     is_fenced = standby.fenced_at and not writers
     return None if is_fenced else Reason(Code.NOT_FENCED, detail=lease_wait(writers))
 
@@ -339,6 +388,7 @@ def _outlook(state: State, cover: Cover, now: float) -> FailoverOutlook:
     leases = map(silence_seconds_until_stopped, running_writers(state, group.node_id, group.names))
     wait = max((0.0, *filter(None, leases), *_idle_waits(state, group, standby).values()))
     is_near = wait - _silent_seconds(state, group, now) <= IMMINENT_SECONDS
+    is_near = is_near and not _awaited_source(state, group, standby, now + IMMINENT_SECONDS)
     return FailoverOutlook.IMMINENT if is_near else FailoverOutlook.POSSIBLE
 
 
@@ -358,8 +408,10 @@ def _with_fence(state: State, standby: Standby, now: float) -> Standby:
         for task in (writers if is_enabled(state.cluster(), PROTECTION) else ())
         if task.status.state is TaskState.RUNNING
     }
+    # A pair still syncs after the end of the writers.
+    fenced_at = max(standby.fenced_at or now, standby.data_at if standby.pair else 0.0)
     return replace(
         standby,
-        fenced_at=0.0 if writers else standby.fenced_at or now,
+        fenced_at=0.0 if writers else fenced_at,
         interrupted={**running, **standby.interrupted},
     )

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from common.features import STANDBY, is_enabled
+from common.model.cluster import Cluster
 from common.model.node import Node
 from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
@@ -55,7 +56,7 @@ class StandbySyncLoop:
     """Notes stops, requests syncs, and awaits the deletion of a standby in deletion; its key is the id of a standby."""
 
     name = "standby syncs"
-    kinds = (Node, Service, Task, VolumeCopy, Recovery, Standby, ReadCheck)
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, Recovery, Standby, ReadCheck)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -63,7 +64,9 @@ class StandbySyncLoop:
         return list(state.standbys)
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """The affected standbys."""
+        """The affected standbys; all of them if a feature may have been enabled."""
+        if isinstance(changed.new, Cluster):
+            return list(state.standbys)
         return [one.id for one in _standbys(state, changed)] if state.standbys else ()
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
@@ -75,7 +78,7 @@ class StandbySyncLoop:
         if standby is None:
             return Decision()
         if standby.is_deleting:
-            return await_deletion(state, standby)
+            return await_deletion(state, standby, now)
         return syncs.advance(state, standby, now, new_id)
 
 

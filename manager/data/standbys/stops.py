@@ -8,7 +8,7 @@ Why a ``SYNCED`` stop has them all. The order of commits shows that the sync has
 1. A stop is ``STOPPING`` while one of its tasks may run, and ``STOPPED`` once all have ended.
 2. The entry that requests a sync makes it ``REQUESTED``, and the source reads the volumes only after that request.
 3. A standby has one sync at a time, whose success makes only ``REQUESTED`` stops ``SYNCED``. So a stop during a sync
-   needs another.
+   needs another. The sync of a pair counts if it began after ``Stop.at``, by a time that a leader has told.
 4. A later task status, by the leaders' clocks, or a rollback of the swarm returns the stop to step 1.
 5. The failover calls ``noted`` itself, so it also sees a stop that the sync loop has not stored yet.
 
@@ -16,6 +16,7 @@ The exceptions fall back to the accepted loss: a removed service that seems to r
 (``_has_successor``), and stops that the loss of the host has interrupted (``without_accidents``, ``_is_lost_run``).
 """
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -48,6 +49,8 @@ def noted(state: State, standby: Standby, now: float) -> Standby:
     if standby.is_deleting or not is_enabled(state.cluster(), PROTECTION):
         return standby
     tasks = [task for task in state.tasks_of_node(standby.source_id) if is_writer(task, standby)]
+    if standby.pair and standby.pair.handed_over:
+        tasks = [task for task in tasks if task.id not in standby.pair.handed_over]
     stopped, stops = _stopped_services(state, standby, tasks), {}
     for name in sorted({*stopped, *standby.stops}):
         known, own = standby.stops.get(name), [one for one in tasks if one.service_name == name]
@@ -151,9 +154,18 @@ def after_success(standby: Standby) -> Standby:
     return _with_stage(standby, StopStage.REQUESTED, StopStage.SYNCED)
 
 
-def _with_stage(standby: Standby, before: StopStage, after: StopStage) -> Standby:
+def after_sync_at(standby: Standby, began_at: float) -> Standby:
+    """A sync that a pair has made by itself follows the stops that the leader had noted before."""
+    for stage in (StopStage.STOPPED, StopStage.REQUESTED):
+        standby = _with_stage(standby, stage, StopStage.SYNCED, began_at)
+    return standby
+
+
+def _with_stage(
+    standby: Standby, before: StopStage, after: StopStage, until: float = math.inf
+) -> Standby:
     def moved_on(stop: Stop) -> Stop:
-        return replace(stop, stage=after) if stop.stage is before else stop
+        return replace(stop, stage=after) if stop.stage is before and stop.at < until else stop
 
     stops = {name: moved_on(stop) for name, stop in standby.stops.items()}
     return replace(standby, stops=stops, idle=standby.idle and moved_on(standby.idle))

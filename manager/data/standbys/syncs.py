@@ -1,11 +1,13 @@
 """When a standby gets its next sync, and what the end of one changes."""
 
+import math
 from dataclasses import replace
 from typing import Final
 
 from common.aio.backoff import backoff_seconds
-from common.features import PROTECTION, is_enabled
+from common.features import PAIRS, PROTECTION, is_enabled, supports
 from common.model.node import NodeState
+from common.model.pair import PROTECTED_FROZEN_SHARE_MAX, Pair, PairTerms
 from common.model.standby import FREEZES_KEPT, Standby, StopStage
 from manager.data.standbys import stops
 from manager.data.standbys.targets import FAILURES_MAX
@@ -14,6 +16,7 @@ from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import is_missing, is_node_lost, name_of_node
 from manager.volumes.groups import VolumeGroup
+from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.locks import lock_of_move
 from manager.volumes.standbys import (
     is_used_by_move,
@@ -25,8 +28,6 @@ from manager.volumes.standbys import (
 
 FROZEN_SHARE_MAX: Final = 0.01
 """The share of the time for which syncs may freeze a service."""
-PROTECTED_FROZEN_SHARE_MAX: Final = 0.05
-"""The same under the protection of a stack, whose interval of ten seconds then allows freezes of half a second."""
 SYNC_SECONDS_MAX: Final = 12 * 3600.0
 """Agents end a sync that stalls much earlier."""
 URGENT_SECONDS_MIN: Final = 1.0
@@ -39,7 +40,33 @@ def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Decisi
     """Notes stops, ends the sync in progress, or requests the next one."""
     if (noted := stops.noted(state, standby, now)) != standby:
         return _write(noted)
+    if (pair := _wanted_pair(state, standby, new_id)) != standby.pair:
+        return _write(replace(standby, pair=pair))
     return _advance_sync(state, standby, now, new_id)
+
+
+def _wanted_pair(state: State, standby: Standby, new_id: NewId) -> Pair | None:
+    """Only ``failover`` changes it while a node is lost: the two may still reach each other."""
+    pair, ends = standby.pair, (standby.source_id, standby.target_id)
+    if pair and standby.activation:
+        return pair.revoked()
+    if not is_enabled(state.cluster(), PAIRS) or any(is_node_lost(state, key) for key in ends):
+        return pair
+    group = _copyable_group(state, standby)
+    services = group.services if group else ()
+    is_protected = any(service.protection for service in services) if services else bool(pair)
+    if not (is_protected and all(supports(state.nodes[key], PAIRS) for key in ends)):
+        return None
+    if pair is None:
+        pair = Pair(terms=PairTerms(id=new_id()))
+    elif pair.terms.is_revoked and group:
+        pair = Pair(terms=PairTerms(id=new_id()), status=pair.status)
+    interval = wanted_interval(group) if group and not _is_done(group, standby) else None
+    return replace(pair, terms=replace(pair.terms, interval_seconds=interval or 0.0))
+
+
+def _is_done(group: VolumeGroup, standby: Standby) -> bool:
+    return not (group.users or standby.joining) and standby.has_last_writes
 
 
 def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> Decision:
@@ -51,7 +78,7 @@ def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> 
         if interval is None:
             return _write(replace(standby, sync_id="", ended_at=now))
         return Decision(look_again_at=standby.started_at + SYNC_SECONDS_MAX)
-    is_done = group is not None and not (group.users or standby.joining) and standby.has_last_writes
+    is_done = group is not None and _is_done(group, standby)
     if group is None or interval is None or is_done or not _are_connected(state, standby):
         return Decision()
     # Without a writer there is nothing to freeze.
@@ -62,7 +89,7 @@ def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> 
     due = max(_due_at(state, standby, interval), 0.0 if may_be_early else allowed_at)
     # A start in the future means that the clock was set back.
     if standby.started_at <= now < due:
-        return Decision(look_again_at=due)
+        return Decision(look_again_at=None if due == math.inf else due)
     requested = replace(stops.after_request(standby), is_early=may_be_early and now < allowed_at)
     return _write(replace(requested, sync_id=new_id(), started_at=now))
 
@@ -123,12 +150,16 @@ def _due_at(state: State, standby: Standby, interval: float) -> float:
         return standby.started_at + URGENT_SECONDS_MIN
     # A last sync that was cancelled counts no failure.
     is_lacking = not standby.is_complete or standby.joining
+    if pair := standby.pair:  # the leader counts failures, and repeats them
+        is_lacking = (
+            is_lacking or pair.status.is_failing or standby.data_at <= rolled_back_at(state)
+        )
     if standby.failures or is_lacking or stops.has_stop(standby, StopStage.REQUESTED):
         retries = max(standby.failures - 1, 0)
         # Its data ages meanwhile, so a retry comes no later than a regular sync would.
         longest = min(interval, RETRY_SECONDS_MAX) if standby.is_complete else RETRY_SECONDS_MAX
         return standby.ended_at + backoff_seconds(RETRY_SECONDS, longest, retries)
-    return standby.data_at + interval
+    return math.inf if pair else standby.data_at + interval
 
 
 def _ended(state: State, standby: Standby, now: float) -> Standby | None:
@@ -137,7 +168,8 @@ def _ended(state: State, standby: Standby, now: float) -> Standby | None:
     after = replace(standby, sync_id="", ended_at=now)
     if target.ended_id == standby.sync_id and target.has_data and not target.error:
         after = with_joined(after)
-        return replace(stops.after_success(after), data_at=standby.started_at, failures=0, error="")
+        data_at = max(standby.started_at, standby.data_at if standby.pair else 0.0)
+        return replace(stops.after_success(after), data_at=data_at, failures=0, error="")
     if source.ended_id == standby.sync_id and source.error:
         error = f"{name_of_node(state, standby.source_id)}: {source.error}"
     elif target.ended_id == standby.sync_id:

@@ -12,4 +12,4 @@ def assignment_kinds(
     measurements: Measurements, failing_routes: FailingRoutes, clock: Clock
 ) -> tuple[AssignmentKind, ...]:
     """In the order in which they are sent."""
-    return (volumes.KIND, load_kind(measurements, clock), failing_routes.kind)
+    return (volumes.volume_kind(clock), load_kind(measurements, clock), failing_routes.kind)

@@ -1,7 +1,8 @@
 """The assignment kind of volumes: their claims, moves, backup parts, restores and standbys."""
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING
 
 from common.protocol.volume_messages import (
     INVENTORY_MAX,
@@ -9,9 +10,11 @@ from common.protocol.volume_messages import (
     PROTOCOL_OF_VOLUMES,
     AssignedPart,
     MoveReports,
+    PairReports,
     VolumeAssignments,
     VolumeInventory,
 )
+from common.system.clock import Clock
 from manager.data.restores.assignments import restore_assignments
 from manager.data.standbys.assignments import standby_assignments
 from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
@@ -58,6 +61,14 @@ class _Assigner:
         return assigner.parts(state, node_id)
 
 
+def _pair_updates(
+    clock: Clock, state: State, node_id: str, reports: PairReports
+) -> list[StatusUpdate]:
+    from manager.dispatcher.pair_updates import take_pair_reports  # noqa: PLC0415 - only with protection
+
+    return take_pair_reports(state, node_id, reports.pairs, clock.now())
+
+
 def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[StatusUpdate]:
     return [
         *move_updates(state, node_id, reports.moves),
@@ -74,23 +85,31 @@ def _work_entries(reports: MoveReports) -> int:
     return max(map(len, (*work, reports.read_checks, reports.leftovers)))
 
 
-KIND: Final = AssignmentKind(
-    protocol=PROTOCOL_OF_VOLUMES,
-    affected_nodes=affected_nodes,
-    assigner=_Assigner,
-    reports=(
-        # The inventory comes first: the switch of a move must not overtake an older one.
-        ReportKind(
-            message=VolumeInventory,
-            entries=lambda inventory: len(inventory.volumes),
-            entries_max=INVENTORY_MAX,
-            updates=inventory_updates,
+def volume_kind(clock: Clock) -> AssignmentKind:
+    """The kind, for a dispatcher with this clock."""
+    return AssignmentKind(
+        protocol=PROTOCOL_OF_VOLUMES,
+        affected_nodes=affected_nodes,
+        assigner=_Assigner,
+        reports=(
+            # The inventory comes first: the switch of a move must not overtake an older one.
+            ReportKind(
+                message=VolumeInventory,
+                entries=lambda inventory: len(inventory.volumes),
+                entries_max=INVENTORY_MAX,
+                updates=inventory_updates,
+            ),
+            ReportKind(
+                message=MoveReports,
+                entries=_work_entries,
+                entries_max=MOVE_REPORTS_MAX,
+                updates=_work_updates,
+            ),
+            ReportKind(
+                message=PairReports,
+                entries=lambda reports: len(reports.pairs),
+                entries_max=MOVE_REPORTS_MAX,
+                updates=partial(_pair_updates, clock),
+            ),
         ),
-        ReportKind(
-            message=MoveReports,
-            entries=_work_entries,
-            entries_max=MOVE_REPORTS_MAX,
-            updates=_work_updates,
-        ),
-    ),
-)
+    )

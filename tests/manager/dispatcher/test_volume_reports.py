@@ -16,7 +16,7 @@ from common.model.volume import (
     VolumeMove,
 )
 from common.protocol.volume_messages import VolumeInventory
-from manager.dispatcher.progress_reports import _bounded, move_updates
+from manager.dispatcher.progress_reports import bounded, move_updates
 from manager.dispatcher.volume_reports import inventory_updates
 from manager.volumes.assignments import is_copied_to, volume_assignments
 from tests.support.builders import applied, node, state_of, task
@@ -156,6 +156,6 @@ def test_a_stale_copy_stays_stale_while_it_is_missing_and_not_once_it_is_created
 
 
 def test_a_time_is_not_bounded_like_a_duration() -> None:
-    assert _bounded(RestoreProgress(data_at=1.8e9)).data_at == 1.8e9
-    assert _bounded(RestoreProgress(data_at=1e30)).data_at == 2**32
-    assert _bounded(StandbyProgress(frozen_seconds=1.8e9)).frozen_seconds == 7 * 86400
+    assert bounded(RestoreProgress(data_at=1.8e9)).data_at == 1.8e9
+    assert bounded(RestoreProgress(data_at=1e30)).data_at == 2**32
+    assert bounded(StandbyProgress(frozen_seconds=1.8e9)).frozen_seconds == 7 * 86400

@@ -2,10 +2,12 @@
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from common.model.container_spec import Mount, MountType
+from common.model.pair import PairTerms
 from common.model.standby import LAST_SYNC_SECONDS_MAX
 from common.model.task import TaskState
 from common.protocol.volume_messages import AssignedStandby
@@ -14,9 +16,11 @@ from tests.support.fake_clock import FakeClock
 from worker.agent import last_sync
 from worker.agent.task_machine import STOPPED_FOR_SHUTDOWN
 from worker.containers.record import ContainerState
+from worker.volumes.standbys.pair_source import PairSource
 
 STANDBY = AssignedStandby(id="s", volumes={"data": 1.0}, source_id="a", target_id="b")
 SYNCING, SYNCED = replace(STANDBY, sync_id="1"), replace(STANDBY, has_last_writes=True)
+PAIRED = replace(STANDBY, pair=PairTerms(id="p", interval_seconds=10))
 
 
 def mounts(name, **fields):
@@ -51,10 +55,16 @@ async def test_only_writers_stop_and_no_other_starts(tmp_path):
 async def seconds_of(wait, timeline):
     """How long the wait takes; ``timeline`` has the assignments from each second on."""
     clock = FakeClock()
-    began = clock.monotonic()
+    began, pair = clock.monotonic(), PairSource("s", lambda: None, bool, clock)
 
     def standbys():
-        return timeline[max(at for at in timeline if at <= clock.monotonic() - began)]
+        if pair.wish and clock.monotonic() >= pair.wish + 2:
+            pair.wish = 0.0
+        found = timeline[max(at for at in timeline if at <= clock.monotonic() - began)]
+        return [
+            SimpleNamespace(assigned=item, is_syncing=item.sync_id.isdigit(), pair=pair)
+            for item in found
+        ]
 
     async with asyncio.TaskGroup() as group:
         task = group.create_task(wait(standbys, clock))
@@ -69,6 +79,11 @@ SHUTDOWNS = {
     "for one standby of a group": ({0: [SYNCED, replace(SYNCING, id="new")]}, 5),
     "for each group": ({0: [SYNCED, replace(SYNCING, id="t", volumes={"b": 1.0})], 9: []}, 9),
     "briefly without a request": ({0: [STANDBY]}, 5 + last_sync.IDLE_SECONDS_MAX),
+    "briefly for a request that nobody serves": (
+        {0: [replace(STANDBY, sync_id="stale")]},
+        5 + last_sync.IDLE_SECONDS_MAX,
+    ),
+    "for the sync of a pair, and for the leader while it has one": ({0: [PAIRED]}, 12),
     "not for ever": ({0: [SYNCING]}, 5 + LAST_SYNC_SECONDS_MAX),
 }
 EXITS = {
@@ -82,7 +97,12 @@ EXITS = {
 async def test_a_shutdown_waits(timeline, seconds):
     def wait(standbys, clock):
         stopped_at = clock.monotonic() + 5
-        return last_sync.await_last_writes(standbys, lambda: clock.monotonic() < stopped_at, clock)
+        return last_sync.await_last_writes(
+            standbys,
+            lambda: clock.monotonic() < stopped_at,
+            lambda: clock.monotonic() < stopped_at + 7,
+            clock,
+        )
 
     assert seconds == await seconds_of(wait, timeline)
 

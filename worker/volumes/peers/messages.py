@@ -37,6 +37,10 @@ class Request:
     """Asks for a sync over all volumes into a standby instead. In a move it is the move's id."""
     is_first: bool = False
     """The standby has no complete copy yet."""
+    is_routine: bool = False
+    """The target of a pair has chosen the ``sync_id``."""
+    is_link: bool = False
+    """Opens the link of a pair: the source repeats ``Renewal``, and the target answers each with ``Grant``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +63,12 @@ class SourceStatus:
     """Nothing writes to the volumes until the move has ended, even if the source restarts."""
     is_busy: bool = False
     """The source runs too many syncs; the target asks again later."""
+    wait_seconds: float = 0.0
+    """With ``is_busy``: until the share of freezes allows a routine sync."""
+    ended_tasks: tuple[str, ...] = ()
+    """As in ``LatestSync``."""
+    wish: float = 0.0
+    """The ``Renewal.wish`` that this sync fulfills."""
 
     def check_records(self, names: Iterable[str]) -> None:
         """Raises ``SystemFailureError`` unless the records are those of these volumes."""
@@ -66,7 +76,29 @@ class SourceStatus:
             raise SystemFailureError("the source node sent records for the wrong volumes")
 
 
-M = TypeVar("M", Request, SourceStatus)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Renewal:
+    """The source of a pair asks for a grant."""
+
+    is_released: bool = False
+    """After a refusal on this stream: no task runs on an earlier grant, or will."""
+    wish: float = 0.0
+    """Identifies a request for a sync at once; 0.0: none."""
+    has_failed: bool = False
+    """Its disk has failed, so it cannot hand over."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Grant:
+    """The answer of the target."""
+
+    pair_id: str = ""
+    """The pair whose leases it renews; "": none."""
+    is_revoked: bool = False
+    fulfilled_wish: float = 0.0
+
+
+M = TypeVar("M", Request, SourceStatus, Renewal, Grant)
 
 
 def records_of(volumes: Iterable[Volume]) -> dict[str, VolumeRecord]:
@@ -74,7 +106,7 @@ def records_of(volumes: Iterable[Volume]) -> dict[str, VolumeRecord]:
     return {one.name: VolumeRecord(created_at=one.created_at, labels=one.labels) for one in volumes}
 
 
-async def send(stream: ByteStream, message: Request | SourceStatus) -> None:
+async def send(stream: ByteStream, message: Request | SourceStatus | Renewal | Grant) -> None:
     """Sends a message.
 
     Raises:
@@ -84,16 +116,16 @@ async def send(stream: ByteStream, message: Request | SourceStatus) -> None:
     await stream.write(len(body).to_bytes(_LENGTH_BYTES, "big") + body)
 
 
-async def receive(stream: ByteStream, kind: type[M]) -> M:
+async def receive(stream: ByteStream, kind: type[M], seconds: float | None = None) -> M:
     """The next message. It ends with a piece of the stream, so that nothing after it is consumed.
 
     Raises:
         UnavailableError: the connection was lost, or the other node is silent.
         InvalidInputError: the message is malformed.
     """
-    data, size = bytearray(), _LENGTH_BYTES
+    data, size, seconds = bytearray(), _LENGTH_BYTES, seconds or ANSWER_SECONDS_MAX
     try:
-        async with asyncio.timeout(ANSWER_SECONDS_MAX):
+        async with asyncio.timeout(seconds):
             while len(data) < size <= MESSAGE_BYTES_MAX:
                 piece = await stream.read()
                 if not piece:
@@ -101,7 +133,7 @@ async def receive(stream: ByteStream, kind: type[M]) -> M:
                 data += piece
                 size = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
     except TimeoutError:
-        raise UnavailableError(f"no response within {ANSWER_SECONDS_MAX:g} s") from None
+        raise UnavailableError(f"no response within {seconds:g} s") from None
     if len(data) != size:
         raise InvalidInputError("invalid message length from the other node")
     try:

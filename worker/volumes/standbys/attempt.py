@@ -24,7 +24,7 @@ class StandbyAttempt(VolumeAttempt[AssignedStandby, StandbyProgress]):
     """One side of one standby."""
 
     async def _while_requested(
-        self, work: Coroutine[Any, Any, None], is_requested: Callable[[], bool]
+        self, work: Coroutine[Any, Any, object], is_requested: Callable[[], bool]
     ) -> None:
         """Runs a sync, and raises its error or ``SyncCancelledError``."""
 

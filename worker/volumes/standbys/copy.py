@@ -83,12 +83,14 @@ class StandbyCopy:
         sync_id: str,
         records: Mapping[str, VolumeRecord],
         on_caught_up: Callable[[], None] | None = None,
+        pair_record: bytes = b"",
     ) -> None:
         """Receives a sync, after ``check_updatable``. If it fails, the standby is the old generation or the new one."""
         draft = Generation(
             sync_id=sync_id,
             started_at=self._clock.now(),
             trees={name: TreeRecord(labels=one.labels) for name, one in records.items()},
+            pair_record=pair_record,
         )
         await receive_sync(stream, self._directory, self._indexes, draft, on_caught_up)
 

@@ -1,4 +1,4 @@
-"""The source of a standby: serves the sync that the leader has requested, and freezes the writers for its end."""
+"""The source of a standby: serves the syncs that the leader permits, and freezes the writers for their end."""
 
 import asyncio
 import logging
@@ -13,12 +13,14 @@ from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
 from worker.kernel.fs.directory_trees import remove_tree
+from worker.volumes.attempt import log_failure
 from worker.volumes.freezer import FreezeLimits, VolumeFreezer
 from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, records_of, send
 from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, why_nothing_to_send
 from worker.volumes.records import on_disk
 from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
+from worker.volumes.standbys.pair_source import PairSource
 from worker.volumes.standbys.session import SourceSession, send_sync
 from worker.volumes.standbys.slots import SyncSlots
 
@@ -40,9 +42,10 @@ class StandbySource(StandbyAttempt):
         freezer: VolumeFreezer,
         slots: SyncSlots,
         clock: Clock,
+        pair: PairSource,
     ) -> None:
         super().__init__(assigned, StandbyProgress(), volumes, clock)
-        self._freezer, self._slots = freezer, slots
+        self._freezer, self._slots, self.pair = freezer, slots, pair
         self._serving = asyncio.Lock()
         self._is_withdrawn = False
         self._frozen_seconds, self._has_frozen = 0.0, False
@@ -68,15 +71,33 @@ class StandbySource(StandbyAttempt):
         except SwarmdError as error:
             _log.warning("cannot remove the indexes of standby %s: %s", self.assigned.id, error)
 
+    @property
+    def is_syncing(self) -> bool:
+        """Whether a target is being served."""
+        return self._serving.locked()
+
     def permits(self, request: Request, node_id: str | None) -> bool:
         """Whether a node may make this request; None: the leader has verified that it is the target."""
+        if request.is_link:
+            return node_id == self.assigned.target_id
         return bool(request.sync_id) and node_id in (None, self.assigned.target_id)
 
     async def serve(self, stream: ByteStream, request: Request) -> None:
         """Serves a sync that has not ended here yet. So it freezes once, however often the target connects."""
-        sync_id = request.sync_id
+        if request.is_link:
+            await self.pair.serve_link(
+                stream, lambda: bool(self.assigned.pair) and not self._is_withdrawn
+            )
+            return
+        sync_id, volumes = request.sync_id, self.assigned.volumes
 
         def is_requested() -> bool:
+            if request.is_routine:
+                return (
+                    bool(self._interval)
+                    and self.assigned.volumes == volumes
+                    and not self._is_withdrawn
+                )
             return self.assigned.sync_id == sync_id and not self._is_withdrawn
 
         if not await self._volumes.changed.until(is_requested, ASSIGNMENT_SECONDS_MAX):
@@ -84,12 +105,27 @@ class StandbySource(StandbyAttempt):
         elif self.progress.ended_id == sync_id:
             error = self.progress.error or "the connection to the target node was lost"
             await send(stream, SourceStatus(error=error))
+        elif request.is_routine and (seconds := self.pair.wait_seconds(self._interval)):
+            await send(stream, SourceStatus(is_busy=True, wait_seconds=seconds))
         elif self._serving.locked() or not self._slots.has_room(is_first=request.is_first):
             await send(stream, SourceStatus(is_busy=True))
         else:
             with self._slots.taken(is_first=request.is_first):
                 async with self._serving:
-                    await self._serve_sync(stream, sync_id, is_requested)
+                    await self._serve_sync(
+                        stream, "" if request.is_routine else sync_id, is_requested
+                    )
+
+    @property
+    def _interval(self) -> float:
+        return self.assigned.pair.interval_seconds if self.assigned.pair else 0.0
+
+    def _end(self, sync_id: str, failure: Exception | None) -> None:
+        """A routine sync has no id here. If it fails, the leader requests one, and learns the cause from that."""
+        if sync_id:
+            self._report_end(sync_id, failure, frozen_seconds=self._frozen_seconds)
+        elif failure:
+            log_failure(f"standby {self.assigned.id}", failure)
 
     async def _serve_sync(
         self, stream: ByteStream, sync_id: str, is_requested: Callable[[], bool]
@@ -103,14 +139,18 @@ class StandbySource(StandbyAttempt):
         except Exception as error:  # noqa: BLE001 - reported below
             failure = error
         finally:
+            self.pair.end_sync(self._frozen_seconds)
+            self._volumes.changed.notify()
             if failure or self._has_frozen:
-                self._report_end(sync_id, failure, frozen_seconds=self._frozen_seconds)
+                self._end(sync_id, failure)
 
     async def _send(self, stream: ByteStream, sync_id: str) -> None:
         volumes, names = self._volumes, sorted(self.assigned.volumes)
+        wish, ended = self.pair.wish, self.pair.begin_sync(names) if self.assigned.pair else ()
         await volumes.contents([name for name in names if not volumes.options(name)])
         check_sources(volumes, self.assigned.volumes)
-        await send(stream, SourceStatus(records=records_of(map(volumes.get, names))))
+        records = records_of(map(volumes.get, names))
+        await send(stream, SourceStatus(records=records, ended_tasks=ended, wish=wish))
         paths = {name: volumes.path(name) for name in names}
         roots = await on_disk(identities, paths.values())
         async with send_sync(stream, paths, self._indexes) as session:
@@ -119,7 +159,7 @@ class StandbySource(StandbyAttempt):
             check_sources(volumes, self.assigned.volumes)
             if roots != await on_disk(identities, paths.values()):
                 raise ConflictError("a volume was replaced or populated during the sync")
-            self._report_end(sync_id, None, frozen_seconds=self._frozen_seconds)
+            self._end(sync_id, None)
             await session.run("commit")
 
     async def _read_instant(self, session: SourceSession, names: list[str]) -> None:

@@ -1,4 +1,4 @@
-"""The target of a standby: pulls the syncs that the leader requests, keeps the images, and activates the copy."""
+"""The target of a standby: pulls requested and routine syncs, keeps the images, and activates the copy."""
 
 import logging
 from collections.abc import Awaitable, Callable
@@ -17,6 +17,7 @@ from worker.volumes.peers.dialing import Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
 from worker.volumes.standbys.copy import StandbyCopy
+from worker.volumes.standbys.pair_target import PairTarget, record_of
 from worker.volumes.standbys.removal import keep_other_trees
 from worker.volumes.standbys.slots import SyncSlots
 
@@ -36,10 +37,16 @@ class StandbyTarget(StandbyAttempt):
     """This node's part as the target of one standby."""
 
     def __init__(
-        self, assigned: AssignedStandby, deps: TargetDependencies, slots: SyncSlots
+        self,
+        assigned: AssignedStandby,
+        deps: TargetDependencies,
+        slots: SyncSlots,
+        pair: Callable[[], PairTarget | None],
+        is_current: Callable[[], bool],
     ) -> None:
+        """``is_current`` tells whether the assignment is a manager's, and not one from the disk."""
         super().__init__(assigned, StandbyProgress(), deps.volumes, deps.clock)
-        self._deps, self._slots = deps, slots
+        self._deps, self._slots, self._pair, self._is_current = deps, slots, pair, is_current
         self._copy = StandbyCopy(assigned.id, deps.volumes, deps.clock)
         self.is_loaded = False
         """Whether ``progress`` describes the disk yet."""
@@ -62,7 +69,9 @@ class StandbyTarget(StandbyAttempt):
         assigned = self.assigned
         moves = [self._volumes.assigned.move_of(name) is None for name in assigned.volumes]
         installed = list(map(self._copy.is_installed, assigned.volumes))
-        return assigned.sync_id, assigned.activation, assigned.source_id, moves, installed
+        pair = self._pair()
+        of_pair = pair and (pair, pair.is_fenced, pair.due_sync, self._is_current())
+        return assigned.sync_id, assigned.activation, assigned.source_id, moves, installed, of_pair
 
     def _differs_from(self, inputs: tuple[object, ...]) -> bool:
         return self._inputs() != inputs
@@ -71,11 +80,15 @@ class StandbyTarget(StandbyAttempt):
         self._report(**await self._disk_state())
         self.is_loaded = True
         sync_id, activation = self.assigned.sync_id, self.assigned.activation
+        pair = self._pair()
         try:
             if activation is not None:
-                await self._once(activation.id, partial(self._activate, activation))
-            elif sync_id:
+                if self.assigned.pair is None or (pair and pair.is_fenced):
+                    await self._once(activation.id, partial(self._activate, activation))
+            elif sync_id not in ("", self.progress.ended_id):
                 await self._once(sync_id, partial(self._run_sync, self.assigned))
+            elif pair and pair.due_sync and self.progress.has_data:
+                await self._routine_sync(pair, self.assigned)
         except SyncCancelledError:
             return  # the next step follows at once, and may be an urgent activation
         try:
@@ -96,6 +109,11 @@ class StandbyTarget(StandbyAttempt):
         if is_damaged and not self.progress.is_damaged:
             _log.warning("the standby of %s is damaged: its files are kept", ", ".join(volumes))
         size_bytes = found.size_bytes if found else 0
+        if pair := self._pair():
+            copies = filter(None, map(self._volumes.find, volumes))
+            pair.note_disk(
+                found, is_activated=any(copy.restore_id == self._copy.id for copy in copies)
+            )
         return {"has_data": found is not None, "size_bytes": size_bytes, "is_damaged": is_damaged}
 
     async def _once(self, work_id: str, work: Callable[[], Awaitable[None]]) -> None:
@@ -128,11 +146,36 @@ class StandbyTarget(StandbyAttempt):
                 None,
             )
 
+        await self._prepare(requested)
+        await self._while_requested(self._pull(requested), is_requested)
+
+    async def _prepare(self, requested: AssignedStandby) -> None:
+        if not self._is_current():  # it must drop no volume that a later assignment has added
+            await self._copy.check_updatable(requested.volumes)
+            return
         await self._copy.check_updatable(requested.volumes, _synced_volumes(requested))
         await keep_other_trees(self._copy, requested.volumes, self._volumes, self._clock)
         if requested.joining:
             await self._copy.forget_departed(_synced_volumes(requested))
-        await self._while_requested(self._pull(requested), is_requested)
+
+    async def _routine_sync(self, pair: PairTarget, began: AssignedStandby) -> None:
+        request = Request(move_id=began.id, sync_id=pair.due_sync, is_routine=True)
+
+        def is_wanted() -> bool:
+            now = self.assigned
+            is_same = (now.volumes, now.source_id) == (began.volumes, began.source_id)
+            return is_same and now.pair is not None and pair.may_sync
+
+        pair.begin_sync()
+        try:
+            await self._prepare(began)
+            await self._copy.recover()
+            await self._while_requested(self._connect(request), is_wanted)
+        except SyncCancelledError:
+            raise
+        except Exception as error:  # noqa: BLE001 - the pair reports it
+            log_failure(f"standby {began.id}", error)
+            pair.end_sync(None)
 
     async def _pull(self, requested: AssignedStandby) -> None:
         losses = 0
@@ -159,14 +202,22 @@ class StandbyTarget(StandbyAttempt):
             self._slots.taken(is_first=request.is_first),
             closing(await Dialer(self._deps.links).dial(self.assigned)) as stream,
         ):
+            pair = self._pair()
+            began = pair.begin_sync() if pair else None
             await send(stream, request)
             status = await receive(stream, SourceStatus)
             if status.error:
                 raise ConflictError(f"on the source node: {status.error}")
             if status.is_busy:
+                if pair:
+                    pair.put_off(status.wait_seconds)
                 return False
             status.check_records(self.assigned.volumes)
-            await self._copy.receive(stream, request.sync_id, status.records)
+            record = record_of(began, status) if began else b""
+            await self._copy.receive(stream, request.sync_id, status.records, pair_record=record)
+        if pair:
+            await self._disk_state()
+            pair.end_sync(status)
         return True
 
     # ----------------------------------------------------------------------------------- images

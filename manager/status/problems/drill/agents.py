@@ -14,7 +14,7 @@ from common.protocol.volume_messages import VolumeInventory
 from manager.dispatcher.progress_reports import move_updates, standby_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.dispatcher.volume_reports import inventory_updates
-from manager.store.changes import ObserveTask
+from manager.store.changes import ObserveTask, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -46,6 +46,11 @@ class ModelAgents:
             return self._run(task, now) if self._works(state, task.node_id) else Decision()
         updates: Iterable[StatusUpdate] = ()
         if (standby := state.standbys.get(key)) and self._works(state, standby.target_id):
+            if (
+                standby.source_id in ("", self._lost_id)
+                and (after := _without_source(standby)) != standby
+            ):
+                return Decision(changes=(Update(object=after),))
             updates = _activate(state, standby, now)
         move = state.moves.get(key)
         if move and self._works(state, move.source_id) and self._works(state, move.target_id):
@@ -86,6 +91,16 @@ def _next_state(task: Task) -> TaskState | None:
         return None if task.job_iteration is None else TaskState.COMPLETE
     wanted = min(task.desired_state, TaskState.RUNNING)
     return wanted if task.status.state < wanted else None
+
+
+def _without_source(standby: Standby) -> Standby:
+    """Its last grant ends no later than the leader's lease, for which the fence waits anyway."""
+    if (pair := standby.pair) is None:
+        return standby
+    status = replace(
+        pair.status, is_linked=False, fenced_id=pair.terms.id if pair.terms.is_revoked else ""
+    )
+    return replace(standby, pair=replace(pair, status=status))
 
 
 def _activate(state: State, standby: Standby, now: float) -> Iterator[StatusUpdate]:

@@ -1,0 +1,64 @@
+"""When a pair whose source is lost has to end, and what a failover waits for until then. Pure."""
+
+from typing import Final
+
+from common.model.pair import REBOOT_WAIT_SECONDS
+from common.model.standby import Standby
+from manager.cluster.reasons import Code, Reason
+from manager.store.state import State
+from manager.volumes.claims import is_node_lost, name_of_node
+from manager.volumes.grants import unreachable_grantors
+from manager.volumes.groups import VolumeGroup
+from manager.volumes.locks import running_writers
+
+RETURN_SECONDS: Final = 10.0
+"""A source that was cut off together with its standby gets this long to follow it back."""
+
+
+def must_revoke(state: State, standby: Standby, now: float, *, is_failover_due: bool) -> bool:
+    """A source that reaches its standby keeps serving until something can take its place."""
+    pair = standby.pair
+    if pair is None or pair.terms.is_revoked or not is_node_lost(state, standby.source_id):
+        return False
+    own = (item for item in state.recoveries.values() if item.node_id == standby.source_id)
+    is_recovered = any(
+        group.is_open and not group.failover for item in own for group in item.groups
+    )
+    if is_recovered or standby.source_id not in state.nodes or not pair.status.is_linked:
+        return True
+    target = state.nodes.get(standby.target_id)
+    has_just_returned = target is not None and now < target.updated_at + RETURN_SECONDS
+    return is_failover_due and not has_just_returned
+
+
+def why_source_is_awaited(
+    state: State, group: VolumeGroup, standby: Standby, silent_seconds: float
+) -> Reason | None:
+    """Why a failover that is possible is not due, for a source that is down."""
+    host, pair = name_of_node(state, group.node_id), standby.pair
+    protections = filter(None, (service.protection for service in group.services))
+    waits = [(item.failover_after_seconds or 0.0, "by --failover-after") for item in protections]
+    if pair and pair.status.has_rebooted and not standby.has_last_writes:
+        waits.append((REBOOT_WAIT_SECONDS, "which was down together with its standby"))
+    seconds, detail = max(waits, default=(0.0, ""))
+    if seconds and silent_seconds < seconds:
+        return Reason(
+            Code.AWAITS_SOURCE, seconds=seconds, node=host, detail=detail, arguments=(host,)
+        )
+    if pair and pair.status.is_linked and pair.status.is_failing and not pair.terms.is_revoked:
+        return Reason(Code.CANNOT_HAND_OVER, node=host, arguments=(host,))
+    return None
+
+
+def why_grants_are_open(state: State, group: VolumeGroup, standby: Standby) -> Reason | None:
+    """Until the target has confirmed the revocation, the age of its data is not known either."""
+    if standby.pair and not standby.pair.is_fenced:
+        code = Code.STANDBY_DOWN if is_node_lost(state, standby.target_id) else Code.NOT_REVOKED
+        return Reason(code, node=name_of_node(state, standby.target_id))
+    writers, host = (
+        running_writers(state, group.node_id, group.names),
+        name_of_node(state, group.node_id),
+    )
+    if any(unreachable_grantors(state, task) for task in writers):
+        return Reason(Code.GRANTOR_UNREACHABLE, node=host, arguments=(host,))
+    return None

@@ -1,0 +1,134 @@
+"""The tasks whose lease a standby renews: pauses and resumes them, and stops them for a handover."""
+
+import logging
+import math
+from collections.abc import Callable, Collection, Mapping
+from typing import Final
+
+from common.aio.gather import gather_all
+from common.errors import SwarmdError
+from common.model.copy import changed
+from common.model.pair import ENDED_TASKS_MAX, PAUSE_SECONDS, RENEW_SECONDS, Grantor
+from common.model.task import Task
+from common.services.disconnect import EXTENSION_SECONDS, granting_standbys, grantor_of
+from common.services.service_volumes import volumes_of_task
+from worker.agent.interfaces import Containers
+from worker.agent.lease import Lease
+from worker.agent.pauses import Contacts, must_pause
+from worker.agent.task_machine import is_final
+from worker.agent.task_runner import TaskRunner
+
+HURRY_SECONDS: Final = 1.5 * RENEW_SECONDS
+"""Without a grant or a leader's answer for this long, the next heartbeat is sent at once."""
+_log = logging.getLogger(__name__)
+
+
+class PairedTasks:
+    """Implements ``worker.volumes.standbys.pair_source.Writers``."""
+
+    def __init__(
+        self,
+        runners: Mapping[str, TaskRunner],
+        containers: Containers,
+        lease: Lease,
+        has_assignments: Callable[[], bool],
+    ) -> None:
+        self._runners, self._containers, self._lease = runners, containers, lease
+        self._has_assignments = has_assignments
+        self._paired_at: dict[Grantor, float] = {}
+        self._hurried_at = -math.inf
+        self.now, self.grant, self.swarm_moment = lease.now, lease.grant, lease.swarm_moment
+
+    def must_hurry(self) -> bool:
+        """Whether to ask a leader now, because a standby is silent."""
+        lease = self._lease
+        silence = max(map(lease.grantor_silence, self._paired_at), default=0.0)
+        is_due = min(silence, lease.leader_silence()) >= HURRY_SECONDS
+        if not is_due or lease.now() < self._hurried_at + RENEW_SECONDS:
+            return False
+        self._hurried_at = lease.now()
+        return True
+
+    async def pause(self) -> list[TaskRunner]:
+        """Pauses the tasks without contact, and returns those that may resume once the supervisor has their limits."""
+        leased = [runner for runner in self._runners.values() if runner.is_leased]
+        grantors = filter(None, (grantor_of(runner.task) for runner in leased))
+        self._paired_at = {key: self._paired_at.get(key, self.now()) for key in grantors}
+        running = (runner for runner in leased if grantor_of(runner.task) and not runner.is_held)
+        if due := list(filter(self._must_pause, running)):
+            await gather_all([self._change(runner, hold=True) for runner in due])
+        return [runner for runner in leased if runner.is_held and not self._must_pause(runner)]
+
+    async def resume(self, runners: Collection[TaskRunner]) -> None:
+        """Resumes the result of ``pause``."""
+        for runner in runners:
+            if not self._must_pause(runner):
+                await self._change(runner, hold=False)
+
+    def _must_pause(self, runner: TaskRunner) -> bool:
+        task, lease = runner.task, self._lease
+        if task is None or task.lease is None or is_final(task.status):
+            return runner.is_held  # it is killed as it is: another copy may have taken over
+        grantor = task.lease.grantor
+        contacts = Contacts(
+            leader=lease.leader_silence(),
+            grantor=lease.grantor_silence(grantor) if grantor else math.inf,
+            pairing=self.now() - self._paired_at.get(grantor, self.now()) if grantor else 0.0,
+            extension_seconds=EXTENSION_SECONDS * task.lease.is_extended,
+            has_assignments=self._has_assignments(),
+        )
+        return must_pause(contacts, is_paused=runner.is_held)
+
+    async def _change(self, runner: TaskRunner, *, hold: bool) -> None:
+        """A failure is retried. Meanwhile the lease ends as it would without a pause."""
+        if (container := runner.container()) is None or not container.has_process:
+            return
+        try:
+            await (self._containers.hold if hold else self._containers.release)(container.id)
+        except (SwarmdError, OSError) as error:
+            _log.warning("cannot pause or resume task %s: %s", runner.task_id, error)
+            return
+        if hold:
+            _log.warning("paused task %s: neither a leader nor its standby answers", runner.task_id)
+        else:
+            _log.info("resumed task %s", runner.task_id)
+
+    def hand_over(self, standby_id: str) -> bool:
+        """Stops the tasks that need this standby's grants. Returns whether none is left, and then gives those up."""
+        live = list(filter(_is_live, self._writers(standby_id, ())))
+        if self._lease.leader_silence() >= 2 * PAUSE_SECONDS:  # otherwise the leader decides
+            for runner in live:
+                runner.cut_off()
+        if live or self._has_unknown_tasks():
+            return False
+        self._lease.give_up_grants(standby_id)
+        return True
+
+    def ended(self, standby_id: str, volumes: Collection[str]) -> tuple[str, ...]:
+        """The ids of the tasks that have written to the volumes; none while one of them can."""
+        writers = self._writers(standby_id, volumes)
+        if any(map(_is_live, writers)) or self._has_unknown_tasks():
+            return ()
+        return tuple(runner.task_id for runner in writers[-ENDED_TASKS_MAX:])
+
+    def _writers(self, standby_id: str, volumes: Collection[str]) -> list[TaskRunner]:
+        def writes(task: Task) -> bool:
+            written = (volume.name for volume in volumes_of_task(task) if volume.writes)
+            return standby_id in granting_standbys(task) or any(name in volumes for name in written)
+
+        return [
+            runner
+            for runner in self._runners.values()
+            if runner.task and writes(changed(runner.task, status=runner.reported_status))
+        ]
+
+    def _has_unknown_tasks(self) -> bool:
+        """As after the loss of the agent's state file."""
+        keys = (item.config.task_id for item in self._containers.all() if item.has_process)
+        runners = map(self._runners.get, filter(None, keys))
+        return any(runner is None or runner.task is None for runner in runners)
+
+
+def _is_live(runner: TaskRunner) -> bool:
+    container = runner.container()
+    return not is_final(runner.status) or (container is not None and container.has_process)

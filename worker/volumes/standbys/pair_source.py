@@ -1,0 +1,104 @@
+"""The source of a pair: asks its standby for grants, hands over when it is refused, and paces routine syncs."""
+
+import logging
+import math
+from collections.abc import Callable, Collection
+from typing import Protocol
+
+from common.model.pair import PROTECTED_FROZEN_SHARE_MAX, RENEW_SECONDS, Grantor, SwarmMoment
+from common.model.standby import FREEZES_KEPT
+from common.protocol.byte_stream import ByteStream
+from common.system.clock import Clock
+from worker.volumes.peers.messages import Grant, Renewal, receive, send
+
+_log = logging.getLogger(__name__)
+
+
+class Writers(Protocol):
+    """The tasks of this node and their leases (implemented by ``worker.agent.paired_tasks``)."""
+
+    def now(self) -> float:
+        """By the clock of leases."""
+        ...
+
+    def swarm_moment(self) -> SwarmMoment | None:
+        """A swarm time that has certainly passed; None until a leader has answered."""
+        ...
+
+    def grant(self, grantor: Grantor, sent_at: float) -> None:
+        """Extends the leases that name this grantor."""
+        ...
+
+    def hand_over(self, standby_id: str) -> bool:
+        """Stops the tasks that need this standby's grants; returns whether none is left."""
+        ...
+
+    def ended(self, standby_id: str, volumes: Collection[str]) -> tuple[str, ...]:
+        """The ids of the tasks that have written to the volumes; none while one of them can."""
+        ...
+
+
+class PairSource:
+    """A part of ``StandbySource``."""
+
+    def __init__(
+        self,
+        standby_id: str,
+        writers: Callable[[], Writers | None],
+        has_failed: Callable[[], bool],
+        clock: Clock,
+    ) -> None:
+        self._id, self._writers, self._has_failed, self._clock = (
+            standby_id,
+            writers,
+            has_failed,
+            clock,
+        )
+        self._link: ByteStream | None = None
+        self._began_at = -math.inf
+        self.freezes: tuple[float, ...] = ()
+        self.wish = 0.0
+        """Set until the target has a sync that began after ``wish_for_sync``."""
+
+    def wish_for_sync(self) -> None:
+        """Asks the target for a sync at once."""
+        self.wish = self._clock.monotonic()
+
+    def wait_seconds(self, interval: float) -> float:
+        """Until a routine sync may begin. So a hostile target cannot keep the writers frozen."""
+        shortest = sum(self.freezes) / FREEZES_KEPT / PROTECTED_FROZEN_SHARE_MAX
+        pause = 0.0 if self.wish and self._began_at < self.wish else max(interval / 2, shortest)
+        return max(0.0, self._began_at + pause - self._clock.monotonic())
+
+    def begin_sync(self, volumes: Collection[str]) -> tuple[str, ...]:
+        """Returns ``SourceStatus.ended_tasks``."""
+        self._began_at, writers = self._clock.monotonic(), self._writers()
+        return writers.ended(self._id, volumes) if writers else ()
+
+    def end_sync(self, frozen_seconds: float) -> None:
+        """Counts a sync of any kind, even one that has failed."""
+        self.freezes = (*self.freezes, frozen_seconds)[-FREEZES_KEPT:]
+
+    async def serve_link(self, stream: ByteStream, is_assigned: Callable[[], bool]) -> None:
+        """Runs until the stream fails, or the target opens another."""
+        self._link, grant, was_released = stream, Grant(), False
+        while self._link is stream and is_assigned() and (writers := self._writers()):
+            is_released = grant.is_revoked and writers.hand_over(self._id)
+            if is_released and not was_released:
+                _log.info("standby %s renews no lease, and its writers have stopped", self._id)
+                self.wish_for_sync()
+            sent_at, was_released = writers.now(), is_released
+            await send(
+                stream,
+                Renewal(is_released=is_released, wish=self.wish, has_failed=self._has_failed()),
+            )
+            grant = await receive(stream, Grant)
+            if self._link is not stream:
+                return  # a late grant must not follow a release on the next stream
+            if grant.is_revoked:
+                writers.hand_over(self._id)
+            elif grant.pair_id:
+                writers.grant(Grantor(standby_id=self._id, pair_id=grant.pair_id), sent_at)
+            if grant.fulfilled_wish == self.wish:
+                self.wish = 0.0
+            await self._clock.sleep(RENEW_SECONDS)

@@ -1,0 +1,188 @@
+"""The target of a pair: answers the source's requests for grants, times routine syncs, and reports both."""
+
+import logging
+import math
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import replace
+from typing import Final, Never
+
+from common.aio.gather import run_alongside
+from common.encoding.codec import decode, encode
+from common.errors import SwarmdError
+from common.model.pair import (
+    ENDED_TASKS_MAX,
+    PAUSE_SECONDS,
+    RENEW_SECONDS,
+    LatestSync,
+    PairReport,
+    PairStatus,
+    PairTerms,
+    SwarmMoment,
+)
+from common.protocol.volume_messages import AssignedStandby
+from common.services.disconnect import CLOCK_DRIFT
+from common.text.connection_errors import reason_of
+from worker.volumes.peers.dialing import TargetDependencies
+from worker.volumes.peers.messages import Renewal, Request, SourceStatus, receive, send
+from worker.volumes.standby_directory import Generation
+from worker.volumes.standbys.grants import Grants
+from worker.volumes.standbys.pair_file import PairFile
+from worker.volumes.standbys.pair_source import Writers
+
+LOOK_SECONDS: Final = 0.25
+"""How often a revoked pair checks whether its grants have ended."""
+SILENCE_SECONDS_MAX: Final = 3.0
+"""Before the link is opened again: TCP would take longer to notice that a path is back."""
+WAIT_SECONDS_MAX: Final = 300.0
+"""The longest that a source can put a routine sync off."""
+_ID_CHARACTERS_MAX: Final = 64
+_log = logging.getLogger(__name__)
+
+
+class PairTarget:
+    """It outlasts the ``StandbyTarget`` of a standby in deletion, whose grants must end too."""
+
+    def __init__(
+        self,
+        assigned: AssignedStandby,
+        deps: TargetDependencies,
+        file: PairFile,
+        writers: Callable[[], Writers | None],
+    ) -> None:
+        self.assigned = assigned
+        self._deps, self._file, self._writers = deps, file, writers
+        self._now = deps.clock.monotonic
+        self._created_at = self._now()
+        self._grants = Grants(assigned.source_id, self._now())
+        self._report, self._is_failing = PairReport(), False
+        self._began_at, self._allowed_at = -math.inf, -math.inf
+        self._loaded: SwarmMoment | None = None
+        """The time of the data that was on the disk at first."""
+        self._is_activated = False
+
+    @property
+    def _terms(self) -> PairTerms:
+        return self.assigned.pair or PairTerms(id="", is_revoked=True)
+
+    @property
+    def is_fenced(self) -> bool:
+        """Whether it may be activated: no task runs on a grant of it."""
+        return self._terms.is_revoked and self._grants.fenced_id == self._terms.id
+
+    def report(self) -> PairReport | None:
+        """None until it has read its disk, and has had the time to reach the source."""
+        is_linked = self._grants.is_linked(self._now())
+        is_early = not is_linked and self._now() < self._created_at + PAUSE_SECONDS
+        if is_early or (self._loaded is None and self.assigned.volumes):
+            return None
+        status = PairStatus(
+            fenced_id=self._grants.fenced_id,
+            is_linked=is_linked,
+            has_rebooted=self._file.has_rebooted(self.assigned.id),
+            is_failing=self._is_failing,
+        )
+        return replace(self._report, status=status)
+
+    async def run(self) -> Never:
+        """Notifies the volumes' broadcast of what the passing of time changes."""
+        seen: object = None
+        async with run_alongside(self._keep_link()):
+            while True:
+                self._grants.advance(self._terms, self._now(), is_stored=self._file.is_stored)
+                if seen != (seen := (self.report(), self.is_fenced, self.due_sync)):
+                    self._deps.volumes.changed.notify()
+                is_ending = self._terms.is_revoked and not self.is_fenced
+                left, longest = (
+                    self._due_at() - self._now(),
+                    LOOK_SECONDS if is_ending else RENEW_SECONDS,
+                )
+                await self._deps.clock.sleep(left if 0 < left < longest else longest)
+
+    async def _keep_link(self) -> Never:
+        while True:
+            try:
+                if self.assigned.source_address and self._loaded and not self._is_activated:
+                    await self._link(self.assigned)
+            except (SwarmdError, OSError) as error:
+                level = logging.INFO if self._grants.is_linked(self._now()) else logging.DEBUG
+                _log.log(
+                    level,
+                    "standby %s cannot reach its source: %s",
+                    self.assigned.id,
+                    reason_of(error),
+                )
+            await self._deps.clock.sleep(RENEW_SECONDS / 2)
+
+    async def _link(self, dialed: AssignedStandby) -> None:
+        """Never through the leader, which would renew the leases itself."""
+        with closing(
+            await self._deps.links.direct(dialed.source_id, dialed.source_address)
+        ) as stream:
+            await send(stream, Request(move_id=dialed.id, is_link=True))
+            while self.assigned.source_id == dialed.source_id and not self._is_activated:
+                renewal = await receive(stream, Renewal, SILENCE_SECONDS_MAX)
+                self._file.note_contact(dialed.id)
+                await send(
+                    stream, self._grants.answer(self._terms, dialed.source_id, renewal, self._now())
+                )
+                await self._deps.clock.sleep(RENEW_SECONDS / 2)  # against a flood
+
+    # ----------------------------------------------------------------------------------- syncs
+
+    @property
+    def may_sync(self) -> bool:
+        """Whether routine syncs are made at all."""
+        return bool(self._terms.interval_seconds) and not self.is_fenced
+
+    @property
+    def due_sync(self) -> str:
+        """The id of the routine sync that is to begin, or ""."""
+        is_due = self.may_sync and self._now() >= self._due_at()
+        return f"routine-{self._began_at}" if is_due else ""
+
+    def _due_at(self) -> float:
+        if self._grants.is_sync_wished(self._now()):
+            return self._began_at + RENEW_SECONDS
+        return (
+            self._allowed_at
+            if self._allowed_at > self._began_at
+            else self._began_at + self._terms.interval_seconds
+        )
+
+    def note_disk(self, generation: Generation | None, *, is_activated: bool) -> None:
+        """Takes what the standby has. Once it is activated it grants nothing, whatever a manager has forgotten."""
+        record = generation.pair_record if generation else b""
+        sync = decode(LatestSync, record) if record else None
+        self._loaded = self._loaded or (sync.began if sync else SwarmMoment())
+        self._is_activated = is_activated
+        self._report = replace(
+            self._report, sync=sync, size_bytes=generation.size_bytes if generation else 0
+        )
+
+    def begin_sync(self) -> SwarmMoment:
+        """Call it before each request to the source."""
+        self._began_at, writers = self._now(), self._writers()
+        if told := writers.swarm_moment() if writers else None:
+            return told
+        loaded = self._loaded or SwarmMoment()
+        return replace(loaded, at=loaded.at + (self._now() - self._created_at) * (1 - CLOCK_DRIFT))
+
+    def put_off(self, seconds: float) -> None:
+        """The source is busy."""
+        self._allowed_at = self._now() + min(WAIT_SECONDS_MAX, max(RENEW_SECONDS, seconds))
+
+    def end_sync(self, status: SourceStatus | None) -> None:
+        """Call it after ``note_disk``; None: the sync has failed."""
+        self._is_failing = status is None
+        if status is not None:
+            self._grants.fulfilled_wish = status.wish
+            self._file.note_contact(self.assigned.id)
+            self._report = replace(self._report, sync_seconds=self._now() - self._began_at)
+
+
+def record_of(began: SwarmMoment, status: SourceStatus) -> bytes:
+    """``Generation.pair_record`` for the sync that the source has begun with this status."""
+    volumes = {name: record.created_at for name, record in status.records.items()}
+    ended = tuple(key[:_ID_CHARACTERS_MAX] for key in status.ended_tasks[:ENDED_TASKS_MAX])
+    return encode(LatestSync(began=began, volumes=volumes, ended_tasks=ended))
