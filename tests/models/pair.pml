@@ -2,18 +2,19 @@
  *
  * Any enabled step may come next, or never. So every partition, in either direction, is a run in which some messages
  * stay in their slot, and a crashed node is one that takes no step. Streams deliver in order, or break.
- * The managers are one store with changing leaders. A tick passes on all clocks at once; the code adds a margin for drift.
+ * The managers are one store with changing leaders. A lease is valid or expired, which covers every length: when a
+ * grantor's wait ends, so has every lease that it has given, even one still on its way. The code adds a margin for drift.
  * Each macro that the file tests removes one rule, or claims that something useful never happens.
  */
-#define LEASE 2
+#define LEASE 1
 #define PAIRS 2
 
-mtype = { RUNNING, PAUSED, ENDED, EMPTY, REQUEST, RELEASE, ANSWER, REFUSAL };
+mtype = { RUNNING, PAUSED, ENDED, EMPTY, ANSWER };
 
 /* The source. Pair 0 stands for a lease that this standby may not renew. */
 mtype task = RUNNING;
 byte by_leader = LEASE, by_standby, accepted = 1;
-bool has_session = 1, has_assignments = 1, was_refused, has_unsynced_writes = 1;
+bool has_session = 1, has_assignments = 1, has_unsynced_writes = 1;
 
 /* The standby's node. Terms are 2 * pair + revoked. */
 byte terms = 2, stored_terms = 2, granted;
@@ -23,12 +24,12 @@ bool has_last_sync;
 byte wanted = 2, task_pair = 1, fenced, leased = LEASE;
 bool is_down, is_given_up, has_former, is_handed_over, plans_to_give_up, other_copy_runs;
 
-/* Messages. A request knows how much of its lease is left, since the source counts from when it sent it. */
+/* Answers on their way. A request needs no slot: its delay only shortens the lease, and a task may end at any time. */
 mtype heartbeat = EMPTY, renewal = EMPTY;
 byte heartbeat_left, renewal_left, renewal_pair, terms_sent, fenced_sent;
 bool last_sync_sent;
 
-#define tick(timer) timer = (timer > 0 -> timer - 1 : 0)
+#define supervise task = (task == RUNNING && by_leader == 0 && by_standby == 0 -> ENDED : task)
 #define revoked(value) (value % 2 == 1)
 #define end_session has_session = 0; heartbeat = EMPTY; heartbeat_left = 0
 #define end_renewal renewal = EMPTY; renewal_left = 0; renewal_pair = 0
@@ -44,10 +45,8 @@ bool last_sync_sent;
 active proctype swarm() {
     do
     /* Time. The supervisor kills a task that was not paused before the end of its lease. */
-    :: d_step {
-        tick(by_leader); tick(by_standby); tick(granted); tick(leased); tick(heartbeat_left); tick(renewal_left);
-        task = (task == RUNNING && by_leader == 0 && by_standby == 0 -> ENDED : task)
-    }
+    :: d_step { leased = 0; by_leader = 0; heartbeat_left = 0; supervise }
+    :: d_step { granted = 0; by_standby = 0; renewal_left = 0; supervise }
 
     /* The source. It may pause at any time; it ends the task for a handover, or by a reboot. */
     :: d_step { task == RUNNING -> task = PAUSED }
@@ -61,12 +60,12 @@ active proctype swarm() {
         task = RUNNING; has_unsynced_writes = 1
     }
     :: d_step { end_session }
-    :: d_step { end_session; has_assignments = 0; end_renewal; was_refused = 0 } /* swarmd restarts */
+    :: d_step { end_session; has_assignments = 0; end_renewal } /* swarmd restarts */
 
     /* The source and a leader, which answers only a node that is stored as ready. */
-    :: d_step { heartbeat == EMPTY -> heartbeat = REQUEST; heartbeat_left = LEASE }
     :: d_step {
-        heartbeat == REQUEST && !(is_down && has_session) -> heartbeat = ANSWER; leased = LEASE; is_down = 0;
+        heartbeat == EMPTY && !(is_down && has_session) ->
+        heartbeat = ANSWER; heartbeat_left = LEASE; leased = LEASE; is_down = 0;
 #ifndef IGNORES_NODE_VERSION
         plans_to_give_up = 0
 #endif
@@ -83,14 +82,13 @@ active proctype swarm() {
     :: d_step { has_session && !is_down && accepted == task_pair -> has_former = 0 }
 
     /* The source and its standby. */
-    :: d_step { renewal == EMPTY -> renewal = (was_refused && task == ENDED -> RELEASE : REQUEST); renewal_left = LEASE }
     :: d_step {
-        (renewal == REQUEST || renewal == RELEASE) && !revoked(terms) ->
-        renewal = ANSWER; renewal_pair = terms / 2; granted = LEASE
+        renewal == EMPTY && !revoked(terms) ->
+        renewal = ANSWER; renewal_left = LEASE; renewal_pair = terms / 2; granted = LEASE
     }
     :: d_step {
-        (renewal == REQUEST || renewal == RELEASE) && revoked(terms) ->
-        granted = (renewal == RELEASE -> 0 : granted); renewal = REFUSAL; renewal_left = 0
+        renewal == EMPTY && revoked(terms) ->
+        granted = (task == ENDED -> 0 : granted) /* the source releases its grants */
     }
     :: d_step {
         renewal == ANSWER ->
@@ -100,10 +98,9 @@ active proctype swarm() {
 #ifdef ACCEPTS_ANY_PAIR
         renewal_pair = (accepted > 0 -> accepted : renewal_pair);
 #endif
-        by_standby = (renewal_pair == accepted -> renewal_left : by_standby); was_refused = 0; end_renewal
+        by_standby = (renewal_pair == accepted -> renewal_left : by_standby); end_renewal
     }
-    :: d_step { renewal == REFUSAL -> was_refused = 1; end_renewal }
-    :: d_step { end_renewal; was_refused = 0 }
+    :: d_step { end_renewal }
 #ifdef PAUSE_COUNTS_AS_END
     :: d_step { task != RUNNING -> has_last_sync = 1; has_unsynced_writes = 0 }
 #else

@@ -129,7 +129,7 @@ class Lease:
 
     def note_time(self, sent: SwarmMoment | None) -> None:
         """Takes the time in a leader's answer."""
-        self._told = sent and (sent, self.now())
+        self._told = (sent, self.now()) if sent else None
 
     def swarm_moment(self) -> SwarmMoment | None:
         """A swarm time that has certainly passed; None until a leader has answered."""

@@ -149,7 +149,7 @@ def _due_at(state: State, standby: Standby, interval: float) -> float:
     if _is_asked(state, standby) or stops.has_stop(standby, StopStage.STOPPED):
         return standby.started_at + URGENT_SECONDS_MIN
     # A last sync that was cancelled counts no failure.
-    is_lacking = not standby.is_complete or standby.joining
+    is_lacking = not standby.is_complete or bool(standby.joining)
     if pair := standby.pair:  # the leader counts failures, and repeats them
         is_lacking = (
             is_lacking or pair.status.is_failing or standby.data_at <= rolled_back_at(state)
