@@ -28,6 +28,7 @@ has() {
     case $1 in
         python3) find_python >/dev/null ;;
         lib*) python=$(find_python || command -v python3) && "$python" -I -c 'import ctypes, sys; ctypes.CDLL(sys.argv[1])' "$1" 2>/dev/null ;;
+        stdio.h) [ -e /usr/include/stdio.h ] ;;
         restic) has_usable_restic ;;
         haproxy) haproxy_version >/dev/null ;; # of any release: an upgrade would restart its service
         busybox) has_static_busybox ;;
@@ -85,6 +86,7 @@ package_of() {
         dnf:ssh | zypper:ssh) echo openssh-clients ;;
         *:ssh) echo openssh ;;
         dnf:shellcheck | zypper:shellcheck) echo ShellCheck ;;
+        apt-get:stdio.h) echo libc6-dev ;;
         *:depmod) echo kmod ;;
         *:mkfs.ext4) echo e2fsprogs ;;
         *:mkfs.xfs) echo xfsprogs ;;

@@ -94,7 +94,8 @@ RULES: Final = (
         build/steps/*  build/mounts/*/name  build/mounts/*/size  build/mounts/*/unflushed  build/containers/**
         containers/*/flushed  containers/*/still  containers/*/work/**  volumes/*/unflushed
         network/addresses/*  network/gateway/*  network/networks/*/addresses/*
-        agent/assignments  agent/last-answer  swarm/certificates/joined  disk-probe  reserve/*  swarm/raft/reserve
+        agent/assignments  agent/last-answer  agent/pairs
+        swarm/certificates/joined  disk-probe  reserve/*  swarm/raft/reserve
         swarm/raft/watermark  agent/boot-id  volumes/.index-*/**  task-logs/**
         images/ages  build/ages  task-logs.ages  swarm/snapshots.ages
         """,

@@ -49,7 +49,8 @@ OPTIONAL = {"images/layers/*/summary", "volumes/*/record", "agent/volumes", "wir
 """Their absence is no damage: an earlier release, a user or a new node leaves a data root without them."""
 ABSENT = {
     "swarm/snapshots/**", "swarm/certificates/swarm-node.key.next", "agent/volumes.frozen", "volumes/*/record.kept",
-    "agent/last-answer", "images/partial/*", "images/unflushed/**", "build/mounts/*/unflushed", "build/containers/**",
+    "agent/last-answer", "agent/pairs",
+    "images/partial/*", "images/unflushed/**", "build/mounts/*/unflushed", "build/containers/**",
     "containers/*/still", "containers/*/work/**", "disk-probe", "restic-cache/**", "damaged/**",
     "reserve/*", "swarm/raft/reserve", "network/addresses/*", "access-log/*",
     "volumes/.standbys/**", "volumes/.index-*/**", "task-logs/**", "task-logs.ages", "swarm/snapshots.ages",

@@ -88,7 +88,7 @@ class VolumeNode:
         self.pull_gate = asyncio.Event()
         self.pull_gate.set()
         self.streams: list[ByteStream] = []
-        self.freezer = FakeFreezer()
+        self.freezer, self.writers = FakeFreezer(), None
         self._standbys: tuple[AssignedStandby, ...] = ()
         self.is_up = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -104,6 +104,7 @@ class VolumeNode:
         self.sync = VolumeSync(
             self.volumes, self, clock, _no_backups, lambda: self.freezer
         ).for_agent(self.id, self)
+        self.sync.standbys.writers = lambda: self.writers
         self._tasks = {self._world.group.create_task(self.sync.run())}
         self.is_up = True
         self.new_session()

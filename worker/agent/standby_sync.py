@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 RETRY_SECONDS: Final = 60.0
 """After a standby could not be removed."""
+PAIRS_FILE: Final = "pairs"
+"""Beside the agent's other files."""
 _log = logging.getLogger(__name__)
 
 
@@ -68,7 +70,7 @@ class StandbySync:
 
     @property
     def _file_path(self) -> Path:
-        return (self._volumes.assigned.path or self._volumes.root).with_name("pairs")
+        return (self._volumes.assigned.path or self._volumes.root).with_name(PAIRS_FILE)
 
     def _pair_file(self) -> "PairFile":
         from worker.volumes.standbys.pair_file import PairFile  # noqa: PLC0415 - only with protection

@@ -18,7 +18,7 @@ from worker.agent.interfaces import AssignmentHandler
 from worker.agent.lease import lease_file
 from worker.agent.session import Connect
 from worker.agent.stand_in import StandIn
-from worker.agent.standby_sync import sweep_standbys
+from worker.agent.standby_sync import PAIRS_FILE, sweep_standbys
 from worker.agent.state_file import StateFile
 from worker.containers.record import SERVICE_ID_LABEL
 from worker.images.pull_policy import Swarm
@@ -211,6 +211,7 @@ class AgentParts:
         await self._networks.cluster.forget_cluster()
         StateFile(self.state_path).clear()
         lease_file(self.state_path).unlink(missing_ok=True)
+        self.state_path.with_name(PAIRS_FILE).unlink(missing_ok=True)
         await self._leave_volumes(is_removed=False)
         with os_errors("cannot remove the logs of removed tasks"):
             await self._engine.task_logs.clear()

@@ -1,0 +1,103 @@
+"""Pairs between nodes with real volumes and helpers; the test plays the leader and the tasks."""
+
+from contextlib import closing
+from dataclasses import replace
+
+from common.model.pair import Grantor, PairReport, PairTerms, SwarmMoment
+from common.protocol.volume_messages import AssignedActivation
+from tests.support.volume_nodes import eventually
+from tests.worker.volumes.standbys.test_standbys import NAMES, swarm
+from worker.volumes.peers.messages import Request, SourceStatus, receive, send
+
+TERMS = PairTerms(id="p", interval_seconds=2)
+RATE = 4
+
+
+class Tasks:
+    def __init__(self, *nodes):
+        self.grants, self.refusals, self.has_stopped = [], 0, False
+        for node in nodes:
+            node.writers = self
+
+    def now(self):
+        return 0.0
+
+    def swarm_moment(self):
+        return SwarmMoment(at=1000 + len(self.grants))
+
+    def grant(self, grantor, sent_at):
+        self.grants.append(grantor)
+
+    def hand_over(self, standby_id):
+        self.refusals += 1
+        return self.has_stopped
+
+    def ended(self, standby_id, volumes):
+        return ("task",) if self.has_stopped else ()
+
+
+def report(leader):
+    return leader.b.sync.standbys.pair_reports().pairs.get("s1", PairReport())
+
+
+async def test_syncs_and_grants_continue_after_restarts_without_a_leader(tmp_path):
+    async with swarm(tmp_path, rate=RATE) as leader:
+        tasks, progress = Tasks(leader.a, leader.b), leader.a.standby("s1")
+        leader.write("two")
+        leader.assign(sync_id="", pair=TERMS)
+        await eventually(lambda: report(leader).sync)
+        assert (leader.copied(), leader.a.standby("s1")) == ({"two"}, progress)
+        assert report(leader).sync.volumes == leader.standby.volumes
+        await leader.a.restart()
+        await leader.b.restart()
+        count = len(tasks.grants)
+        leader.write("new")
+        await eventually(lambda: leader.copied() == {"new"} and tasks.grants[count:])
+        assert set(tasks.grants) == {Grantor(standby_id="s1", pair_id="p")}
+
+
+async def test_a_revocation_outlasts_a_restart_and_ends_with_a_last_sync(tmp_path):
+    async with swarm(tmp_path, rate=RATE) as leader:
+        tasks, terms = Tasks(leader.a, leader.b), replace(TERMS, interval_seconds=3600)
+        leader.assign(sync_id="", pair=terms)
+        await eventually(lambda: report(leader).sync)
+        leader.b.assign(replace(leader.standby, pair=replace(terms, is_revoked=True)))
+        await eventually(lambda: tasks.refusals and leader.b.sync.standbys._file.is_stored)
+        count = len(tasks.grants)
+        await leader.b.restart()
+        await eventually(lambda: report(leader).status)
+        assert not report(leader).status.fenced_id
+        leader.write("last")
+        tasks.has_stopped = True
+        await eventually(lambda: report(leader).status.fenced_id == "p")
+        assert (leader.copied(), report(leader).sync.ended_tasks) == ({"last"}, ("task",))
+        assert len(tasks.grants) == count
+
+
+async def test_an_activation_waits_for_the_end_of_the_grants(tmp_path):
+    async with swarm(tmp_path, rate=RATE) as leader:
+        tasks = Tasks(leader.a)
+        activation = AssignedActivation(id="r", keeps_as=dict.fromkeys(NAMES, ""))
+        leader.assign(sync_id="", pair=PairTerms(id="p", is_revoked=True), activation=activation)
+        await eventually(lambda: tasks.refusals > 4)
+        assert leader.b.volumes.find("db") is None
+        tasks.has_stopped = True
+        assert (await leader.ended("r")).error == ""
+        assert leader.b.read("db") == "one"
+
+
+async def test_only_the_target_is_served_and_only_at_the_interval(tmp_path):
+    async def ask(node, **fields):
+        with closing(await node.direct("a", "a")) as stream:
+            await send(stream, Request(move_id="s1", **fields))
+            return await receive(stream, SourceStatus)
+
+    async with swarm(tmp_path, rate=RATE) as leader:
+        Tasks(leader.a)
+        routine = {"sync_id": "any", "is_routine": True}
+        assert "not requested" in (await ask(leader.b, **routine)).error
+        leader.assign(sync_id="", pair=replace(TERMS, interval_seconds=3600))
+        await eventually(lambda: report(leader).sync)
+        assert (await ask(leader.b, **routine)).wait_seconds > 1000
+        for fields in routine, {"is_link": True}:
+            assert "no active move or standby" in (await ask(leader.c, **fields)).error
