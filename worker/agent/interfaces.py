@@ -58,6 +58,24 @@ class Containers(Protocol):
         """
         ...
 
+    async def hold(self, container_id: str) -> None:
+        """Pauses a container until ``release``, also across restarts of swarmd; returns once nothing runs. Idempotent.
+
+        A stop kills a held container without letting it run.
+
+        Raises:
+            SystemFailureError: it cannot be frozen, and is not held.
+        """
+        ...
+
+    async def release(self, container_id: str) -> None:
+        """Ends a hold, but not a user's pause. Idempotent."""
+        ...
+
+    def is_held(self, container_id: str) -> bool:
+        """Whether a hold has frozen all of its processes."""
+        ...
+
     async def remove(self, container_id: str) -> None:
         """Removes the container, killing it if it runs; named volumes stay. Removing an unknown one has no effect."""
         ...

@@ -79,7 +79,7 @@ class LocalEngine:
         self._assembler.find_running = registry.find_running
         registry.update_link = self._assembler.update_link
         self._lifecycle = Lifecycle(registry, self._assembler, backends, self._background)
-        self._stopper = Stopper(registry, self._lifecycle, backends)
+        self._stopper = Stopper(registry, self._lifecycle, backends, exec_root)
         self._creator = Creator(registry, self._assembler, backends, dependencies.new_id)
         self._remover = Remover(registry, self._assembler, self._stopper, self._background)
         self._restorer = Restorer(registry, self._assembler, backends, self._lifecycle)
@@ -98,6 +98,7 @@ class LocalEngine:
         try:
             containers = await asyncio.to_thread(self._assembler.records.open)
             await self._restorer.recover(containers)
+            await self._stopper.recover_holds()
             await self._registry.save_unsaved()
             await self.files.recover()
             self._background.spawn(self._assembler.port_publisher.go_on(self._clock))
@@ -342,9 +343,28 @@ class LocalEngine:
         """Thaws a paused container.
 
         Raises:
-            ConflictError: it is not paused.
+            ConflictError: it is not paused, or is held.
         """
         await self._background.finish(self._stopper.unpause(self._known(container_id)))
+
+    async def hold(self, container_id: str) -> None:
+        """Pauses a container until ``release``, also across restarts of swarmd; returns once nothing runs. Idempotent.
+
+        A stop kills a held container without letting it run.
+
+        Raises:
+            SystemFailureError: it cannot be frozen, and is not held.
+        """
+        await self._background.finish(self._stopper.hold(self._known(container_id)))
+
+    async def release(self, container_id: str) -> None:
+        """Ends a hold, but not a user's pause. Idempotent."""
+        await self._background.finish(self._stopper.release(self._known(container_id)))
+
+    def is_held(self, container_id: str) -> bool:
+        """Whether a hold has frozen all of its processes."""
+        live = self._registry.get(container_id)
+        return live is not None and live.is_held
 
     async def rename(self, container_id: str, name: str) -> None:
         """Renames a container.

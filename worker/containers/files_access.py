@@ -143,7 +143,7 @@ class ContainerFiles:
 
     async def _go_on(self, live: LiveContainer) -> None:
         with suppress(ConflictError):  # another request has unpaused it, or it was killed
-            await self._stopper.unpause(live)
+            await self._stopper.unpause(live, may_defer=True)
         self._mark(live.container.id).unlink(missing_ok=True)
 
     def _mark(self, container_id: str) -> Path:

@@ -86,6 +86,8 @@ class LiveContainer:
     """Whether the current run, or the last one, has ended."""
     freeze: ContainerFreeze | None = None
     """The latest one. It stays after its end, so that an exec can tell that a freeze has overtaken it."""
+    is_held: bool = False
+    """All of its processes are frozen, and only ``Stopper.release`` may thaw them."""
     watcher: asyncio.Task[None] | None = None
     health: asyncio.Task[None] | None = None
     monitor: HealthMonitor | None = None

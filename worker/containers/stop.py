@@ -1,10 +1,12 @@
-"""Stops, kills, pauses and unpauses containers on request."""
+"""Stops, kills, pauses and holds containers on request."""
 
 import asyncio
+import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 
 from common.errors import ConflictError, NotFoundError, SwarmdError, SystemFailureError
 from common.system.clock import Clock
@@ -13,20 +15,27 @@ from worker.containers.lifecycle import Lifecycle
 from worker.containers.record import Container, ContainerState
 from worker.containers.registry import ContainerFreeze, ContainerRegistry, LiveContainer
 from worker.containers.signals import SIGKILL, signal_number
+from worker.containers.store import disk_errors
+from worker.runtime import wire
 
 KILL_WAIT_SECONDS = 15.0
 """How long processes may take to die of SIGKILL before that is an error (one may hang in the kernel)."""
 DEFAULT_GRACE_SECONDS = 10.0
+_log = logging.getLogger("swarmd.containers")
 
 
 class Stopper:
     """Stop, kill, pause and unpause. A request to stop is on record before the signal is sent, if there is space."""
 
     def __init__(
-        self, registry: ContainerRegistry, lifecycle: Lifecycle, backends: EngineBackends
+        self,
+        registry: ContainerRegistry,
+        lifecycle: Lifecycle,
+        backends: EngineBackends,
+        exec_root: str,
     ) -> None:
         self._registry, self._lifecycle = registry, lifecycle
-        self._runtime = backends.runtime
+        self._runtime, self._exec_root = backends.runtime, exec_root
         self._clock: Clock = registry.clock
         self._stopping = Counter[str]()
 
@@ -109,6 +118,7 @@ class Stopper:
     async def _signal(self, live: LiveContainer, number: int) -> None:
         container_id = live.container.id
         if container_id in self._stopping:  # also with another signal than its stop signal
+            number = SIGKILL if live.is_held else number
             await self._end_freeze(live)
         if number == SIGKILL:
             await self._runtime.kill(container_id)
@@ -125,7 +135,9 @@ class Stopper:
 
     async def _thaw_locked(self, live: LiveContainer) -> None:
         await self._end_freeze(live)
-        if live.container.state is ContainerState.PAUSED:
+        if live.is_held:  # it must not run again, not even to handle a signal
+            await self._runtime.kill(live.container.id)
+        elif live.container.state is ContainerState.PAUSED:
             with suppress(NotFoundError):  # it was quicker
                 await self._resume(live)
 
@@ -182,13 +194,18 @@ class Stopper:
             self._lifecycle.stop_healthcheck(live)
             self._registry.log_event(live.container, "pause")
 
-    async def unpause(self, live: LiveContainer) -> None:
-        """Thaws the container.
+    async def unpause(self, live: LiveContainer, *, may_defer: bool = False) -> None:
+        """Thaws the container; with ``may_defer``, a held one at its release.
 
         Raises:
-            ConflictError: it is not frozen.
+            ConflictError: it is not frozen, or is held.
         """
         async with self._registry.locked(live):
+            if live.is_held and may_defer:
+                with disk_errors():
+                    self._resume_mark(live).touch()
+                return
+            check_not_held(live)
             if live.container.state is not ContainerState.PAUSED:
                 raise ConflictError(f"Container {live.container.id} is not paused")
             await self._resume(live)
@@ -221,6 +238,85 @@ class Stopper:
         self._registry.observe(live, replace(live.container, state=ContainerState.RUNNING))
         self._lifecycle.start_healthcheck(live)
         self._registry.log_event(live.container, "unpause")
+
+    # -------------------------------------------------------------------------------- holding
+
+    async def hold(self, live: LiveContainer) -> None:
+        """Pauses the container until ``release``. Its marks are in the exec root, so a full disk is no obstacle."""
+        async with self._registry.locked(live):
+            if live.is_held or not live.has_process:
+                return
+            is_running = live.container.state is ContainerState.RUNNING
+            with disk_errors():
+                if is_running:
+                    self._resume_mark(live).touch()
+                self._hold_mark(live).touch()
+            if is_running:
+                # From here on, a new freeze will not thaw it. One that has begun would.
+                self._registry.observe(live, replace(live.container, state=ContainerState.PAUSED))
+                self._lifecycle.stop_healthcheck(live)
+                self._registry.log_event(live.container, "pause")
+                await self._end_freeze(live)
+            try:
+                await self._runtime.pause(live.container.id)
+            except NotFoundError:  # it has exited
+                return
+            except SwarmdError:
+                await self._end_hold(live)
+                raise
+            live.is_held = live.has_process
+
+    async def release(self, live: LiveContainer) -> None:
+        """Ends a hold. The container stays paused if it was before."""
+        async with self._registry.locked(live):
+            if not live.is_held:
+                return
+            live.is_held = False
+            try:
+                await self._end_hold(live)
+            except SwarmdError:
+                live.is_held = live.container.state is ContainerState.PAUSED
+                raise
+
+    async def recover_holds(self) -> None:
+        """Adopts the holds of the previous swarmd, which may have ended before the processes were frozen."""
+        for live in self._registry.all():
+            if live.has_process and self._hold_mark(live).exists():
+                try:
+                    await self.hold(live)
+                except SwarmdError:
+                    _log.exception(
+                        "cannot hold a container", extra={"container": live.container.id}
+                    )
+                    await self._runtime.kill(live.container.id)
+
+    async def _end_hold(self, live: LiveContainer) -> None:
+        if self._resume_mark(live).exists():
+            with suppress(NotFoundError):  # it has exited
+                await self._resume(live)
+        with disk_errors():
+            self._resume_mark(live).unlink(missing_ok=True)
+            self._hold_mark(live).unlink(missing_ok=True)
+
+    def _hold_mark(self, live: LiveContainer) -> Path:
+        return Path(self._exec_root, wire.HELD.format(live.container.id))
+
+    def _resume_mark(self, live: LiveContainer) -> Path:
+        """Exists if the hold is the only reason for the pause."""
+        return self._hold_mark(live).with_name("resume")
+
+
+def check_not_held(live: LiveContainer) -> None:
+    """Refuses a request that would run something in a held container.
+
+    Raises:
+        ConflictError: it is held.
+    """
+    if live.is_held:
+        raise ConflictError(
+            f"Container {live.container.id} is paused because its node reaches neither a leader nor its standby",
+            hint="it resumes when one of them answers; check the node's network",
+        )
 
 
 def grace_of(container: Container, wanted: float | None) -> float:

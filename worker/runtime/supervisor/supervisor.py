@@ -443,7 +443,10 @@ class Supervisor:
             self.end_if_idle()
 
     def _stop(self, container_id: str, number: int) -> None:
-        """Sends a stop signal, and thaws a paused container, which would not handle it."""
+        """Sends a stop signal, and thaws a paused container, which would not handle it. Kills a held one."""
+        if os.path.exists(f"{self._exec_root}/{wire.HELD.format(container_id)}"):
+            self._kill_all(container_id)
+            return
         self._send_signal(container_id, number)
         if self._cgroups.is_frozen(container_id):
             self._cgroups.thaw(container_id)
