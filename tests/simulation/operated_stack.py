@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from common.ids import id_source
 from common.model.task import Task, TaskState
 from common.model.volume import MovePhase
-from common.services.disconnect import enforced_lease, expired_grace_seconds
+from common.services.disconnect import enforced_lease, expired_grace_seconds, grantor_of
 from common.services.service_volumes import volumes_of_task
 from manager.cluster.control_loop import run_together
 from manager.store.decision import Decision
@@ -16,6 +16,7 @@ from tests.support.operator_oracle import Rule
 from tests.support.restoring import RestoringAgents
 from tests.support.stack_oracle import DATA, FILES, StackOracle
 from tests.support.world import steady
+from worker.agent.pauses import Contacts, must_pause
 
 S = TaskState
 
@@ -119,6 +120,8 @@ class StackHosts(Hosts):
 
     def _work(self, now):
         for task in list(self.running.values()):
+            if self._is_paused(task, now):
+                continue
             self._write(task)
             lease = enforced_lease(task)
             grace = expired_grace_seconds(task.spec.container_spec, protected=True)
@@ -126,6 +129,11 @@ class StackHosts(Hosts):
                 self.oracle.note(f"  its lease stops {task.service_name} on {task.node_id}")
                 self._forget(task)
                 self._unreported[task.id] = CUT_OFF
+
+    def _is_paused(self, task, now):
+        silence = now - self.silent_since.get(task.node_id, now)
+        contacts = Contacts(leader=silence, grantor=silence, pairing=silence)
+        return grantor_of(task) is not None and must_pause(contacts, is_paused=False)
 
     def tasks_on(self, node):
         return [task for task in self.running.values() if task.node_id == node]

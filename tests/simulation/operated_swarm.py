@@ -208,9 +208,15 @@ class Hosts:
     async def shut_down(self, node):
         """As the agent does before swarmd exits."""
 
+        def source_of(assigned):
+            is_syncing = bool(assigned.sync_id) and self.agents.is_connected(assigned)
+            # These hosts have a leader, which requests the sync.
+            unpaired = replace(assigned, pair=None)
+            return SimpleNamespace(assigned=unpaired, is_syncing=is_syncing)
+
         def own_standbys():
             found = standby_assignments(self.world.state, node)
-            return [one for one in found if one.source_id == node]
+            return [source_of(standby) for standby in found if standby.source_id == node]
 
         if own_standbys():
             await self.describe(node, is_shutting_down=True)
@@ -218,7 +224,7 @@ class Hosts:
                 self._write(task)
             self.stop(node, STOPPED_FOR_SHUTDOWN)
             await self._report(node)
-            await await_last_writes(own_standbys, lambda: False, self.world.clock)
+            await await_last_writes(own_standbys, lambda: False, lambda: True, self.world.clock)
 
 
 class OperatedSwarm:
@@ -271,7 +277,7 @@ class OperatedSwarm:
 
     def cut_power(self, node):
         self._hosts.stop(node, LOST_WITH_HOST)
-        self._hosts.agents.restart(node)
+        self._hosts.agents.restart(node, has_rebooted=True)
         self._hosts.disconnect(node)
 
     def shut_down(self, node):
