@@ -22,7 +22,7 @@ _numbers = itertools.count(1)
 LOG_LINES = 80
 LONGEST = (
     "upgrades/test_from_0_4_0", "upgrades/notes/test_lost_host", "upgrades/notes/test_volumes",
-    "upgrades/notes/test_routes",
+    "upgrades/notes/test_routes", "volumes/test_pairs",
     "hosts/test_daemon", "managers/test_managers", "dashboard/test_dashboard", "managers/test_replication",
     "stacks/test_stack_application", "hosts/test_cluster_over_ssh", "hosts/test_power_cuts", "services/test_releases",
     "volumes/test_stateful", "test_main_jobs", "stacks/test_stacks", "services/test_updates_under_load",

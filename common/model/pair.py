@@ -48,13 +48,15 @@ class PairStatus:
     """What the target reports. It does not change while all is well."""
 
     fenced_id: str = ""
-    """The revoked pair whose last grant has ended. The target makes no further routine sync."""
+    """The revoked pair whose last grant has ended. The target then makes no routine sync until it restarts."""
     is_linked: bool = False
     """It reaches the source directly, and so can renew its leases."""
     has_rebooted: bool = False
     """Its host has booted since it last reached the source."""
     is_failing: bool = False
     """Its last sync has failed."""
+    granted_within_seconds: Seconds = 0.0
+    """With ``fenced_id``: all its grants ended at most this long after its latest sync began; 0.0: unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

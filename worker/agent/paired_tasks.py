@@ -93,10 +93,11 @@ class PairedTasks:
         else:
             _log.info("resumed task %s", runner.task_id)
 
-    def hand_over(self, standby_id: str) -> bool:
+    def hand_over(self, standby_id: str, *, may_stop: bool = True) -> bool:
         """Stops the tasks that need this standby's grants. Returns whether none is left, and then gives those up."""
         live = list(filter(_is_live, self._writers(standby_id, ())))
-        if self._lease.leader_silence() >= 2 * PAUSE_SECONDS:  # otherwise the leader decides
+        has_leader = self._lease.leader_silence() < 2 * PAUSE_SECONDS
+        if may_stop and not has_leader:
             for runner in live:
                 runner.cut_off()
         if live or self._has_unknown_tasks():

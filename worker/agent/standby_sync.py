@@ -120,7 +120,8 @@ class StandbySync:
         found |= {
             key: report for key, pair in self._pairs.active().items() if (report := pair.report())
         }
-        return PairReports(pairs=dict(islice(found.items(), MOVE_REPORTS_MAX)))
+        # Those of targets first: a failover waits for them.
+        return PairReports(pairs=dict(islice(reversed(found.items()), MOVE_REPORTS_MAX)))
 
     def images(self) -> set[str]:
         """The images that the standbys on this node need."""
@@ -157,6 +158,7 @@ class StandbySync:
         while True:
             await self._volumes.changed.until(lambda: bool(self._file and not self._file.is_stored))
             await self._pair_file().store()
+            self._volumes.changed.notify()
             await self._clock.sleep(RENEW_SECONDS)
 
     async def _sweep(self) -> bool:

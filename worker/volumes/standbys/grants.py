@@ -19,7 +19,7 @@ class Grants:
         self._granted_at = {source_id: now}
         """By source: a move changes that."""
         self._heard_at = -math.inf
-        self._revoked_at: float | None = None
+        self._revoked_id, self._revoked_at = "", now
         self._wish = self.fulfilled_wish = 0.0
         self._is_released = False
         self.fenced_id = ""
@@ -50,10 +50,10 @@ class Grants:
     def advance(self, terms: PairTerms, now: float, *, is_stored: bool) -> None:
         """Sets ``fenced_id``. ``is_stored``: no later process can find earlier terms on the disk."""
         if not terms.is_revoked:
-            self._revoked_at, self.fenced_id = None, ""
+            self._revoked_id = self.fenced_id = ""
             return
-        if self._revoked_at is None:
-            self._revoked_at = now
+        if self._revoked_id != terms.id:
+            self._revoked_id, self._revoked_at = terms.id, now
         have_ended = all(now >= at + FENCE_SECONDS for at in self._granted_at.values())
         can_sync = terms.interval_seconds and now < self._revoked_at + LAST_SYNC_SECONDS_MAX
         is_handing_over = self.is_linked(now) and (

@@ -22,6 +22,8 @@ class _Content:
     """Without orders, and without images, which have registry credentials."""
     boots: Mapping[str, str] = field(default_factory=dict)
     """For each, the boot of this host in which it has last reached the source."""
+    limits: Mapping[str, float] = field(default_factory=dict)
+    """For some: nothing was granted later than this after the latest sync. It bounds the loss after a long outage."""
 
 
 class PairFile:
@@ -48,7 +50,16 @@ class PairFile:
             if standby.pair and standby.source_id
         )
         boots = {item.id: self._content.boots.get(item.id, self._boot_id) for item in kept}
-        self._content = _Content(standbys=kept, boots=boots)
+        limits = {key: seconds for key, seconds in self._content.limits.items() if key in boots}
+        self._content = _Content(standbys=kept, boots=boots, limits=limits)
+
+    def limit(self, standby_id: str) -> float:
+        """As in ``_Content.limits``; 0.0: none."""
+        return self._content.limits.get(standby_id, 0.0)
+
+    def set_limit(self, standby_id: str, seconds: float) -> None:
+        """A grant beyond the former limit must wait for ``is_stored``."""
+        self._content = replace(self._content, limits={**self._content.limits, standby_id: seconds})
 
     def has_rebooted(self, standby_id: str) -> bool:
         """Whether this host has booted since ``note_contact``."""

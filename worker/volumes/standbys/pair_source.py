@@ -3,7 +3,7 @@
 import logging
 import math
 from collections.abc import Callable, Collection
-from typing import Protocol
+from typing import Final, Protocol
 
 from common.model.pair import PROTECTED_FROZEN_SHARE_MAX, RENEW_SECONDS, Grantor, SwarmMoment
 from common.model.standby import FREEZES_KEPT
@@ -11,6 +11,8 @@ from common.protocol.byte_stream import ByteStream
 from common.system.clock import Clock
 from worker.volumes.peers.messages import Grant, Renewal, receive, send
 
+RETURN_SECONDS: Final = 8.0
+"""A source that has just regained its standby may regain a leader too, and then needs no handover."""
 _log = logging.getLogger(__name__)
 
 
@@ -29,7 +31,7 @@ class Writers(Protocol):
         """Extends the leases that name this grantor."""
         ...
 
-    def hand_over(self, standby_id: str) -> bool:
+    def hand_over(self, standby_id: str, *, may_stop: bool = True) -> bool:
         """Stops the tasks that need this standby's grants; returns whether none is left."""
         ...
 
@@ -82,8 +84,10 @@ class PairSource:
     async def serve_link(self, stream: ByteStream, is_assigned: Callable[[], bool]) -> None:
         """Runs until the stream fails, or the target opens another."""
         self._link, grant, was_released = stream, Grant(), False
+        stop_at = self._clock.monotonic() + RETURN_SECONDS
         while self._link is stream and is_assigned() and (writers := self._writers()):
-            is_released = grant.is_revoked and writers.hand_over(self._id)
+            may_stop = self._clock.monotonic() >= stop_at
+            is_released = grant.is_revoked and writers.hand_over(self._id, may_stop=may_stop)
             if is_released and not was_released:
                 _log.info("standby %s renews no lease, and its writers have stopped", self._id)
                 self.wish_for_sync()
@@ -96,7 +100,7 @@ class PairSource:
             if self._link is not stream:
                 return  # a late grant must not follow a release on the next stream
             if grant.is_revoked:
-                writers.hand_over(self._id)
+                writers.hand_over(self._id, may_stop=may_stop)
             elif grant.pair_id:
                 writers.grant(Grantor(standby_id=self._id, pair_id=grant.pair_id), sent_at)
             if grant.fulfilled_wish == self.wish:

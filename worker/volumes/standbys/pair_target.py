@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final, Never
 
 from common.aio.gather import run_alongside
-from common.encoding.codec import decode, encode
+from common.encoding.codec import CodecError, decode, encode
 from common.errors import SwarmdError
 from common.model.pair import (
     ENDED_TASKS_MAX,
@@ -26,7 +26,7 @@ from common.text.connection_errors import reason_of
 from worker.volumes.peers.dialing import TargetDependencies
 from worker.volumes.peers.messages import Renewal, Request, SourceStatus, receive, send
 from worker.volumes.standby_directory import Generation
-from worker.volumes.standbys.grants import Grants
+from worker.volumes.standbys.grants import FENCE_SECONDS, Grants
 from worker.volumes.standbys.pair_file import PairFile
 from worker.volumes.standbys.pair_source import Writers
 
@@ -36,6 +36,8 @@ SILENCE_SECONDS_MAX: Final = 3.0
 """Before the link is opened again: TCP would take longer to notice that a path is back."""
 WAIT_SECONDS_MAX: Final = 300.0
 """The longest that a source can put a routine sync off."""
+LATE_SECONDS: Final = 30.0
+"""Beyond the interval: until then, a grant needs no write to the disk."""
 _ID_CHARACTERS_MAX: Final = 64
 _log = logging.getLogger(__name__)
 
@@ -56,7 +58,7 @@ class PairTarget:
         self._created_at = self._now()
         self._grants = Grants(assigned.source_id, self._now())
         self._report, self._is_failing = PairReport(), False
-        self._began_at, self._allowed_at = -math.inf, -math.inf
+        self._began_at = self._allowed_at = self._synced_at = -math.inf
         self._loaded: SwarmMoment | None = None
         """The time of the data that was on the disk at first."""
         self._is_activated = False
@@ -76,7 +78,9 @@ class PairTarget:
         is_early = not is_linked and self._now() < self._created_at + PAUSE_SECONDS
         if is_early or (self._loaded is None and self.assigned.volumes):
             return None
+        limit = self._file.limit(self.assigned.id) if self.is_fenced else 0.0
         status = PairStatus(
+            granted_within_seconds=limit and limit + FENCE_SECONDS,
             fenced_id=self._grants.fenced_id,
             is_linked=is_linked,
             has_rebooted=self._file.has_rebooted(self.assigned.id),
@@ -123,10 +127,21 @@ class PairTarget:
             while self.assigned.source_id == dialed.source_id and not self._is_activated:
                 renewal = await receive(stream, Renewal, SILENCE_SECONDS_MAX)
                 self._file.note_contact(dialed.id)
+                await self._lift_limit()
                 await send(
                     stream, self._grants.answer(self._terms, dialed.source_id, renewal, self._now())
                 )
                 await self._deps.clock.sleep(RENEW_SECONDS / 2)  # against a flood
+
+    async def _lift_limit(self) -> None:
+        """Before a grant: the disk must not claim that the grants have ended earlier."""
+        key, changed = self.assigned.id, self._deps.volumes.changed
+        if self._terms.is_revoked or self._now() <= self._synced_at + self._file.limit(key):
+            return
+        self._file.set_limit(key, 0.0)
+        if not self._file.is_stored:
+            changed.notify()
+            await changed.until(lambda: self._file.is_stored)
 
     # ----------------------------------------------------------------------------------- syncs
 
@@ -139,7 +154,7 @@ class PairTarget:
     def due_sync(self) -> str:
         """The id of the routine sync that is to begin, or ""."""
         is_due = self.may_sync and self._now() >= self._due_at()
-        return f"routine-{self._began_at}" if is_due else ""
+        return f"routine-{max(self._began_at, self._created_at)}" if is_due else ""
 
     def _due_at(self) -> float:
         if self._grants.is_sync_wished(self._now()):
@@ -153,7 +168,11 @@ class PairTarget:
     def note_disk(self, generation: Generation | None, *, is_activated: bool) -> None:
         """Takes what the standby has. Once it is activated it grants nothing, whatever a manager has forgotten."""
         record = generation.pair_record if generation else b""
-        sync = decode(LatestSync, record) if record else None
+        try:
+            sync = decode(LatestSync, record) if record else None
+        except CodecError as error:
+            _log.warning("the time of standby %s is unknown: %s", self.assigned.id, error)
+            sync = None
         self._loaded = self._loaded or (sync.began if sync else SwarmMoment())
         self._is_activated = is_activated
         self._report = replace(
@@ -176,7 +195,10 @@ class PairTarget:
         """Call it after ``note_disk``; None: the sync has failed."""
         self._is_failing = status is None
         if status is not None:
-            self._grants.fulfilled_wish = status.wish
+            self._grants.fulfilled_wish, self._synced_at = status.wish, self._began_at
+            limit = self._terms.interval_seconds + LATE_SECONDS
+            if self._now() <= self._synced_at + limit:
+                self._file.set_limit(self.assigned.id, self._file.limit(self.assigned.id) or limit)
             self._file.note_contact(self.assigned.id)
             self._report = replace(self._report, sync_seconds=self._now() - self._began_at)
 

@@ -3,6 +3,8 @@
 from contextlib import closing
 from dataclasses import replace
 
+import pytest
+
 from common.model.pair import Grantor, PairReport, PairTerms, SwarmMoment
 from common.protocol.volume_messages import AssignedActivation
 from tests.support.volume_nodes import eventually
@@ -28,7 +30,8 @@ class Tasks:
     def grant(self, grantor, sent_at):
         self.grants.append(grantor)
 
-    def hand_over(self, standby_id):
+    def hand_over(self, standby_id, *, may_stop):
+        assert self.refusals or self.grants or not may_stop, "a leader may answer a moment later"
         self.refusals += 1
         return self.has_stopped
 
@@ -101,3 +104,23 @@ async def test_only_the_target_is_served_and_only_at_the_interval(tmp_path):
         assert (await ask(leader.b, **routine)).wait_seconds > 1000
         for fields in routine, {"is_link": True}:
             assert "no active move or standby" in (await ask(leader.c, **fields)).error
+
+
+@pytest.mark.parametrize("grants_again", [False, True])
+async def test_a_restarted_target_knows_how_long_after_its_sync_it_has_granted(
+    tmp_path, grants_again
+):
+    async with swarm(tmp_path, rate=RATE) as leader:
+        tasks = Tasks(leader.a)
+        leader.assign(sync_id="", pair=replace(TERMS, interval_seconds=3600))
+        file = leader.b.sync.standbys._file
+        await eventually(lambda: file.limit("s1") and file.is_stored)
+        await leader.b.stop()
+        count = len(tasks.grants) + 1
+        await leader.b.start()
+        if grants_again:
+            await eventually(lambda: tasks.grants[count:])
+        tasks.has_stopped = True
+        leader.assign(pair=PairTerms(id="p", is_revoked=True))
+        await eventually(lambda: report(leader).status and report(leader).status.fenced_id)
+        assert int(report(leader).status.granted_within_seconds) == (0 if grants_again else 3657)
