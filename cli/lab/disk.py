@@ -101,7 +101,7 @@ class Disk:
         return found
 
     def _age_boot_ids(self) -> None:
-        """Hosts share the machine's boot id. After a real power cut, swarmd's records would have an earlier one."""
+        """Releases up to 0.4.0 see the machine's boot id. After a real power cut, records would have an earlier one."""
         boot = SystemBootClock().boot_id().encode()
         for path in (*self.mount_point.glob("*"), *self.mount_point.glob("*/*")):
             if path.is_file() and path.stat().st_size <= _RECORD_BYTES_MAX:

@@ -11,6 +11,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import uuid
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,6 +27,7 @@ from cli.lab.programs import environment, inside, run
 from cli.lab.wait import wait_for
 from common.engine_client.client import ApiError, CannotConnectError, Client
 from common.errors import InvalidInputError, SystemFailureError, os_errors
+from common.system.clock import LAB_BOOT_ID, SystemBootClock
 from common.system.stopwatch import Stopwatch
 
 PIECE_BYTES = 64 * 1024
@@ -153,6 +155,7 @@ class Host:
         self.conditions = Conditions()
         self._limits = Limits(paths.cgroup_parent, name)
         self._clock_file = paths.log.with_name("clock")
+        self._boot_file = paths.log.with_name("boot-id")
 
     @property
     def address(self) -> str:
@@ -258,13 +261,21 @@ class Host:
                     stdout=log,
                     stderr=log,
                     cwd="/",
-                    env=environment(self.paths.compiled),
+                    env=environment(self.paths.compiled) | self.boot_environment(),
                     check=False,
                 ).returncode
             except OSError as error:
                 raise SystemFailureError(f"cannot start swarmd: {error}") from error
         if code:
             raise HostFailedError(f"cannot start swarmd on {self.name}:\n{self.tail()}")
+
+    def boot_environment(self) -> dict[str, str]:
+        """Tells swarmd the host's boot ID. Until its first power cut, that is the machine's."""
+        if not self._boot_file.exists():
+            return {}
+        # A reboot of the machine changes it too.
+        boot = uuid.uuid5(uuid.UUID(SystemBootClock().boot_id()), self._boot_file.read_text())
+        return {LAB_BOOT_ID: str(boot)}
 
     def command(self) -> list[str]:
         """The command that starts swarmd; each program in it executes the next one in the same process."""
@@ -392,6 +403,8 @@ class Host:
         shutil.rmtree(self.exec_root, ignore_errors=True)
         if self.namespace.exists():
             run("ip", "netns", "del", self.name)
+            with contextlib.suppress(FileNotFoundError):  # its directory was deleted
+                self._boot_file.write_text(str(uuid.uuid4()))
         if self.disk is not None:
             self.disk.reboot()
 
@@ -429,6 +442,7 @@ class Host:
         for path in (self.data_root, self.exec_root):
             shutil.rmtree(path, ignore_errors=True)
         self.log.unlink(missing_ok=True)
+        self._boot_file.unlink(missing_ok=True)
 
     # ------------------------------------------------------------------------------ leftovers
 

@@ -1,11 +1,14 @@
 """Clocks that are passed as arguments; no other asynchronous code reads the system clock."""
 
 import asyncio
+import os
 import time
 from functools import cache
 from pathlib import Path
 from typing import Final, Protocol
 
+LAB_BOOT_ID: Final = "SWARMD_LAB_BOOT_ID"
+"""The environment variable with the boot ID of a lab host, which shares the machine's kernel."""
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -67,4 +70,4 @@ class SystemBootClock:
 
 @cache
 def _boot_id() -> str:
-    return _BOOT_ID.read_text().strip()
+    return os.environ.get(LAB_BOOT_ID) or _BOOT_ID.read_text().strip()

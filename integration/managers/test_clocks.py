@@ -4,7 +4,6 @@ import json
 import os
 import re
 import time
-import uuid
 from datetime import datetime
 
 import pytest
@@ -43,14 +42,6 @@ def protected_shop(cluster, directory):
         name for name in MANAGERS if (cluster[name].data_root / "volumes/shop_data").exists()
     )
     return source
-
-
-def give_new_boot_id(host, directory):
-    """Lab hosts share the machine's, so their managers would not notice a reboot."""
-    (file := directory / host.name).write_text(str(uuid.uuid4()))
-    script = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
-    command = ["unshare", "--mount", "sh", "-c", script, str(file), *host.command()]
-    host.command = lambda: command
 
 
 def check_failover(cluster, swarm, source, orders):
@@ -111,7 +102,6 @@ def test_all_managers_boot_with_wrong_clocks(tmp_path, seconds):
         for number, name in enumerate(MANAGERS):
             cluster.power_cut(name)
             cluster.change(name, clock_seconds=seconds + 120 * number)
-            give_new_boot_id(cluster[name], tmp_path)
         cluster.start()
         wait_for(
             "a clean status",

@@ -179,6 +179,9 @@ class Host(lab.Host):
     def launch(self) -> None:
         """Starts swarmd and waits for nothing."""
         self.make()
+        if self.release.source != REPOSITORY:
+            self._boot_file.unlink(missing_ok=True)  # or its upgrade would look like a reboot
+        variables = self.release.environment | self.boot_environment()
         with self.log.open("ab") as log:
             script = str(self.program[0]) if len(self.program) == 1 else ""
             if (
@@ -192,7 +195,7 @@ class Host(lab.Host):
                 self.process = fork_server.start_swarmd(
                     self.release.python,
                     command[command.index(script or fork_server.SWARMD) + 1 :],
-                    self.release.environment,
+                    variables,
                     namespace=self.namespace,
                     hostname=self.hostname,
                     log=log,
@@ -204,7 +207,7 @@ class Host(lab.Host):
                 stdout=log,
                 stderr=log,
                 cwd=self.release.source,
-                env=self.release.environment,
+                env=variables,
             )
 
     @override
