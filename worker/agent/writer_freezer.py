@@ -29,7 +29,7 @@ class WriterFreezer:
     async def wait(self, names: Sequence[str], limits: FreezeLimits) -> bool:
         """Waits until a freeze could begin; returns whether it had to."""
         deadline, has_waited = self._clock.monotonic() + limits.wait_seconds, False
-        while reason := self._why_cannot_freeze(names):
+        while reason := self._why_cannot_freeze(names, limits.seconds):
             if self._clock.monotonic() > deadline:
                 raise ConflictError(f"cannot freeze after {limits.wait_seconds:g} s: {reason}")
             has_waited = True
@@ -69,13 +69,13 @@ class WriterFreezer:
             if any(point.name in names and not point.read_only for point in found.mounts)
         ]
 
-    def _why_cannot_freeze(self, names: Sequence[str]) -> str:
+    def _why_cannot_freeze(self, names: Sequence[str], seconds: float) -> str:
         for name in names:
             if self._volumes.is_being_written(name):
                 return f"files are being copied into volume {name}"
             if self._volumes.is_being_backed_up(name):
                 return f"volume {name} is being backed up or copied to a standby"
         for container_id in self._writers(names):
-            if reason := self._freezer.why_cannot_freeze(container_id):
+            if reason := self._freezer.why_cannot_freeze(container_id, seconds):
                 return f"container {container_id[:12]} {reason}"
         return ""

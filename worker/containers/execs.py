@@ -18,8 +18,8 @@ from common.ids import IdSource
 from worker.containers.interfaces import Images, Runtime, Spawned, Streams
 from worker.containers.lifecycle import exit_code_of_failed_start
 from worker.containers.record import Container, ContainerState
-from worker.containers.registry import ContainerRegistry
-from worker.containers.stop import not_running
+from worker.containers.registry import ContainerRegistry, LiveContainer
+from worker.containers.stop import check_not_held, not_running
 from worker.runtime.bundle import FurtherProcess
 
 log = logging.getLogger("swarmd.containers")
@@ -128,8 +128,7 @@ class Execs:
             InvalidInputError: there is nothing to run.
             UnavailableError: too many are told of already.
         """
-        container = self._registry.known(container_id).container
-        check_takes_exec(container)
+        check_takes_exec(self._registry.known(container_id))
         if not config.process.argv:
             raise InvalidInputError("No exec command specified")
         self._make_room(container_id)
@@ -155,8 +154,7 @@ class Execs:
                 "is already running" if entry.exec.state is ExecState.RUNNING else "has already run"
             )
             raise ConflictError(f"Error: Exec command {exec_id} {state}")
-        container = self._registry.known(entry.exec.container_id).container
-        check_takes_exec(container)
+        container = check_takes_exec(self._registry.known(entry.exec.container_id))
         process = entry.exec.config.process
         if not process.tty and self._has_default_term(container):
             process = replace(process, env=("TERM", *process.env))  # a name alone removes it
@@ -284,15 +282,17 @@ class Execs:
             self._registry.log_event(live.container, action, execID=instance.id, **attributes)
 
 
-def check_takes_exec(container: Container) -> None:
-    """Refuses an exec in a container that does not run or is paused.
+def check_takes_exec(live: LiveContainer) -> Container:
+    """Refuses an exec in a container that does not run or is paused; returns its record.
 
     Raises:
         ConflictError: it does not run, is frozen, or is between two runs.
     """
+    check_not_held(live)
+    container = live.container
     match container.state:
         case ContainerState.RUNNING:
-            return
+            return container
         case ContainerState.PAUSED:
             raise ConflictError(
                 f"Container {container.id} is paused, unpause the container before exec"

@@ -17,7 +17,7 @@ from common.aio.isolated_task import run_whole
 from common.errors import ConflictError, NotFoundError, SwarmdError
 from worker.containers.assembly import Assembler
 from worker.containers.interfaces import Runtime
-from worker.containers.record import ContainerState, Health
+from worker.containers.record import ContainerState
 from worker.containers.registry import ContainerRegistry, LiveContainer
 from worker.containers.stop import Stopper
 from worker.containers.store import disk_errors
@@ -25,6 +25,10 @@ from worker.containers.store import disk_errors
 if TYPE_CHECKING:
     from worker.runtime.freeze import FreezeLauncher, FreezeProcess
 
+SHORT_FREEZE_SECONDS: Final = 10.0
+"""A freeze with a longer limit waits for a stopping container, instead of holding up its replacement."""
+QUICK_STOP_SECONDS: Final = 2.0
+"""Most containers stop within this time. Every freeze waits for that, because an exit would make it fail."""
 _MARK: Final = "frozen"
 _log = logging.getLogger("swarmd.containers")
 
@@ -41,18 +45,16 @@ class Freezer:
         self._registry, self._assembler = registry, assembler
         self._runtime, self._stopper = runtime, stopper
 
-    def why_cannot_freeze(self, container_id: str) -> str:
-        """Why a freeze would harm the container now, by using up its start or grace period; "" if it would not."""
+    def why_cannot_freeze(self, container_id: str, seconds: float) -> str:
+        """Why a freeze with this time limit has to wait; "" if it need not."""
         live = self._registry.get(container_id)
         if live is None or not live.has_process:
             return "is starting or has just exited"
         if self._stopper.is_stopping(container_id):
-            return "is stopping"
-        if live.current_freeze:
-            return "is frozen for another backup or standby"
-        is_running = live.container.state is ContainerState.RUNNING
-        is_starting = is_running and live.container.health.state is Health.STARTING
-        return "has not passed its first health check" if is_starting else ""
+            is_slow = self._registry.clock.monotonic() >= live.stop_began_at + QUICK_STOP_SECONDS
+            if not is_slow or seconds > SHORT_FREEZE_SECONDS:
+                return "is stopping"
+        return "is frozen for another backup or standby" if live.current_freeze else ""
 
     @asynccontextmanager
     async def frozen(

@@ -38,6 +38,8 @@ EXTRA_PER_SECOND_MAX, EXTRA_AT_ONCE_MAX = 10, 4
 """Extra probes of all tasks on a node."""
 THAW_SECONDS = 2.0
 """After a freeze, a container has this long for its backlog before a probe that is due."""
+FROZEN_SHARE_MAX = 0.1
+"""A failed probe does not count if the container was frozen for this share of its duration."""
 BATCH_SECONDS, BATCHED_INTERVAL_SECONDS_MIN = 1 / 16, 1.0
 """Timer coalescing for healthy containers: probes in a row find warm caches, and cost a fifth less."""
 SHELL = ("/bin/sh", "-c")
@@ -191,12 +193,32 @@ class HealthMonitor:
         self._first_at = self._steady.now()
         self._probe_seconds = 0.0
         self._mask: SecretMask | None = None
+        self._thawed = asyncio.Event()
+        self._thawed.set()
+        self._frozen_at = self._frozen_before = 0.0
+        self._thawed_at = -math.inf
 
-    async def run(self, *, is_resumed: bool = False) -> None:
-        """Probes until it is cancelled.
+    def suspend(self) -> None:
+        """Until ``resume``, no probe starts and the start period stands still.
 
-        After a freeze it ``is_resumed``: the interval counts from the last probe, or regular freezes would prevent all.
+        A probe in progress goes on: regular freezes would otherwise keep a slow one from ever ending.
         """
+        if self._thawed.is_set():
+            self._thawed.clear()
+            self._frozen_at = self._clock.monotonic()
+
+    def resume(self) -> None:
+        """The container runs again."""
+        if not self._thawed.is_set():
+            self._frozen_before, self._thawed_at = self._frozen_seconds(), self._clock.monotonic()
+            self._thawed.set()
+
+    def _frozen_seconds(self) -> float:
+        current = 0.0 if self._thawed.is_set() else self._clock.monotonic() - self._frozen_at
+        return self._frozen_before + current
+
+    async def run(self) -> None:
+        """Probes until it is cancelled."""
         while True:
             container, now = self._current(), self._clock.now()
             seconds = seconds_to_next_probe(
@@ -206,12 +228,8 @@ class HealthMonitor:
                 now=now,
                 allowance_seconds=self._probe_backends.lag.allowance_seconds,
             )
-            if is_resumed and (log := container.health.log):
-                waited = now - log[-1].ended_at  # negative if the clock was set back
-                seconds = min(seconds, max(THAW_SECONDS, seconds - waited if waited >= 0 else 0))
-            is_resumed = False
             seconds = seconds_to_batch(container.health, seconds, now=now)
-            probe = await self._wait(seconds) or await self._probe()
+            probe = await self._wait(seconds) or await self._regular_probe()
             container = self._current()
             self._report(
                 after_probe(
@@ -224,7 +242,22 @@ class HealthMonitor:
 
     def _started_at(self) -> float:
         """The container's start by the wall clock as it is set now: a step must not end or extend the start period."""
-        return min(self._current().started_at, self._first_at) + self._steady.stepped_seconds()
+        started_at = min(self._current().started_at, self._first_at)
+        return started_at + self._steady.stepped_seconds() + self._frozen_seconds()
+
+    async def _regular_probe(self) -> Probe:
+        """Repeats a probe that may have failed because of a freeze."""
+        while True:
+            await self._thawed.wait()
+            if (rest := self._thawed_at + THAW_SECONDS - self._clock.monotonic()) > 0:
+                await self._clock.sleep(rest)
+                await self._thawed.wait()
+            before = self._frozen_seconds()
+            probe = await self._probe()
+            frozen = self._frozen_seconds() - before
+            is_fair = self._thawed.is_set() and frozen <= FROZEN_SHARE_MAX * self._probe_seconds
+            if is_fair or not probe.exit_code:
+                return probe
 
     async def _wait(self, seconds: float) -> Probe | None:
         """Waits for the next probe that counts, or returns an extra one that has passed. Failed ones leave no trace."""
@@ -248,6 +281,7 @@ class HealthMonitor:
     async def _extra_probe(self) -> Probe | None:
         """Returns it if it has passed. A host that lacks CPU time runs none."""
         extra = self._probe_backends.extra
+        await self._thawed.wait()
         if extra.running >= EXTRA_AT_ONCE_MAX or self._probe_backends.lag.allowance_seconds:
             return None
         extra.running += 1

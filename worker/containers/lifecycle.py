@@ -211,7 +211,7 @@ class Lifecycle:
         if live.container.state is ContainerState.RUNNING:
             self.start_healthcheck(live)
 
-    def start_healthcheck(self, live: LiveContainer, *, is_resumed: bool = False) -> None:
+    def start_healthcheck(self, live: LiveContainer) -> None:
         """Runs its healthcheck, if it has one."""
         config = live.container.healthcheck
         if config is None or live.health is not None:
@@ -223,10 +223,13 @@ class Lifecycle:
             current=lambda: live.container,
             report=lambda status: self._report_health(live, status),
         )
-        live.health = self._background.spawn(live.monitor.run(is_resumed=is_resumed))
+        live.monitor.resume()
+        live.health = self._background.spawn(live.monitor.run())
 
     def stop_healthcheck(self, live: LiveContainer) -> None:
         """Stops its healthcheck."""
+        if live.monitor is not None:
+            live.monitor.suspend()
         if live.health is not None:
             live.health.cancel()
             live.health = None

@@ -86,12 +86,16 @@ class LiveContainer:
     """Whether the current run, or the last one, has ended."""
     freeze: ContainerFreeze | None = None
     """The latest one. It stays after its end, so that an exec can tell that a freeze has overtaken it."""
+    frozen_seconds: float = 0.0
+    """The total of the freezes that have ended."""
+    stop_began_at: float = 0.0
+    """Of the latest stop, by the monotonic clock."""
     is_held: bool = False
     """All of its processes are frozen, and only ``Stopper.release`` may thaw them."""
     watcher: asyncio.Task[None] | None = None
     health: asyncio.Task[None] | None = None
     monitor: HealthMonitor | None = None
-    """Of the current run. It outlasts freezes, because it times the start period."""
+    """Of the current run. It outlasts pauses, because it times the start period."""
     restart: asyncio.Task[None] | None = None
     """Waits for the moment of the next start, while it is RESTARTING."""
     manual_stops: int = 0

@@ -61,9 +61,10 @@ class Stopper:
             has_process = live.has_process
         if has_process:
             self._stopping += Counter((live.container.id,))
+            live.stop_began_at = self._clock.monotonic()
             try:
                 await self._signal(live, number)
-                if not await self._ends_within(live, grace_of(live.container, grace_seconds)):
+                if not await self._ends_in_grace(live, grace_of(live.container, grace_seconds)):
                     await self.kill_all(live)
             finally:
                 self._stopping -= Counter((live.container.id,))
@@ -156,6 +157,16 @@ class Stopper:
                 hint="one of its processes may be blocked in the kernel on a disk or a network file system",
             )
 
+    async def _ends_in_grace(self, live: LiveContainer, seconds: float) -> bool:
+        """Waits for the exit. The grace period is extended once, by the freezes that began in it."""
+        interrupted = live.freeze
+        before = live.frozen_seconds
+        has_ended = await self._ends_within(live, seconds)
+        if has_ended or live.freeze is None or live.freeze is interrupted:
+            return has_ended
+        await live.freeze.ended.wait()
+        return await self._ends_within(live, min(seconds, live.frozen_seconds - before))
+
     async def _ends_within(self, live: LiveContainer, seconds: float) -> bool:
         """Waits for the exit, with a time limit; none if it is below zero."""
         ended = live.ended
@@ -216,15 +227,16 @@ class Stopper:
     ) -> Iterator[None]:
         """Records a freeze and suspends the healthcheck. A stop, pause or unpause first calls ``interrupt``."""
         live.freeze = freeze = ContainerFreeze(interrupt)
-        self._lifecycle.stop_healthcheck(live)
+        began_at = self._clock.monotonic()
+        if live.monitor is not None:
+            live.monitor.suspend()
         try:
             yield
         finally:
+            live.frozen_seconds += self._clock.monotonic() - began_at
             freeze.ended.set()
-            if live.container.state is ContainerState.RUNNING and live.watcher is not None:
-                self._lifecycle.start_healthcheck(live, is_resumed=True)
-                # It may have exited, and its watcher may be past the point where it stops the healthcheck.
-                live.watcher.add_done_callback(lambda _: self._lifecycle.stop_healthcheck(live))
+            if live.monitor is not None and live.container.state is ContainerState.RUNNING:
+                live.monitor.resume()
 
     async def _end_freeze(self, live: LiveContainer) -> None:
         if freeze := live.current_freeze:

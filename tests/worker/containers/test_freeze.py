@@ -13,7 +13,8 @@ from tests.support.machine import Machine, plain
 from worker.containers.engine import LocalEngine
 from worker.containers.execs import ExecConfig
 from worker.containers.record import ContainerState, Health
-from worker.runtime.bundle import FurtherProcess
+from worker.runtime.bundle import ExecResult, FurtherProcess
+from worker.volumes.standbys.source import FREEZE_LIMITS
 
 CHECK = HealthConfig(test=("CMD", "probe"), interval_seconds=10, retries=1, timeout_seconds=5)
 
@@ -39,18 +40,63 @@ class Holder:
         await self.ended.wait()
 
 
-@pytest.fixture
-async def one(engine: LocalEngine) -> str:
-    config = replace(plain(), spec=replace(plain().spec, healthcheck=CHECK))
+async def start_checked(engine: LocalEngine, check: HealthConfig = CHECK) -> str:
+    config = replace(plain(), spec=replace(plain().spec, healthcheck=check))
     return (await engine.start((await engine.create(config)).id)).id
 
 
-async def test_a_container_is_not_frozen_before_it_is_healthy(
-    machine: Machine, engine: LocalEngine, one: str
-) -> None:
-    assert engine.files.freezer.why_cannot_freeze(one) == "has not passed its first health check"
-    await machine.clock.advance(1)
-    assert engine.files.freezer.why_cannot_freeze(one) == ""
+@pytest.fixture
+async def one(engine: LocalEngine) -> str:
+    return await start_checked(engine)
+
+
+async def test_a_freeze_extends_the_start_period(machine, engine):
+    machine.runtime.probe = ExecResult(code=1, output=b"")
+    web = await start_checked(engine, replace(CHECK, start_period_seconds=30))
+    assert engine.files.freezer.why_cannot_freeze(web, 600) == ""
+    async with engine.files.freezer.frozen([web], 600, Holder()):
+        await machine.clock.advance(100)
+    await machine.clock.advance(29)
+    assert engine.get(web).health.state is Health.STARTING
+    await machine.clock.advance(11)
+    assert engine.get(web).health.state is Health.UNHEALTHY
+
+
+@pytest.mark.parametrize(
+    ("code", "frozen_seconds", "health"),
+    [(0, 5, Health.HEALTHY), (1, 0.1, Health.UNHEALTHY), (1, 5, Health.STARTING)],
+)
+async def test_a_slow_probe_outlasts_freezes_and_fails_only_if_they_were_short(
+    machine, engine, one, code, frozen_seconds, health
+):
+    async def probe(*_, **__):
+        await machine.clock.sleep(20)
+        return ExecResult(code=code, output=b"")
+
+    machine.runtime.exec = probe
+    for _ in range(7):
+        async with engine.files.freezer.frozen([one], 10, Holder()):
+            await machine.clock.advance(frozen_seconds)
+        await machine.clock.advance(10)
+    assert engine.get(one).health.state is health
+
+
+async def test_a_sync_freezes_a_slowly_stopping_container_and_extends_its_grace(
+    machine, engine, one
+):
+    machine.runtime.ignored_signals, freezer = {15}, engine.files.freezer
+    stopping = asyncio.create_task(engine.stop(one, grace_seconds=30))
+    await settle()
+    assert freezer.why_cannot_freeze(one, FREEZE_LIMITS.seconds) == "is stopping"
+    await machine.clock.advance(27)
+    assert freezer.why_cannot_freeze(one, FREEZE_LIMITS.seconds) == ""
+    assert freezer.why_cannot_freeze(one, 600) == "is stopping"
+    async with freezer.frozen([one], 10, Holder()):
+        await machine.clock.advance(5)
+    await machine.clock.advance(3)
+    assert not stopping.done()
+    await machine.clock.advance(2)
+    assert (await stopping).exit_code == 137
 
 
 async def test_no_probe_runs_during_a_freeze(
@@ -82,11 +128,12 @@ async def test_regular_freezes_do_not_prevent_probes(
 async def test_a_container_is_in_one_freeze_at_a_time(engine: LocalEngine, one: str) -> None:
     async with engine.files.freezer.frozen([one], 600, Holder()):
         assert (
-            engine.files.freezer.why_cannot_freeze(one) == "is frozen for another backup or standby"
+            engine.files.freezer.why_cannot_freeze(one, 10)
+            == "is frozen for another backup or standby"
         )
 
 
-@pytest.mark.parametrize("request_name", ["stop", "pause", "unpause", "remove"])
+@pytest.mark.parametrize("request_name", ["stop", "pause", "unpause", "remove", "hold"])
 async def test_a_request_ends_the_freeze_and_fails_it(
     engine: LocalEngine, one: str, request_name: str
 ) -> None:
