@@ -39,3 +39,10 @@ def exact_span(seconds: float) -> str:
     minutes, rest = divmod(math.ceil(max(seconds, 0.0)), 60)
     parts = zip((*divmod(minutes, 60), rest), "hms", strict=True)
     return "".join(f"{count}{unit}" for count, unit in parts if count) or "0s"
+
+
+def lost_writes(seconds: float, cut_off_seconds: float) -> str:
+    """What a failover gives up if a host dies, and if it is only cut off."""
+    text = f"up to {exact_span(seconds)} of writes" if seconds else "no writes"
+    is_more = math.ceil(cut_off_seconds) > math.ceil(seconds)
+    return f"{text} ({exact_span(cut_off_seconds)} if the host is cut off)" if is_more else text

@@ -1,4 +1,4 @@
-"""Runs the drills of ``GET /swarmd/drill`` and of the operation ``protection`` on the leader."""
+"""Runs the drills of ``GET /swarmd/drill``, of the operation ``protection``, and of the list of protections."""
 
 import asyncio
 import math
@@ -15,11 +15,16 @@ from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.node_proxy import proxied
+from manager.services.stacks.history import services_of
 from manager.status.problems.drill.drill import Drill
+from manager.status.problems.drill.forecast import forecast, survival_by
 from manager.status.problems.drill.report import NodeResult, ServiceResult
+from manager.status.problems.drill.survival import survival
+from manager.status.problems.drill.survival_text import render_survival
 from manager.status.problems.problem import natural
 from manager.status.progress.kind import Query
 from manager.status.progress.protections import with_drill
+from manager.store.filtered import unfiltered
 from manager.store.state import State
 
 TURN_SECONDS: Final = 0.005
@@ -34,6 +39,8 @@ SHARED_PAUSE_SECONDS: Final = 1.0
 """The shortest pause between shared drills, whatever clients ask for."""
 SHARED_IDLE_SECONDS: Final = 30.0
 """An unfinished drill that no request advances for so long is dropped, with its copy of the state."""
+LIST_SECONDS_MAX: Final = 2.0
+"""How long a list of protections waits for a drill. The next request continues it."""
 
 
 class Drills:
@@ -54,7 +61,14 @@ class Drills:
             while await _take_turn(steps, self._clock):
                 if request.transport is None:
                     raise UnavailableError("the client of the drill has disconnected")
-            return json_response({"Nodes": [_node(state, result) for result in results]})
+            answers = []
+            for name in sorted(state.protected_stacks.keys()) if reference is None else ():
+                if services_of(state, name):
+                    found = survival(state, name, results, self._clock.now())
+                    answers.append(render_survival(state, found))
+                    await asyncio.sleep(0)
+            shown = [_node(state, result) for result in results]
+            return json_response({"Nodes": shown, "Survival": answers})
 
 
 class SharedDrill:
@@ -87,7 +101,7 @@ class SharedDrill:
                     if not await _take_turn(steps, self._clock):
                         break
         results = self._results if self._answers(query) else ()
-        return with_drill(view, query, status, results, self._began_at)
+        return with_drill(view, query, status, results, self._began_at, self._clock.now())
 
     def _age(self) -> float:
         return self._clock.monotonic() - self._ended_at
@@ -103,6 +117,25 @@ class SharedDrill:
             self._results, self._began_at, self._ended_at = results, now, self._clock.monotonic()
         finally:
             self._steps = None
+
+
+async def add_survival(
+    node: SwarmNode, view: State, rows: Sequence[dict[str, Any]], clock: Clock
+) -> None:
+    """Gives each row the answer for its ``Stack``, from the drill that ``status`` keeps."""
+    state, outcome = unfiltered(view), None
+
+    def drill() -> Iterator[None]:
+        nonlocal outcome
+        outcome = yield from forecast(state, manager_of(node).managers(), clock.now())
+
+    steps, deadline = drill(), clock.monotonic() + LIST_SECONDS_MAX
+    while clock.monotonic() < deadline and await _take_turn(steps, clock):
+        pass
+    for row in rows:
+        found = survival_by(outcome, state, row["Stack"], clock.now())
+        row["Survival"] = render_survival(view, found)
+        await asyncio.sleep(0)
 
 
 def _if_free(places: asyncio.Semaphore) -> asyncio.Semaphore:
@@ -163,6 +196,7 @@ def _service(state: State, result: ServiceResult) -> dict[str, Any]:
         "Seconds": math.ceil(result.seconds),
         "LossSeconds": math.ceil(result.loss_seconds),
         "CutOffLossSeconds": math.ceil(result.cut_off_loss_seconds),
+        "LeaseLossSeconds": math.ceil(result.lease_loss_seconds),
         "Reason": result.reason.text(state) if result.reason else "",
         "Command": result.reason.command(state) if result.reason else "",
     }

@@ -49,6 +49,8 @@ class Problems:
         }
         if survey.incidents:
             answer["Incidents"] = [*map(render_incident, survey.incidents)]
+        if survey.survival:
+            answer["Survival"] = [survey.survival[name] for name in sorted(survey.survival)]
         return json_response(answer)
 
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator, Sequence
 
-from common.model.container_spec import MountType
+from common.features import PAIRS, is_enabled, supports
 from common.model.node import is_down, node_name
+from common.model.pair import PAUSE_SECONDS
 from common.model.service import Service
 from common.services.disconnect import stop_after_seconds
-from common.services.service_volumes import node_volumes_of_service, volumes_of_service
 from common.services.standby_labels import (
     accepted_loss_of,
     interval_of,
@@ -21,7 +21,7 @@ from manager.cluster.quorum import has_spare_manager, managers_in
 from manager.data.moves.colocation import disagreements
 from manager.data.protection.preview import Preview
 from manager.dispatcher.fence_times import time_to_fence
-from manager.services.stacks.history import services_of
+from manager.status.problems.drill.survival import uncovered_data
 from manager.volumes.protected_services import interval_for
 from manager.volumes.warnings import WARNINGS_MAX, overruled_off_warnings
 
@@ -40,13 +40,23 @@ def notes(preview: Preview) -> list[str]:
         f"Services:  {', '.join(one.spec.name for one in covered)}",
         f"Standby:   another node gets a copy every {exact_span(interval_for(preview.protection))}",
     ]
-    if writers := [one for one in covered if lease_of(one)]:
-        lease = max(lease_of(one) or 0.0 for one in writers)
-        usual, late = (_fence(preview, writers, leader_died=one) for one in (False, True))
+    if (wait := preview.protection.failover_after_seconds) is None:
         found += [
-            f"Lease:     services that write stop after {exact_span(lease)} without a manager",
-            f"Downtime:  usually {usual} ({late} if the leader is lost), plus their start; a drill shows the worst",
-            f"Data loss: about {exact_span(interval)} of writes; no failover if it could exceed {exact_span(limit)}",
+            "Failover:  never; the services wait for their host, or for `swarmctl node recover`",
+            f"Data loss: none if the host returns; about {exact_span(interval)} of writes if it has died",
+        ]
+    elif writers := [one for one in covered if lease_of(one)]:
+        usual, late = (_fence(preview, writers, leader_died=one) for one in (False, True))
+        downtime = (
+            f"usually {exact_span(max(usual, wait))} ({exact_span(late)} if the leader is lost)"
+        )
+        if wait >= late:
+            downtime = f"until the host returns, or {exact_span(wait)} by --failover-after"
+        lost = f"about {exact_span(interval)} of writes if the host dies, more if it is cut off"
+        found += [
+            *_about_leases(preview, writers),
+            f"Downtime:  {downtime}, plus their start; a drill shows the worst",
+            f"Data loss: {lost}; no failover if it could exceed {exact_span(limit)}",
         ]
     return [
         *found,
@@ -58,13 +68,35 @@ def notes(preview: Preview) -> list[str]:
 
 def warnings(preview: Preview, now: float) -> list[str]:
     """What the protection does not give."""
-    found = [*_about_managers(preview), *_uncovered(preview)]
+    found = [*_about_managers(preview), *(why.text(preview) for why in uncovered_data(preview))]
     found += disagreements(preview, preview.covered, now)
     found += (text for one in preview.covered for text in overruled_off_warnings(one))
     return first_warnings(found, WARNINGS_MAX)
 
 
-def _fence(preview: Preview, writers: Sequence[Service], *, leader_died: bool) -> str:
+def _is_paired(preview: Preview, service: Service) -> bool:
+    """The nodes are not chosen yet, so all must support it."""
+    return (
+        is_enabled(preview.cluster(), PAIRS)
+        and all(supports(node, PAIRS) for node in preview.nodes.values())
+        and not stop_after_seconds(service.spec.labels)
+    )
+
+
+def _about_leases(preview: Preview, writers: Sequence[Service]) -> Iterator[str]:
+    others = [service for service in writers if not _is_paired(preview, service)]
+    if has_pairs := len(others) < len(writers):
+        pause = exact_span(PAUSE_SECONDS)
+        yield f"Lease:     a leader or the standby renews it; services that write pause after {pause} without both"
+    if others:
+        lease = exact_span(max(lease_of(service) or 0.0 for service in others))
+        subject = "those with --disconnect-stop-after" if has_pairs else "services that write"
+        yield f"Lease:     {subject} stop after {lease} without a manager"
+    if (cluster := preview.cluster()) and cluster.spec.encryption_config.auto_lock_managers:
+        yield "Autolock:  a locked manager can neither renew a lease nor hand its volumes over"
+
+
+def _fence(preview: Preview, writers: Sequence[Service], *, leader_died: bool) -> float:
     estimates = (
         time_to_fence(
             preview.cluster(),
@@ -74,7 +106,7 @@ def _fence(preview: Preview, writers: Sequence[Service], *, leader_died: bool) -
         )
         for one in writers
     )
-    return exact_span(max(one.expected for one in estimates))
+    return max(one.expected for one in estimates)
 
 
 def _own_labels(service: Service) -> Iterator[str]:
@@ -91,29 +123,11 @@ def _own_labels(service: Service) -> Iterator[str]:
 def _about_managers(preview: Preview) -> Iterator[str]:
     managers = managers_in(preview)
     down = sorted(node_name(one) for one in managers if is_down(one))
+    if preview.protection.failover_after_seconds is None:
+        return
     if len(managers) == 1:
-        yield (
-            f"node {node_name(managers[0])} is the only manager: while it is down, the lease stops the services "
-            "that write; run three managers"
-        )
+        is_paired = all(_is_paired(preview, service) for service in preview.covered)
+        effect = "nothing fails over" if is_paired else "the lease stops the services that write"
+        yield f"node {node_name(managers[0])} is the only manager: while it is down, {effect}; run three managers"
     elif down and not has_spare_manager(managers):
         yield f"no other manager can fail over until {named('manager', down)} can be reached again"
-
-
-def _uncovered(preview: Preview) -> Iterator[str]:
-    for service in sorted(services_of(preview, preview.stack), key=lambda one: one.spec.name):
-        container = service.spec.task_template.container_spec
-        volumes = (*volumes_of_service(service, 1), *node_volumes_of_service(service))
-        left = [
-            f"volume {one.name}"
-            for one in volumes
-            if one.writes and not one.options_digest and one.name not in preview.coverage.volumes
-        ]
-        left += (
-            f"the {'bind mount' if one.source else 'anonymous volume'} at {one.target}"
-            for one in (container.mounts if container else ())
-            if not one.read_only
-            and (one.type is MountType.BIND or (one.type is MountType.VOLUME and not one.source))
-        )
-        if left:
-            yield f"service {service.spec.name} gets no standby of {and_more(left)}"

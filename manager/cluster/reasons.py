@@ -87,11 +87,13 @@ class Code(Enum):
 
     # Why a drill finds a service down
     STOPPED_BY_LEASE = Wording("{cause}, so its lease stops it")
+    PAUSED_WITHOUT_GRANT = Wording("{cause}, and no standby could renew its lease, so it is paused")
     NO_LEADER_TO_REPLACE = Wording("{cause}, so nothing replaces its tasks")
     STRANDED = Wording("{cause}", _COPIES)
     STRANDED_IN_STACK = Wording("{cause}", "stack protect …")
     STRANDED_ALREADY = Wording("{cause}", _RECOVER)
     NO_FAILOVER = Wording("there is no automatic failover for {volumes}")
+    MANUAL_FAILOVER = Wording("it waits for its node or for `swarmctl node recover`, by --failover-after never")
     ENDLESS_FAILOVER = Wording("its failover does not end")
     NO_OTHER_TASK = Wording("it runs on no other node")
     TASK_PROBLEMS = Wording("{quote}", _INSPECT)
@@ -99,6 +101,22 @@ class Code(Enum):
     NO_ROUTER = Wording("no other node is a router, so {detail} is unreachable", "route settings")
     DEPENDENCY_DOWN = Wording("it depends on {services}, which stays down")
     NOT_SETTLED = Wording("the drill has reached its limit before the swarm settled")
+
+    # Whether a stack would survive
+    WOULD_FAIL = Wording("{services} might not survive the loss of {node}: {cause}")
+    ONLY_COPY = Wording("no standby of {volumes} on {node} is complete and on a node that is up")
+    SOURCE_LOST = Wording("the data of {volumes} on {node} is unavailable already")
+    STANDBY_LACKS_IMAGE = Wording("the node of its standby lacks an image: {quote}")
+    VOLUME_NOT_COVERED = Wording("{services} gets no standby of {volumes}")
+    VOLUMES_UNUSED = Wording("no task uses its volumes")
+    NO_DRILL = Wording("no drill has checked it in its present state")
+    NO_DIRECT_LINK = Wording(
+        "{node} and its standby on {target} have no direct link (TCP 7946), so the writers pause without a leader")
+    LOCKED_SOURCE = Wording(
+        "with autolock, {node} can neither renew a lease nor hand over until it is unlocked: after a crash of swarmd "
+        "it fails over and loses the writes of a whole lease; after a planned restart it has no sync or failover")
+    LOCKED_STANDBY = Wording(
+        "with autolock, the standby on {node} can neither renew a lease nor take over while it is locked")
 
     # Why a deploy or a drill finds running tasks unreachable
     NO_PATH_BETWEEN = Wording("{services} cannot reach each other {detail}", "status")

@@ -9,7 +9,8 @@ from cli.swarmctl.flags.declaration import argument, command
 from cli.swarmctl.flags.list_flags import FORMAT
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list, show_table
-from common.text.spans import exact_span
+from cli.swarmctl.survival import show_survival
+from common.text.spans import exact_span, lost_writes
 from common.text.wording import and_more, named
 
 _COLUMNS: Final = {"Node": "LOST NODE", "Service": "SERVICE", "Result": "RESULT"}
@@ -29,11 +30,13 @@ def drill(node: str | None, format_: str | None) -> None:
         raise wrong_usage("NODE must not be empty: name a node, or omit it")
     query = {} if node is None else {"node": node}
     with on_unknown_endpoint(_OLDER_MANAGER):
-        nodes = current_client().get("/swarmd/drill", **query)["Nodes"]
+        answer = current_client().get("/swarmd/drill", **query)
+    nodes = answer["Nodes"]
     rows = [_row(one, service) for one in nodes for service in one["Services"]]
     if format_ in (None, "", "table"):
         lines = (line for one in nodes for line in _lines(one))
         show_table([list(_COLUMNS.values()), *lines], whole=True)
+        show_survival(answer.get("Survival", ()), with_notes=False)
         _show_advice(nodes, rows)
     else:
         show_list(rows, _COLUMNS, format_=format_)
@@ -77,8 +80,7 @@ def _result(service: Json) -> str:
     if outcome == "restarts":
         text = f"restarts on {where}"
     elif outcome == "fails-over":
-        loss = service["LossSeconds"]
-        lost = f"up to {exact_span(loss)} of writes" if loss else "no writes"
+        lost = lost_writes(service["LossSeconds"], service["CutOffLossSeconds"])
         text = (
             f"fails over to {where}, losing {lost}"
             if service["Nodes"]

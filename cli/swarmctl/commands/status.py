@@ -13,6 +13,7 @@ from cli.swarmctl.flags.declaration import argument, command
 from cli.swarmctl.flags.list_flags import FORMAT, query
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list
+from cli.swarmctl.survival import show_survival
 
 _COLUMNS = {
     "Type": "TYPE",
@@ -64,6 +65,7 @@ def status(services: tuple[str, ...], format_: str | None) -> None:
     for note in _folded(answer.get("Notes", ()), incidents):
         if note.get("IsNote", True):  # otherwise it is an incident in the table
             echo(f"NOTE: {note['Type']} {note['Name']}: {'; '.join(note['Reasons'])}", err=True)
+    show_survival(answer.get("Survival", ()) if is_for_people else ())
     if problems:
         raise CommandError(exit_code=1)
 

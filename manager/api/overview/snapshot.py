@@ -83,7 +83,11 @@ class Summarizer:
             "Releases": _recent_releases(state),
             "NodeEvents": node_events(state),
             "ProtectedStacks": [
-                {"Name": name, "MaxLossSeconds": stack.protection.max_loss_seconds}
+                {
+                    "Name": name,
+                    "MaxLossSeconds": stack.protection.max_loss_seconds,
+                    "Survival": survey.survival.get(name),
+                }
                 for name, stack in state.stacks.items()
                 if stack.protection is not None
             ],

@@ -27,6 +27,11 @@ from manager.volumes.claims import name_of_node
 OBJECTS_MAX: Final = 10_000
 """Services, nodes and volumes with series of their own, each."""
 _TASKS_PER_STEP: Final = 20
+_LOSSES: Final = {
+    "host": "LossSeconds",
+    "network": "CutOffLossSeconds",
+    "daemon": "LeaseLossSeconds",
+}
 _root_expiry = lru_cache(maxsize=2)(expiry_in)
 
 
@@ -47,6 +52,7 @@ class SwarmSeries:
         state = self._state
         yield from self._survey.steps()
         self._add_problems()
+        self._add_survival()
         self._add_managers()
         self._add_expiries()
         yield from self._add_counts()
@@ -74,6 +80,19 @@ class SwarmSeries:
             self._gauge("swarmd_problem", "A problem in swarmctl status.", 1, labels)
             advice = labels | {"severity": problem.severity, "command": problem.command}
             self._gauge("swarmd_problem_info", "Its severity and the next command.", 1, advice)
+
+    def _add_survival(self) -> None:
+        for stack, answer in self._survey.survival.items():
+            text = "Whether the protected stack would survive the loss of a host."
+            labels = {"stack": stack, "verdict": answer["Verdict"]}
+            self._gauge("swarmd_stack_survival", text, 1, labels)
+            for fault, key in _LOSSES.items():
+                if key in answer:
+                    text, labels = (
+                        "The writes that it would lose.",
+                        {"stack": stack, "fault": fault},
+                    )
+                    self._gauge("swarmd_stack_loss_seconds", text, answer[key], labels)
 
     def _add_managers(self) -> None:
         count = len(self._managers)

@@ -1,8 +1,8 @@
 """Standbys that are missing, late or slow, and failovers that cannot happen."""
 
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from common.model.service import Service
 from common.model.standby import FREEZES_KEPT, Standby
@@ -35,6 +35,9 @@ from manager.volumes.standbys import (
     wanted_interval,
 )
 
+if TYPE_CHECKING:
+    from manager.status.problems.drill.forecast import Outcome
+
 LATE_INTERVALS: Final = 2
 LATE_SLACK_SECONDS: Final = 30.0
 """A standby is late once it is older than ``LATE_INTERVALS`` and this."""
@@ -50,8 +53,7 @@ class StandbyCheck:
         self._seen: set[str] = set()
         self._failures: dict[str, list[tuple[NodeResult, str, Reason]]] = {}
         """By service id, the losses that it would not survive, with its name and the reason."""
-        self._unready: Container[str] = ()
-        self._has_one_manager = False
+        self.outcome: Outcome | None = None
         self.lacks_drill = False
         """No drill is complete yet, so failovers that cannot happen are unknown."""
         self.rest_of_drill: Iterable[None] = ()
@@ -60,16 +62,16 @@ class StandbyCheck:
         self, services: Iterable[Service], managers: Managers, steps_max: int | None
     ) -> Iterator[None]:
         """Precedes ``service_problems``; yields after each small step."""
-        if not any(map(accepted_loss_of, services)):
+        if not (self._state.protected_stacks.keys() or any(map(accepted_loss_of, services))):
             return
         from manager.status.problems.drill import forecast  # noqa: PLC0415 - only with failovers
 
-        state, self._has_one_manager = unfiltered(self._state), len(managers) == 1
+        state = unfiltered(self._state)
         outcome = yield from forecast.forecast(state, managers, self._now, steps_max)
         self.lacks_drill, self.rest_of_drill = outcome is None, forecast.remaining_steps(state)
         if outcome is None:
             return
-        self._unready = outcome.unready
+        self.outcome = outcome
         for node in outcome.nodes:
             if not node.keeps_quorum and keeps_quorum(managers, node.id):
                 continue  # a manager has returned since the drill
@@ -200,13 +202,13 @@ class StandbyCheck:
             if unfiltered(self._state) is self._state:
                 problem = replace(problem, command=swarmctl("node drill", node.id))
             # One manager with the data on workers is a choice: the data survives the loss of its node.
-            yield replace(problem, is_note=not is_own and self._has_one_manager)
+            yield replace(problem, is_note=not is_own and node.is_only_manager)
             return
 
     def _is_ready_for_failover(self, group: VolumeGroup) -> bool:
         """Both for the drill, and now."""
         state = unfiltered(self._state)  # a hidden writer would seem to have been removed
-        was_ready = group.copies[0].id not in self._unready
+        was_ready = self.outcome is not None and group.copies[0].id not in self.outcome.unready
         return was_ready and loss.is_ready_for_failover(state, group, self._now)
 
     def _waiting_failover(self, group: VolumeGroup) -> Iterator[Problem]:

@@ -2,7 +2,8 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final
+from itertools import repeat
+from typing import TYPE_CHECKING, Any, Final
 
 from common.labels.table import ROUTE
 from common.model.service import Service
@@ -11,6 +12,7 @@ from common.services.scaling import is_asleep
 from common.services.standby_labels import interval_of
 from manager.routes.routers import routing_of
 from manager.services.blocked_ports import BlockedPorts
+from manager.services.stacks.history import services_of
 from manager.status.problems.access import api_port_problems, credential_problems
 from manager.status.problems.addresses import AddressCheck, has_encrypted_traffic
 from manager.status.problems.clocks import clock_problems
@@ -41,6 +43,9 @@ from manager.status.problems.webhook import webhook_problems
 from manager.store.filtered import unfiltered
 from manager.store.indexes import hosts_of
 from manager.store.state import State
+
+if TYPE_CHECKING:
+    from manager.status.problems.drill.forecast import Outcome
 
 LISTED_PER_TYPE_MAX: Final = 500
 """Per type, so that many nodes that are down do not hide the services. All problems are counted."""
@@ -74,6 +79,9 @@ class Survey:
         self.notes: list[Problem] = []
         self.incidents: list[Incident] = []
         """The lost nodes, each with the listed problems and notes that follow from it. None for some services only."""
+        self._outcome: Outcome | None = None
+        self.survival: dict[str, dict[str, Any]] = {}
+        """The answer for each protected stack, as the API gives it."""
         self._restarts: dict[str, dict[str, set[str]]] = {}
         self._is_of_some = False
         self._blocked_ports = BlockedPorts(unfiltered(state).nodes.values())
@@ -111,6 +119,8 @@ class Survey:
         stacks = {one.spec.labels.get(STACK_LABEL) for one in only or ()}
         for name in [one for one in state.stacks if only is None or one in stacks]:
             self._add(stack_problems(state, name))
+            if state.protected_stacks.of(name) and services_of(state, name):
+                yield from self._check_survival(name)
             yield
         yield from self._check_volumes(None if only is None else {one.spec.name for one in only})
         if only is None:
@@ -221,14 +231,15 @@ class Survey:
         services = self._state.services.values() if only is None else only
         asking = [one for one in services if self._may_have_standby(one)]
         copies = self._state.copies.values() if only is None else ()
-        if not (asking or self._state.standbys or any(one.standby_seconds for one in copies)):
+        is_used = asking or self._state.standbys or self._state.protected_stacks.keys()
+        if not (is_used or any(one.standby_seconds for one in copies)):
             return
         from manager.status.problems.standbys import StandbyCheck  # noqa: PLC0415 - only with standbys
 
         check = StandbyCheck(self._state, self._now)
         if self._has_quorum:
             yield from check.drill(asking, self._managers, self._drill_steps_max)
-            self.rest_of_drill = check.rest_of_drill
+            self.rest_of_drill, self._outcome = check.rest_of_drill, check.outcome
             self.unknown_kinds = {FAILOVER_IMPOSSIBLE} if check.lacks_drill else set()
         for service in asking:
             self._add(check.service_problems(service))
@@ -239,6 +250,13 @@ class Survey:
             from manager.status.problems.split_groups import split_problems  # noqa: PLC0415 - only with protection
 
             self._add(split_problems(self._state, asking, self._now))
+
+    def _check_survival(self, stack: str) -> Iterator[None]:
+        from manager.status.problems.drill import forecast, survival_text  # noqa: PLC0415 - only with protection
+
+        found = forecast.survival_by(self._outcome, unfiltered(self._state), stack, self._now)
+        self.survival[stack] = survival_text.render_survival(self._state, found)
+        yield from repeat(None, forecast.SURVEY_STEPS_PER_STEP)
 
     def _may_have_standby(self, service: Service) -> bool:
         copies = self._state.volumes.of_service(service.spec.name)

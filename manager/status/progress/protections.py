@@ -1,7 +1,6 @@
 """The status of a stack's protection. It has succeeded when a failover has all that it needs."""
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
 from typing import Final
 
 from common.model.node import Node
@@ -11,17 +10,19 @@ from common.model.standby import Standby
 from common.model.task import Task, TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeMove
 from common.operation import DRILL, OperationState, Row, Status
-from common.services.disconnect import is_leased
-from common.services.jobs import stack_of
+from common.services.disconnect import EXTENSION_SECONDS, is_leased
 from common.services.standby_labels import lease_of
 from common.text.sizes import size
-from common.text.wording import drill_advice, drill_failure, named
+from common.text.spans import exact_span
+from common.text.wording import drill_advice, named
 from manager.data.moves.colocation import disagreements, plan_colocations
 from manager.data.protection.checks import placed_groups, why_too_many_volumes
 from manager.data.protection.preview import Preview
 from manager.data.standbys import stops, targets
 from manager.data.standbys.covers import needed_names
 from manager.status.problems.drill.report import NodeResult
+from manager.status.problems.drill.survival import Survival, survival
+from manager.status.problems.drill.survival_text import sentence, texts
 from manager.status.progress.kind import OperationKind, Query
 from manager.store.filtered import unfiltered
 from manager.store.state import State
@@ -37,7 +38,6 @@ LARGE_BYTES: Final = 2_500_000_000
 """A sync reads this much from the page cache in half a second, the freeze that the default interval allows."""
 DRILL_RETRY_SECONDS: Final = 20.0
 """A drill's failure may pass this soon, as while the standby's node fetches an image."""
-FAILURES_MAX: Final = 10
 _DONE, _FAILED = OperationState.SUCCEEDED, OperationState.FAILED
 
 
@@ -72,15 +72,19 @@ def protection_status(state: State, query: Query, now: float) -> Status:
 
 
 def with_drill(
-    state: State, query: Query, status: Status, nodes: Sequence[NodeResult], began_at: float
+    state: State,
+    query: Query,
+    status: Status,
+    nodes: Sequence[NodeResult],
+    began_at: float,
+    now: float,
 ) -> Status:
     """A success, judged by a drill of all nodes that began at that time. Without ``nodes`` none is complete yet."""
-    reason = "\n".join(islice(_drill_failures(state, query.id, nodes), FAILURES_MAX))
+    found = survival(unfiltered(state), query.id, nodes or None, now)
+    reason = "\n".join(texts(state, found.faults))
     if nodes and not reason:
-        row, reason = (
-            Row(DRILL, "passed", _DONE),
-            drill_advice(may_drill=unfiltered(state) is state),
-        )
+        row, reason = Row(DRILL, "passed", _DONE), ".\n".join(_conclusion(state, found))
+        status = status._replace(warnings=(*status.warnings, *texts(state, found.notes)))
     elif nodes and began_at >= query.since + DRILL_RETRY_SECONDS:
         row = Row(DRILL, "failed", _FAILED)
     else:
@@ -88,13 +92,14 @@ def with_drill(
     return status._replace(state=row.state, reason=reason, rows=(*status.rows, row))
 
 
-def _drill_failures(state: State, stack: str, nodes: Sequence[NodeResult]) -> Iterator[str]:
-    """A lost quorum does not count: the plan has warned about it."""
-    for node in nodes:
-        for result in node.services if node.keeps_quorum else ():
-            service = state.services.get(result.id)
-            if result.is_failure and result.reason and service and stack_of(service) == stack:
-                yield drill_failure(result.name, node.name, result.reason.text(state))
+def _conclusion(state: State, found: Survival) -> Iterator[str]:
+    yield drill_advice(may_drill=unfiltered(state) is state)
+    yield f"It {sentence(state, found)}"
+    if found.has_times and (loss := found.lease_loss_seconds) > found.cut_off_loss_seconds:
+        yield (
+            f"If swarmd itself dies on a running host and stays down, nothing pauses the writers: that loses up to "
+            f"{exact_span(loss)} ({exact_span(loss + EXTENSION_SECONDS)} if swarmd is stopped)"
+        )
 
 
 def _about_size(state: State, group: VolumeGroup) -> Iterator[str]:

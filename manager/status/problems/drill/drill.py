@@ -115,6 +115,7 @@ class Drill:
                 id=node.id,
                 name=node_name(node),
                 keeps_quorum=no_quorum is None,
+                is_only_manager=self._managers.keys() == {node.id},
                 notes=tuple(self._notes(node, others, has_quorum=no_quorum is None)),
                 services=tuple(services),
             )
@@ -142,14 +143,29 @@ class Drill:
         if not is_down(node):
             silence = silence_until_down(state.cluster(), leader_died=leader_died)
             _write(simulation, node_state(node.id, NodeState.DOWN, MESSAGE_DOWN, silence))
+        yield from self._await_rest(simulation, node.id, effects, seen, fenced_at)
+
+    def _await_rest(
+        self, simulation: Simulation, node_id: str, effects: Effects, seen: int, fenced_at: float
+    ) -> Iterator[None]:
+        """From the moment at which the node is down; ``seen`` is the length of the log before that."""
+        clock, down_at = simulation.clock, simulation.clock.at
+        waits, down = effects.source_waits(), self._state.nodes[node_id]
+        silent_since = down.updated_at - down.status.silent_seconds
         while True:
             yield from simulation.settle()
             for changed in simulation.log[seen:]:
                 effects.note(clock.at, changed)
             seen, next_at = len(simulation.log), simulation.next_at
-            if effects.is_over or next_at > max(fenced_at, effects.progress_at) + QUIET_SECONDS:
+            if effects.is_over:
                 return
-            if next_at > down_at + SECONDS_MAX:
+            if next_at > max(fenced_at, effects.progress_at) + QUIET_SECONDS:
+                # A failover may wait for hours, in which the loops only repeat their checks.
+                ends = [silent_since + wait for wait in waits if silent_since + wait > clock.at]
+                if not ends:
+                    return
+                next_at = fenced_at = min(ends)
+            if next_at > down_at + max(waits, default=0.0) + SECONDS_MAX:
                 raise _UnsettledError
             clock.at = next_at
 
@@ -162,6 +178,8 @@ class Drill:
             yield "the swarm would lose its quorum"
         elif self._leads(node):
             yield "it is the leader, so the other managers first elect a new one"
+        for reason in loss.pair_notes(self._state, self._state.standbys_by_source.of(node.id)):
+            yield reason.text(self._state)
         if other_routers:
             yield f"requests to a lost router's address would fail; the swarm has {other_routers + 1} routers"
 

@@ -5,11 +5,17 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from common.model.node import is_down
+from common.model.pair import PAUSE_SECONDS, REBOOT_WAIT_SECONDS
 from common.model.recovery import Recovery
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.task import Task, is_serving, keeps_running, may_run
-from common.services.disconnect import enforced_lease, fence_seconds, silence_seconds_until_stopped
+from common.services.disconnect import (
+    enforced_lease,
+    fence_seconds,
+    grantor_of,
+    silence_seconds_until_stopped,
+)
 from common.services.jobs import is_per_node
 from common.services.revisions import is_under_way
 from common.services.service_volumes import volumes_of_task
@@ -24,12 +30,15 @@ from manager.status.problems.services import ServiceCheck
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.claims import LiveUser, name_of_node
+from manager.volumes.claims import LiveUser, is_node_lost, name_of_node
 from manager.volumes.failovers import quoting
 from manager.volumes.groups import VolumeGroup, group_of, groups_on
+from manager.volumes.locks import running_writers
 
 START_SECONDS: Final = 5.0
 """Allows for what the model does at once: commits, the activation of a standby, and the start of a container."""
+UNTIL_PAUSED_SECONDS: Final = PAUSE_SECONDS + 0.5
+"""An agent checks its contacts twice a second."""
 
 
 @dataclass(slots=True)
@@ -38,6 +47,8 @@ class _Affected:
     """Those that it loses, as they were before."""
     users: list[LiveUser] = field(default_factory=list)
     """Its claims on the node's volumes."""
+    is_paused: bool = True
+    """Whether all tasks that write to those pause if the node is cut off."""
 
 
 class Effects:
@@ -54,9 +65,12 @@ class Effects:
             if is_server and is_wanted(task) and may_run(task):
                 self._of(task.service_id).tasks.append(task)
         for group in groups_on(state, node_id):
+            writers = running_writers(state, node_id, group.names)
+            is_paused = bool(writers) and all(map(grantor_of, writers))
             for user in group.users:
                 if not user.is_scaled_away:
                     self._of(user.service.id).users.append(user)
+                    self._of(user.service.id).is_paused &= is_paused
 
     def _of(self, service_id: str) -> _Affected:
         return self._affected.setdefault(service_id, _Affected())
@@ -72,6 +86,14 @@ class Effects:
         )
         delays = (policy_of(task).delay_seconds or 0.0 for task in tasks)
         return max(fences, default=0.0) + max(delays, default=0.0)
+
+    def source_waits(self) -> set[float]:
+        """For how long failovers wait for the node to return."""
+        services = filter(None, map(self._state.services.get, self._affected))
+        protections = filter(None, (service.protection for service in services))
+        pairs = (standby.pair for standby in self._state.standbys_by_source.of(self._node_id))
+        waits = {REBOOT_WAIT_SECONDS for pair in pairs if pair and pair.status.has_rebooted}
+        return waits | {item.failover_after_seconds or 0.0 for item in protections}
 
     def note(self, at: float, changed: Changed) -> None:
         """Takes in a change. A task on another node that is stopped, as for its room, is affected too."""
@@ -111,15 +133,18 @@ class Effects:
                 yield found
 
     def results_without_quorum(self, cause: Reason) -> Iterator[ServiceResult]:
-        """No loop runs, so nothing is replaced; and the agents of the other nodes stop their tasks with a lease."""
+        """No loop runs, so nothing is replaced; and a task with a lease runs only while a standby renews it."""
         for service in self._state.services.values():
             serving, affected = self._serving(service.id), self._affected.get(service.id)
-            leased = list(filter(enforced_lease, serving))
+            leased = [
+                task for task in serving if enforced_lease(task) and not self._is_renewed(task)
+            ]
             if affected is None and not leased:
                 continue
             has_data = affected is not None and affected.users and self._is_protected(service)
             runs = len(serving) > len(leased) and not has_data
             code = Code.STOPPED_BY_LEASE if leased else Code.NO_LEADER_TO_REPLACE
+            code = Code.PAUSED_WITHOUT_GRANT if any(map(grantor_of, leased)) else code
             fate = Fate.KEEPS_RUNNING if runs else Fate.STAYS_DOWN
             yield replace(result_of(self._state, service, fate), reason=Reason(code, cause=cause))
 
@@ -127,6 +152,14 @@ class Effects:
 
     def _is_protected(self, service: Service) -> bool:
         return is_protected(self._state, service)
+
+    def _is_renewed(self, task: Task) -> bool:
+        grantor = grantor_of(task)
+        standby = self._state.standbys.get(grantor.standby_id) if grantor else None
+        if standby is None or standby.pair is None or standby.target_id == self._node_id:
+            return False
+        is_granting = standby.pair.status.is_linked and not standby.pair.terms.is_revoked
+        return is_granting and not is_node_lost(self._state, standby.target_id)
 
     def _serving(self, service_id: str) -> list[Task]:
         nodes, tasks = self._state.nodes, self._state.tasks_of_service(service_id)
@@ -163,7 +196,7 @@ class Effects:
         fate = Fate.KEEPS_RUNNING if len(serving) > len(new) or not new else Fate.RESTARTS
         found = replace(result_of(state, service, fate), reason=reason)
         found = self._taken_over(found, [(one.node_id, one.running_at) for one in new])
-        return self._failed_over(found, affected.users)
+        return self._failed_over(found, affected)
 
     def _taken_over(
         self, found: ServiceResult, starts: Sequence[tuple[str, float]]
@@ -174,11 +207,11 @@ class Effects:
         seconds = max(0.0, *(at - self._lost_at for _, at in starts)) + START_SECONDS
         return replace(found, nodes=tuple(names), seconds=seconds)
 
-    def _failed_over(self, found: ServiceResult, users: Sequence[LiveUser]) -> ServiceResult:
+    def _failed_over(self, found: ServiceResult, affected: _Affected) -> ServiceResult:
         volumes = self._state.volumes
         starts: list[tuple[str, float]] = []
         losses = []
-        for user in users:
+        for user in affected.users:
             left = volumes.copy(user.volume.name, self._node_id)
             current = volumes.claimed(user.volume.name, user.claim)
             if left and left.stale and left.stale.failover:
@@ -186,11 +219,15 @@ class Effects:
                 losses.append(left.stale.failover)
         if not losses:
             return found
+        dead = max(min(item.fenced_at, self._lost_at) - item.data_at for item in losses)
+        leased = max(item.fenced_at - item.data_at for item in losses)
+        paused = min(dead + UNTIL_PAUSED_SECONDS, leased)
         return replace(
             found if found.nodes else self._taken_over(found, starts),
             fate=Fate.FAILS_OVER,
-            loss_seconds=max(min(one.fenced_at, self._lost_at) - one.data_at for one in losses),
-            cut_off_loss_seconds=max(one.fenced_at - one.data_at for one in losses),
+            loss_seconds=dead,
+            cut_off_loss_seconds=paused if affected.is_paused else leased,
+            lease_loss_seconds=leased,
         )
 
     def _why_stranded(self, service: Service, group: VolumeGroup, now: float) -> Reason:
@@ -198,6 +235,8 @@ class Effects:
         if wants_failover(group):
             planned = failover_plan(self._state, group, now)
             cause = planned if isinstance(planned, Reason) else Reason(Code.ENDLESS_FAILOVER)
+        elif service.protection and service.protection.failover_after_seconds is None:
+            cause = Reason(Code.MANUAL_FAILOVER)
         if self._was_down:
             return Reason(Code.STRANDED_ALREADY, cause=cause, arguments=(self._node_id,))
         if cause.code is Code.NO_FAILOVER and (stack := service.spec.labels.get(STACK_LABEL)):

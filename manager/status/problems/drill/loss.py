@@ -1,14 +1,17 @@
 """The loss of a node at the worst moment, and what precedes it."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from common.model.node import ManagerStatus
+from common.model.node import ManagerStatus, Role, node_name
 from common.model.standby import Standby
+from manager.cluster.reasons import Code, Reason
 from manager.data.standbys import stops
+from manager.data.standbys.failover import wants_failover
 from manager.data.standbys.syncs import shortest_interval
 from manager.store.changes import Change, Update
 from manager.store.state import State
+from manager.volumes.claims import is_node_lost
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.standbys import complete_standby, copied_group, is_available, wanted_interval
@@ -24,6 +27,25 @@ def is_ready_for_failover(state: State, group: VolumeGroup, now: float) -> bool:
     if stops.unsynced_services(stops.noted(state, standby, now)):
         return bool(standby.failures) or not is_available(state, standby)
     return is_available(state, standby) and copied_group(state, standby) is not None
+
+
+def pair_notes(state: State, standbys: Iterable[Standby]) -> list[Reason]:
+    """What keeps these standbys and their sources from renewing leases and handing over."""
+    cluster, found = state.cluster(), []
+    has_autolock = cluster is not None and cluster.spec.encryption_config.auto_lock_managers
+    for standby in standbys:
+        ends = standby.source_id, standby.target_id
+        group = copied_group(state, standby)
+        is_up = not any(is_node_lost(state, key) for key in ends)
+        if not (standby.pair and is_up and group and wants_failover(group)):
+            continue
+        source, target = (state.nodes[key] for key in ends)
+        if standby.is_complete and not standby.pair.status.is_linked:
+            found += [Reason(Code.NO_DIRECT_LINK, node=node_name(source), target=node_name(target))]
+        for code, node in ((Code.LOCKED_SOURCE, source), (Code.LOCKED_STANDBY, target)):
+            if has_autolock and node.spec.role is Role.MANAGER:
+                found.append(Reason(code, node=node_name(node)))
+    return list(dict.fromkeys(found))
 
 
 def worst_age(state: State, standby: Standby, now: float) -> float:

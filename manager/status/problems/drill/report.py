@@ -36,7 +36,9 @@ class ServiceResult:
     loss_seconds: float = 0.0
     """The writes that a failover gives up if the node dies."""
     cut_off_loss_seconds: float = 0.0
-    """The same if the node is only cut off, and writes until its lease expires."""
+    """The same if the node is only cut off, and writes until it pauses or its lease expires."""
+    lease_loss_seconds: float = 0.0
+    """The same if it writes until its lease expires, as when swarmd itself is dead."""
     reason: Reason | None = None
     """Why it, or some of its replicas, would not run."""
 
@@ -44,6 +46,11 @@ class ServiceResult:
     def is_failure(self) -> bool:
         """Whether a promise of protection would be broken, or might be."""
         return self.is_protected and self.fate in (Fate.STAYS_DOWN, Fate.UNKNOWN)
+
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether it is down for ``seconds``."""
+        return self.fate in (Fate.FAILS_OVER, Fate.RESTARTS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,12 +60,14 @@ class NodeResult:
     id: str
     name: str
     keeps_quorum: bool
+    is_only_manager: bool
     notes: tuple[str, ...]
     services: tuple[ServiceResult, ...]
     """The worst first."""
 
 
 def is_protected(state: State, service: Service) -> bool:
-    """Whether it is in a protected stack, or has asked for a failover."""
+    """Whether it is in a protected stack that fails over, or has asked for a failover."""
     stack = state.stacks.get(service.spec.labels.get(STACK_LABEL, ""))
-    return bool(accepted_loss_of(service)) or (stack is not None and stack.protection is not None)
+    fails_over = stack and stack.protection and stack.protection.failover_after_seconds is not None
+    return bool(accepted_loss_of(service) or fails_over)
