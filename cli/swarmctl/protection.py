@@ -1,16 +1,21 @@
 """The requests about the protection of stacks, and their text."""
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from cli.swarmctl.client import ApiError, Client, is_unknown_endpoint, on_unknown_endpoint
-from cli.swarmctl.failover import Failover
+from cli.swarmctl.errors import failure
+from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
 from common.engine_client.http1 import quoted
 from common.text.wording import and_more, named
 
 OFF: Final = "off"
+FAILOVER_AFTER: Final = "failover-after"
 OLDER_MANAGER: Final = (
     "this manager runs a release that cannot protect stacks: upgrade the managers"
 )
+OFF_SECONDS: Final = 5.0
+"""Long enough for an election. ``--off`` is tried during an outage, when the user needs the error at once."""
 Json = dict[str, Any]
 
 
@@ -29,9 +34,19 @@ def request_protection(
 ) -> Json:
     """Sets or ends the protection, and returns the plan. ``max_loss`` is a duration, ``OFF``, or ""."""
     path, query = f"/swarmd/stacks/{quoted(stack)}/protect", {"max-loss": max_loss, **flags}
+    seconds = OFF_SECONDS if max_loss == OFF and "deploy" not in flags else FAILOVER_SECONDS
     with on_unknown_endpoint(OLDER_MANAGER):
-        answer: Json = failover.call(lambda: client.post(path, **query))
+        answer: Json = failover.call(lambda: client.post(path, **query), seconds)
+    check_understood(query, answer)
     return answer
+
+
+def check_understood(query: Mapping[str, str], plan: Json) -> None:
+    """Fails if a manager of release 0.4.0 has ignored a parameter."""
+    if query.get(FAILOVER_AFTER) and "FailoverAfter" not in plan:
+        raise failure(
+            f"this manager runs a release without --{FAILOVER_AFTER}: upgrade the managers"
+        )
 
 
 def plan_lines(plan: Json) -> list[str]:

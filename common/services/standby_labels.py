@@ -25,8 +25,15 @@ def interval_of(service: Service) -> float | None:
     )
 
 
+def never_fails_over(service: Service) -> bool:
+    """Whether its stack has ``--failover-after never``, so that only ``node recover`` switches to the standby."""
+    return service.protection is not None and service.protection.failover_after_seconds is None
+
+
 def accepted_loss_of(service: Service) -> float | None:
     """How many seconds of its writes a failover may give up; None without a failover."""
+    if never_fails_over(service):
+        return None
     protection = service.protection
     return max_loss_seconds(service.spec.labels) or (
         protection.max_loss_seconds if protection else None

@@ -317,7 +317,7 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
         Endpoint("POST /swarmd/stacks/{name}/deploy", stacks.deploy, OWN_STACK, change("stack deploy"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/promote", stacks.promote, OWN_STACK, change("stack promote"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/protect", protections.protect,
-                 OWN_STACK, change("stack protect", details=("max-loss", "dry-run")), CURRENT),
+                 OWN_STACK, change("stack protect", details=("max-loss", "failover-after", "dry-run")), CURRENT),
         Endpoint("GET /swarmd/protections", protections.list, ANY_ROLE, quiet("stack list"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/rollback", stacks.rollback, OWN_STACK, change("stack rollback"), CURRENT),
         Endpoint("GET /swarmd/releases/{id}", stacks.inspect_release, ANY_ROLE, quiet("release inspect"), CURRENT),

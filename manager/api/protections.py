@@ -1,18 +1,20 @@
 """``/swarmd/stacks/{name}/protect`` and ``/swarmd/protections``: the protection of stacks."""
 
+import math
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 from aiohttp import web
 
 from common.access.caller import Caller, needs_admin
 from common.engine_api.http import flag, json_response
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.features import PROTECTION
+from common.features import PAIRS, PROTECTION
 from common.ids import id_source
 from common.labels.table import VOLUME_FAILOVER_MAX_LOSS
+from common.labels.values import duration_between
 from common.model.protection import Protection, ServiceProtection
 from common.model.service import Service
 from common.model.stack import Stack, check_stack_name
@@ -41,6 +43,8 @@ from manager.volumes.claims import name_of_node
 from manager.volumes.protected_services import Services, protection_of
 
 Json = dict[str, Any]
+_NEVER: Final = "never"
+_WAIT: Final = duration_between(min_seconds=0, max_hours=12)
 
 
 class Protections:
@@ -54,7 +58,7 @@ class Protections:
         state = state_of(self._node, request)
         names = sorted(state.protected_stacks.keys())
         return json_response(
-            [{"Stack": one, "MaxLoss": _shown(protection_of(state, one))} for one in names]
+            [{"Stack": name, **_settings(protection_of(state, name))} for name in names]
         )
 
     async def protect(self, request: web.Request) -> web.Response:
@@ -69,11 +73,11 @@ class Protections:
 
         def decide() -> list[Change]:
             state = unfiltered(store.state)
-            wanted = wanted_protection(state, name, request.query.get("max-loss", ""))
+            wanted = wanted_protection(state, name, request.query)
             if wanted and not (is_deploy or services_of(state, name) or protection_of(state, name)):
                 raise NotFoundError(f"nothing found in stack: {name}")
             if wanted and is_deploy:
-                checks.check_swarm(state, name)
+                checks.check_swarm(state, name, wanted)
                 _check_own(state, store.caller, Preview(state, name, wanted, {}))
                 answer.update(_change(state, name, wanted))
             else:
@@ -109,13 +113,14 @@ class Protections:
         await update_in_sequence(store, decide)
 
 
-def wanted_protection(state: State, stack: str, text: str) -> Protection | None:
-    """By the parameter ``max-loss``: a duration or "off". Without it, a protected stack keeps its value.
+def wanted_protection(state: State, stack: str, query: Mapping[str, str]) -> Protection | None:
+    """By the parameters ``max-loss``, which may be "off", and ``failover-after``. An omitted one keeps its value.
 
     Raises:
-        InvalidInputError: the value is invalid.
+        InvalidInputError: a value is invalid.
         ConflictError: a manager runs an older release.
     """
+    text, wait = query.get("max-loss", ""), query.get("failover-after", "")
     try:
         seconds = VOLUME_FAILOVER_MAX_LOSS.type.parse(text) if text else 0.0
     except ValueError:  # its text offers "off" and 1s, which the command and the checks refuse
@@ -123,10 +128,30 @@ def wanted_protection(state: State, stack: str, text: str) -> Protection | None:
             f'invalid --max-loss "{text}"', hint="use a duration of up to 12h, such as 5m"
         ) from None
     if seconds is None:
+        if wait:
+            raise InvalidInputError("failover-after cannot be combined with max-loss=off")
         return None
     require_feature(state, "the protection of a stack", PROTECTION)
     present = protection_of(state, stack) or Protection()
-    return replace(present, max_loss_seconds=seconds or present.max_loss_seconds)
+    wait_seconds = _wait_seconds(wait) if wait else present.failover_after_seconds
+    if wait_seconds != 0:
+        require_feature(state, "--failover-after", PAIRS)
+    return replace(
+        present,
+        max_loss_seconds=seconds or present.max_loss_seconds,
+        failover_after_seconds=wait_seconds,
+    )
+
+
+def _wait_seconds(text: str) -> float | None:
+    """Whole seconds, as responses show them, so that a repeated deploy changes nothing."""
+    try:
+        return None if text.lower() == _NEVER else float(math.ceil(_WAIT.parse(text)))
+    except ValueError:
+        raise InvalidInputError(
+            f'invalid --failover-after "{text}"',
+            hint="use a duration of up to 12h, such as 10m, or never",
+        ) from None
 
 
 def plan(
@@ -144,7 +169,7 @@ def plan(
     """
     if wanted is None:
         return _change(state, stack, None)
-    checks.check_swarm(state, stack)
+    checks.check_swarm(state, stack, wanted)
     _check_own(state, caller, Preview(state, stack, wanted, written))
     preview = Preview(visible_state(state, caller), stack, wanted, written)
     plans = colocation.plan_colocations(preview, preview.covered, now)
@@ -170,11 +195,11 @@ def for_deploy(
     state: State,
     caller: Caller,
     stack: str,
-    max_loss: str | None,
+    query: Mapping[str, str],
     written: Mapping[str, Service | None],
     now: float,
 ) -> tuple[Json, Mapping[str, ServiceProtection | None]]:
-    """Checks a deploy, whose files may ask for ``max_loss``. Returns the ``plan``, and the protection of its services.
+    """Checks a deploy, whose files may ask for a protection. Returns the ``plan``, and that of its services.
 
     A stack that stays as protected as it is can be deployed, even while the swarm could not fail over.
 
@@ -182,7 +207,7 @@ def for_deploy(
         SwarmdError: as ``plan`` and ``check_writes``.
     """
     present = protection_of(state, stack)
-    wanted = present if max_loss is None else wanted_protection(state, stack, max_loss)
+    wanted = wanted_protection(state, stack, query) if "max-loss" in query else present
     if wanted != present:
         covered = Preview(state, stack, wanted, written).covered if wanted else ()
         answer = plan(state, caller, stack, wanted, written, now)
@@ -204,11 +229,18 @@ def _check_own(state: State, caller: Caller, preview: Preview) -> None:
 
 
 def _change(state: State, stack: str, wanted: Protection | None) -> Json:
-    return {"Previous": _shown(protection_of(state, stack)), "MaxLoss": _shown(wanted)}
+    before = _settings(protection_of(state, stack))
+    previous = {"Previous": before["MaxLoss"], "PreviousFailoverAfter": before["FailoverAfter"]}
+    return previous | _settings(wanted)
 
 
-def _shown(protection: Protection | None) -> str:
-    return exact_span(protection.max_loss_seconds) if protection else ""
+def _settings(protection: Protection | None) -> Json:
+    """``FailoverAfter`` is empty if a failover does not wait."""
+    wait = protection.failover_after_seconds if protection else 0.0
+    return {
+        "MaxLoss": exact_span(protection.max_loss_seconds) if protection else "",
+        "FailoverAfter": _NEVER if wait is None else exact_span(wait) if wait else "",
+    }
 
 
 def _stored(state: State, name: str, wanted: Protection | None) -> list[Change]:

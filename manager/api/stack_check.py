@@ -469,7 +469,7 @@ class StackCheck:
         }
         written |= {one.after.id: one.after for one in effects.values() if one.after}
         stack, caller, now = request.match_info["name"], caller_of(request), self._clock.now()
-        answer, derived = for_deploy(state, caller, stack, max_loss, written, now)
+        answer, derived = for_deploy(state, caller, stack, request.query, written, now)
         for line, effect in effects.items():
             if effect.after is not None:
                 after = replace(effect.after, protection=derived.get(effect.after.id))

@@ -9,7 +9,13 @@ from common.errors import InvalidInputError
 from common.labels.needs import Condition
 from common.labels.table import DISCONNECT_STOP_AFTER, VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
 from common.model.service import Service, ServiceSpec
-from common.services.standby_labels import accepted_loss_of, interval_of, lease_of
+from common.services.standby_labels import (
+    accepted_loss_of,
+    interval_of,
+    lease_of,
+    max_loss_seconds,
+    never_fails_over,
+)
 from common.specs.label_needs import unmet_needs
 from common.text.spans import exact_span
 from manager.services.setting_warnings import missed_loss_seconds
@@ -25,6 +31,12 @@ def conflict_of(state: State, service: Service) -> InvalidInputError | None:
         return None
     spec, known = _as_labels(service), {one.need for one in unmet_needs(service.spec)}
     subject = f"service {spec.name} cannot be protected with stack {protection.stack}"
+    if never_fails_over(service) and max_loss_seconds(service.spec.labels):
+        return InvalidInputError(
+            f"{subject}, which has --failover-after never: its label {VOLUME_FAILOVER_MAX_LOSS.name} "
+            "asks for a failover",
+            hint='remove the label, or set it to "off"',
+        )
     for unmet in unmet_needs(spec):
         # A service that only writes to the volumes of others needs none that it follows, and a reader needs no lease.
         is_waived = unmet.need.condition in (Condition.FOLLOWED_VOLUME, Condition.LABEL)

@@ -80,8 +80,10 @@ class Services:
             stack=stack,
             standby_seconds=interval_for(protection),
             max_loss_seconds=protection.max_loss_seconds,
+            failover_after_seconds=protection.failover_after_seconds,
         )
-        groups, lease = stack_groups(self.state, stack, users.values()), lease_for(self.state)
+        groups = stack_groups(self.state, stack, users.values())
+        lease = 0.0 if protection.failover_after_seconds is None else lease_for(self.state)
         services = {}
         for key, one in sorted(users.items()):
             own = replace(shared, group=groups[key], lease_seconds=lease * (key in writers))

@@ -12,7 +12,7 @@ from cli.swarmctl.follow import Operation, follow
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.status_screen import StatusScreen
 from cli.swarmctl.prompt import confirm
-from cli.swarmctl.protection import OFF, plan_lines, request_protection
+from cli.swarmctl.protection import FAILOVER_AFTER, OFF, plan_lines, request_protection
 from common.model.stack import STACK_LABEL
 from common.operation import DRILL, OperationState, Status
 from common.system.stopwatch import Stopwatch
@@ -31,13 +31,24 @@ _FAILURES_MAX: Final = 10
         "--max-loss DURATION",
         "Fail over only if that loses at most this period of writes (default 5m, or the present value)",
     ),
+    option(
+        "--failover-after DURATION",
+        'Wait this long for a lost host; "never" leaves it to `node recover` (default 0s, or the present value)',
+    ),
     switch("--off", "End the protection, and delete the standbys that no label asks for"),
     switch("--dry-run", "Show what it would do, and change nothing"),
     switch("-y --yes", "Do not prompt before moving volumes"),
     switch("-d --detach", "Exit immediately instead of waiting for the standbys"),
 )
-def protect(
-    stack: str, max_loss: str | None, *, off: bool, dry_run: bool, yes: bool, detach: bool
+def protect(  # noqa: PLR0913 - one for each flag
+    stack: str,
+    max_loss: str | None,
+    failover_after: str | None,
+    *,
+    off: bool,
+    dry_run: bool,
+    yes: bool,
+    detach: bool,
 ) -> None:
     """Make a stack survive the loss of a host.
 
@@ -49,9 +60,14 @@ def protect(
         raise wrong_usage(
             "--max-loss needs a duration such as 5m, and cannot be combined with --off"
         )
+    if failover_after is not None and (off or not failover_after):
+        raise wrong_usage(
+            '--failover-after needs a duration such as 10m or "never", and cannot be combined with --off'
+        )
     client, failover, screen = current_client(), Failover(Stopwatch()), StatusScreen()
 
     def post(**flags: str) -> dict[str, Any]:
+        flags |= {FAILOVER_AFTER: failover_after} if failover_after else {}
         return request_protection(client, failover, stack, OFF if off else max_loss or "", **flags)
 
     if off:

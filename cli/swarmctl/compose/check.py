@@ -15,7 +15,7 @@ from cli.swarmctl.compose.graph import CycleError
 from cli.swarmctl.compose.handover import previous_port_owners, previous_route_owners
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step, unchanged_spec, unsupported
 from cli.swarmctl.compose.project import Project, full_name
-from cli.swarmctl.compose.protection import wanted_loss
+from cli.swarmctl.compose.protection import wanted_loss, wanted_wait
 from cli.swarmctl.compose.shipping import BIND
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.service_files import with_ids
@@ -88,7 +88,7 @@ def forecast(
         return Forecast()
     body = io.BytesIO("".join(_line(step, present) for step in steps).encode())
     path, asked = f"/swarmd/stacks/{stack.name}/check", {"warnings": "1"} if is_whole else {}
-    asked |= {} if max_loss is None else {"max-loss": max_loss}
+    asked |= {} if max_loss is None else {"max-loss": max_loss, **wanted_wait(project.extensions)}
     try:
         answer = json.loads(b"".join(client.upload(path, body, content="text/plain", **asked)))
     except ApiError as error:

@@ -12,7 +12,15 @@ from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import Failover
-from cli.swarmctl.protection import OFF, OLDER_MANAGER, Json, plan_lines, request_protection
+from cli.swarmctl.protection import (
+    FAILOVER_AFTER,
+    OFF,
+    OLDER_MANAGER,
+    Json,
+    check_understood,
+    plan_lines,
+    request_protection,
+)
 
 
 def wanted_loss(extensions: Mapping[str, Any]) -> str | None:
@@ -21,6 +29,13 @@ def wanted_loss(extensions: Mapping[str, Any]) -> str | None:
     if isinstance(wanted, dict):
         return str(wanted.get("max-loss", ""))
     return None if wanted is None else ("" if wanted else OFF)
+
+
+def wanted_wait(extensions: Mapping[str, Any]) -> dict[str, str]:
+    """The parameter ``failover-after``, if the files have it."""
+    wanted = own_settings(extensions).get("protect")
+    wait = wanted.get(FAILOVER_AFTER) if isinstance(wanted, dict) else None
+    return {FAILOVER_AFTER: wait} if wait else {}
 
 
 def ignored(project: Project) -> Project:
@@ -43,18 +58,29 @@ def change_of(project: Project, plan: Json | None) -> Json:
     """
     if plan is None and wanted_loss(project.extensions) not in (None, OFF):
         raise failure(OLDER_MANAGER)
-    return plan if plan and plan["Previous"] != plan["MaxLoss"] else {}
+    check_understood(wanted_wait(project.extensions), plan or {})
+    return plan if plan and _differences(plan) else {}
+
+
+def _differences(plan: Json) -> tuple[Difference, ...]:
+    return tuple(
+        Difference(f"Protection.{key}", plan[previous] or None, plan[key] or None)
+        for key, previous in (("MaxLoss", "Previous"), ("FailoverAfter", "PreviousFailoverAfter"))
+        if plan.get(previous) != plan.get(key)
+    )
 
 
 def step_of(stack: str, plan: Json) -> Step:
     """The change for ``stack plan``."""
-    difference = Difference("Protection.MaxLoss", plan["Previous"] or None, plan["MaxLoss"] or None)
-    return Step(action=Action.UPDATE, noun="stack", name=stack, differences=(difference,))
+    return Step(action=Action.UPDATE, noun="stack", name=stack, differences=_differences(plan))
 
 
 def apply(client: Client, failover: Failover, stack: str, plan: Json, screen: Screen) -> None:
     """Stores the change. It belongs to no release, so it stays if the deploy fails."""
-    request_protection(client, failover, stack, plan["MaxLoss"] or OFF, deploy="1")
+    flags = {"deploy": "1"}
+    if plan["MaxLoss"] and plan.get("FailoverAfter") != plan.get("PreviousFailoverAfter"):
+        flags[FAILOVER_AFTER] = plan["FailoverAfter"] or "0s"
+    request_protection(client, failover, stack, plan["MaxLoss"] or OFF, **flags)
     screen.say(f"{'Protecting' if plan['MaxLoss'] else 'Ending the protection of'} stack {stack}")
     for line in plan_lines(plan):
         screen.say(line)

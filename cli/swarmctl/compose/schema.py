@@ -583,7 +583,12 @@ class Protect(Object):
     """True, false, or a mapping. An empty value, as from an unset variable, must not pass for either."""
 
     def __init__(self) -> None:
-        super().__init__({"max-loss": DURATION}, short=BOOLEAN.read, takes_null=True)
+        wait = Converted(
+            lambda text, at: "never" if text == "never" else short_forms.duration(text, at),
+            "a duration such as 10m, or never",
+        )
+        fields = {"max-loss": DURATION, "failover-after": wait}
+        super().__init__(fields, short=BOOLEAN.read, takes_null=True)
 
     @override
     def read(self, value: Value, at: Spot) -> Json:

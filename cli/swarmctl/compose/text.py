@@ -81,7 +81,9 @@ def _step_lines(step: Step) -> Iterator[str]:
         suffix = f": generate {generated['Length']} characters"
     if step.action is Action.RESUME:
         suffix = ": resume its paused or failed update"
-    if step.noun == "stack" and any(one.new is None for one in step.differences):
+    if step.noun == "stack" and any(
+        item.path == "Protection.MaxLoss" and item.new is None for item in step.differences
+    ):
         suffix = ": end its automatic failover, and delete the standbys that no label asks for"
     yield escaped(f"{_SIGNS[step.action]} {step.noun} {step.name}{suffix}")
     yield from difference_lines(step.differences)

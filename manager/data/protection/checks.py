@@ -1,15 +1,17 @@
 """Refuses the protection of a stack that could not fail over, and says what to add."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from common.errors import ConflictError
 from common.features import PROTECTION, supports
 from common.model.node import node_name
+from common.model.protection import Protection
 from common.model.service import Service
 from common.services.service_volumes import follows_volumes, volumes_of_service
 from common.text.wording import named
 from manager.cluster.quorum import can_be_lost, why_no_quorum
+from manager.cluster.reasons import Code
 from manager.data.moves.colocation import Colocation
 from manager.data.protection.preview import Preview
 from manager.data.standbys import targets
@@ -28,19 +30,30 @@ from manager.volumes.groups import VolumeGroup, group_of, joined
 from manager.volumes.standbys import is_available, standbys_of
 
 _ADD_NODE = "add a node that satisfies the constraints and has room, or change them"
+_WITHOUT_FAILOVER = "keep a standby without an automatic failover: --failover-after never"
 
 
-def check_swarm(state: State, stack: str) -> None:
+def check_swarm(state: State, stack: str, protection: Protection) -> None:
     """The part that holds for any stack.
 
     Raises:
         ConflictError: nothing can fail over in this swarm.
     """
     if len(state.nodes) <= 1:
-        hint = "add two hosts, and make all three managers"
+        hint = f"add two hosts, and make all three managers; or add one, and {_WITHOUT_FAILOVER}"
         raise _refusal(stack, "the swarm has only one host", hint)
-    if why := why_no_quorum(state, ()):
+    _check_quorum(state, stack, protection, ())
+
+
+def _check_quorum(
+    state: State, stack: str, protection: Protection, holder_ids: Collection[str]
+) -> None:
+    """An operator can continue with one of two managers, but has none to recover with if the only one is lost."""
+    why = why_no_quorum(state, holder_ids)
+    if why and why.code is not Code.TWO_MANAGERS:
         raise _refusal(stack, why.text(state), why.advice)
+    if why and protection.failover_after_seconds is not None:
+        raise _refusal(stack, why.text(state), f"{why.advice}; or {_WITHOUT_FAILOVER}")
 
 
 def check_stack(preview: Preview, plans: Sequence[Colocation]) -> None:
@@ -101,8 +114,7 @@ def _check_source(preview: Preview, group: VolumeGroup) -> None:
 
 
 def _check_second_node(preview: Preview, group: VolumeGroup) -> None:
-    if why := why_no_quorum(preview, (group.node_id,)):
-        raise _refusal(preview.stack, why.text(preview), why.advice)
+    _check_quorum(preview, preview.stack, preview.protection, (group.node_id,))
     usable = (
         one.target_id != group.node_id
         and is_available(preview, one)
@@ -137,8 +149,7 @@ def _check_unplaced(preview: Preview, group: VolumeGroup) -> None:
     nodes = sorted(preview.nodes.values(), key=lambda one: not can_be_lost(preview, one))
     reasons = {one.id: targets.why_cannot_take_over(preview, group, one) for one in nodes}
     suitable = [key for key, why in reasons.items() if not why]
-    if why := why_no_quorum(preview, suitable[:1]):
-        raise _refusal(preview.stack, why.text(preview), why.advice)
+    _check_quorum(preview, preview.stack, preview.protection, suitable[:1])
     if not suitable[1:]:
         volumes = named("volume", sorted({one.volume.name for one in group.users}))
         node = next(one for one in nodes if reasons[one.id])

@@ -13,7 +13,7 @@ async def test_a_credential_protects_and_sees_only_its_own_stack():
         assert (await swarm.call("POST", f"{BILLING}?max-loss=off"))[0] == 403
         assert (await swarm.call("POST", f"{SHOP}?deploy=1"))[0] == 200
         listed = await swarm.call("GET", "/swarmd/protections")
-        assert listed == (200, [{"Stack": "shop", "MaxLoss": "5m"}])
+        assert listed == (200, [{"Stack": "shop", "MaxLoss": "5m", "FailoverAfter": ""}])
         assert (await swarm.call("POST", f"{SHOP}?max-loss=off"))[1]["Previous"] == "5m"
 
         await swarm.as_root("/services/create", spec("other_spy", container=volume("shop_data")))
@@ -55,6 +55,8 @@ async def test_invalid_requests_change_nothing(swarm):
     async with two_stacks() as upgraded:
         for value in ("0s", "13h", "5", "nan"):
             assert (await upgraded.call("POST", f"{SHOP}?max-loss={value}"))[0] == 400
+        for value in ("-1s", "13h", "5", "nan", "off", "1m&max-loss=off"):
+            assert (await upgraded.call("POST", f"{SHOP}?failover-after={value}"))[0] == 400
         assert (await upgraded.root.call("POST", "/swarmd/stacks/typo/protect"))[0] == 404
         assert (await upgraded.root.call("POST", "/swarmd/stacks/gone/protect?max-loss=off"))[
             0

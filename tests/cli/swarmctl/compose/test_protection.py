@@ -6,11 +6,12 @@ import json
 import pytest
 
 from cli.swarmctl.client import ApiError
-from cli.swarmctl.compose.protection import wanted_loss
+from cli.swarmctl.compose.protection import change_of, wanted_loss
 from cli.swarmctl.compose.remove import remove_stack
 from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import plan_text, project_text
+from cli.swarmctl.errors import FailureError
 from cli.swarmctl.output.service_text import pretty_service
 from cli.swarmctl.protection import protected_stacks
 from tests.cli.swarmctl.compose.conftest import SERVICE
@@ -46,6 +47,7 @@ def test_the_forms_of_the_key(folder, texts, loss):
         ("{protect: {max_loss: 2m}}", "did you mean max-loss?"),
         ("{protect: true, max-loss: 2m}", "unknown key"),
         ("{protect: {max-loss: 120}}", "the unit is missing"),
+        ("{protect: {failover-after: 120}}", "the unit is missing"),
         ("{protect: 5m}", "must be true or false"),
         ("{protect: }", "is empty"),
         ("protect", "must be a mapping"),
@@ -133,6 +135,28 @@ async def test_a_deploy_protects_before_it_creates_services_or_changes_nothing(s
     assert "~ stack shop: end its automatic failover" in await run(protect=False, plans=True)
     assert await run(protect=False, labels=REPLACE) == {}
     assert REPLACE.items() <= shop.service.spec.labels.items()
+
+
+async def test_failover_after_stays_until_a_file_changes_it(shop, run):  # noqa: F811
+    def stored():
+        return shop.service.protection.failover_after_seconds, shop.service.protection.lease_seconds
+
+    await shop.swarm.add(new_node("w1"), new_node("w2"))
+    await run({"failover-after": "never"})
+    for step, protect in enumerate((None, True, {"max-loss": "2m"})):
+        await run(protect, {"step": str(step)})
+        assert stored() == (None, 0)
+    shown = await run({"failover-after": "0s"}, plans=True)
+    assert "~ stack shop\n    Protection.FailoverAfter: - never\n" in shown
+    for text, seconds in (("10m", 600), ("0s", 0)):
+        await run({"failover-after": text}, {"step": text})
+        assert stored() == (seconds, 20)
+
+
+def test_a_manager_that_ignores_failover_after_fails_the_deploy(folder):
+    project = folder.load(SERVICE + "x-swarmd: {protect: {failover-after: never}}")
+    with pytest.raises(FailureError, match="without --failover-after"):
+        change_of(project, {"Previous": "", "MaxLoss": "5m"})
 
 
 async def test_no_write_gets_around_labels_that_exclude_the_protection(shop, run):  # noqa: F811
