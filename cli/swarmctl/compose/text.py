@@ -82,7 +82,7 @@ def _step_lines(step: Step) -> Iterator[str]:
     if step.action is Action.RESUME:
         suffix = ": resume its paused or failed update"
     if step.noun == "stack" and any(
-        item.path == "Protection.MaxLoss" and item.new is None for item in step.differences
+        item.field == "Protection.MaxLoss" and item.new is None for item in step.differences
     ):
         suffix = ": end its automatic failover, and delete the standbys that no label asks for"
     yield escaped(f"{_SIGNS[step.action]} {step.noun} {step.name}{suffix}")
