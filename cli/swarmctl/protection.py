@@ -19,10 +19,10 @@ OFF_SECONDS: Final = 5.0
 Json = dict[str, Any]
 
 
-def protected_stacks(client: Client) -> dict[str, str]:
-    """The accepted loss of each."""
+def protected_stacks(client: Client) -> dict[str, Json]:
+    """The settings of each, and its ``Survival`` unless the manager runs release 0.4.0."""
     try:
-        return {one["Stack"]: one["MaxLoss"] for one in client.get("/swarmd/protections")}
+        return {row["Stack"]: row for row in client.get("/swarmd/protections", survival="1")}
     except ApiError as error:
         if is_unknown_endpoint(error):
             return {}

@@ -51,6 +51,13 @@ def test_a_protected_stack_has_its_volumes_on_one_node_and_one_standby(tmp_path)
         starts = sorted(log.read_text().count("started") for log in standby_logs())
         assert (len(starts), starts[0]) == (2, 1), "only the move restarts a service"
         assert "max loss 5m" in ctl("stack", "ls").stdout
+        wait_for("the answer", lambda: "yes, loses up to" in ctl("stack", "ls").stdout)
+        for command in (
+            ("status",),
+            ("node", "drill"),
+            ("stack", "deploy", "-c", str(file), "shop"),
+        ):
+            assert "Stack shop would survive" in ctl(*command, check=False).stderr
         assert "Move:" not in ctl("stack", "protect", "shop").stdout
 
         ctl("stack", "protect", "--off", "shop")

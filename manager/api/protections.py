@@ -54,12 +54,15 @@ class Protections:
         self._node, self._clock, self._new_id = node, clock, id_source(rng)
 
     async def list(self, request: web.Request) -> web.Response:
-        """``GET /swarmd/protections``."""
+        """``GET /swarmd/protections``; with ``survival``, also whether each stack would survive."""
         state = state_of(self._node, request)
         names = sorted(state.protected_stacks.keys())
-        return json_response(
-            [{"Stack": name, **_settings(protection_of(state, name))} for name in names]
-        )
+        rows = [{"Stack": name, **_settings(protection_of(state, name))} for name in names]
+        if flag(request, "survival") and rows:
+            from manager.api.drills import add_survival  # noqa: PLC0415 - only with protection
+
+            await add_survival(self._node, state, rows, self._clock)
+        return json_response(rows)
 
     async def protect(self, request: web.Request) -> web.Response:
         """``POST /swarmd/stacks/{name}/protect``. It can be repeated.

@@ -14,6 +14,7 @@ from cli.swarmctl.output.sleeping import SLEEP_LABEL, is_sleeping, note_sleeping
 from cli.swarmctl.output.table import show_list
 from cli.swarmctl.output.tasks import show_tasks
 from cli.swarmctl.protection import protected_stacks
+from cli.swarmctl.survival import show_survival, survival_cell
 from common.system.stopwatch import now
 
 _COLUMNS = {"Name": "NAME", "Services": "SERVICES", "Protection": "PROTECTION"}
@@ -38,17 +39,25 @@ def ls(format_: str | None) -> None:
     for service in services:
         name = service["Spec"]["Labels"][NAMESPACE]
         counts[name] = counts.get(name, 0) + 1
-    losses = protected_stacks(current_client()) if counts else {}
+    protected = protected_stacks(current_client()) if counts else {}
     clones = _clones() if counts else {}
     rows = [
         {"Name": name, "Services": str(counts[name]), "Orchestrator": "Swarm", "Namespace": ""}
-        | {"Protection": f"max loss {losses[name]}" if name in losses else ""}
+        | {"Protection": f"max loss {protected[name]['MaxLoss']}" if name in protected else ""}
         | {"CloneOf": clones.get(name, "")}
+        | {"Survives": survival_cell(protected[name].get("Survival")) if name in protected else ""}
         for name in sorted(counts, key=formatting.natural)
     ]
-    has_column = format_ not in (None, "table") or clones.keys() & counts.keys()
-    columns = _COLUMNS | ({"CloneOf": "CLONE OF"} if has_column else {})
+    is_custom = format_ not in (None, "table")
+    columns = _COLUMNS | {
+        key: heading
+        for key, heading in (("CloneOf", "CLONE OF"), ("Survives", "SURVIVES"))
+        if is_custom or any(row[key] for row in rows)
+    }
     show_list(rows, columns, format_=format_, key="Name")
+    if not is_custom:
+        answers = (row.get("Survival") for name, row in protected.items() if name in counts)
+        show_survival((item for item in answers if item and item["Reasons"]), with_notes=False)
 
 
 def _clones() -> dict[str, str]:

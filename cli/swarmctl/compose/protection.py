@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from cli.swarmctl.client import Client
+from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.faults import Fault
 from cli.swarmctl.compose.kinds import OWN_EXTENSION, own_settings
 from cli.swarmctl.compose.plan import Action, Difference, Step
@@ -19,8 +19,10 @@ from cli.swarmctl.protection import (
     Json,
     check_understood,
     plan_lines,
+    protected_stacks,
     request_protection,
 )
+from cli.swarmctl.survival import show_survival
 
 
 def wanted_loss(extensions: Mapping[str, Any]) -> str | None:
@@ -84,3 +86,14 @@ def apply(client: Client, failover: Failover, stack: str, plan: Json, screen: Sc
     screen.say(f"{'Protecting' if plan['MaxLoss'] else 'Ending the protection of'} stack {stack}")
     for line in plan_lines(plan):
         screen.say(line)
+
+
+def report(client: Client, stack: str, screen: Screen, *, is_quiet: bool) -> None:
+    """Says whether the stack would survive now. The deploy has succeeded, whatever the answer."""
+    try:
+        answer = protected_stacks(client).get(stack, {}).get("Survival")
+    except (ApiError, CannotConnectError) as error:
+        screen.warn([f"cannot check the protection of stack {stack}: {error}"])
+        return
+    if answer and (answer["Reasons"] or not is_quiet):
+        show_survival([answer], with_notes=False)

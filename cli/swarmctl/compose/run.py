@@ -265,6 +265,13 @@ class Planner:
                 found = found.for_older_manager()
         return stack, found
 
+    @property
+    def is_protected(self) -> bool:
+        """Whether the files protect the stack, or a protection covers a service that it has already."""
+        if self.protection:
+            return bool(self.protection["MaxLoss"])
+        return any("SwarmdProtection" in service for service in self._present.services.values())
+
     def _resolved(self, present: Present) -> Stack:
         """The wanted stack, with its builds and digests."""
         stack, options = self._wanted(present), self.options
@@ -381,10 +388,19 @@ def deploy(
         screen.close()
         if release is not None:
             release.close()
+    _conclude(client, planner, run, screen, waiting)
+
+
+def _conclude(
+    client: Client, planner: Planner, run: Deployment, screen: Screen, waiting: Waiting
+) -> None:
+    stack = run.stack
     for name in run.canaries:
         echo(_PROMOTE.format(name, stack.name), err=waiting.is_quiet)
     if not (run.plan.steps or run.changed or planner.protection):
         screen.say(f"No changes to stack {stack.name}.")
+    if waiting.waits and planner.options.protects and planner.is_protected:
+        protection.report(client, stack.name, screen, is_quiet=waiting.is_quiet)
 
 
 def _start(planner: Planner, screen: Screen) -> Release:

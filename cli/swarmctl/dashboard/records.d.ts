@@ -45,7 +45,7 @@ interface SwarmStatus {
   Releases?: Deploy[];
   Incidents?: Problem[];
   NodeEvents?: NodeEvent[];
-  ProtectedStacks?: { Name: string; MaxLossSeconds: number }[];
+  ProtectedStacks?: { Name: string; MaxLossSeconds: number; Survival?: { Text: string } | null }[];
   Clones?: { Name: string; Source: string; DataAt: number; IsRehearsal: boolean }[];
 }
 

@@ -104,7 +104,8 @@ def run(shop, folder):  # noqa: F811
             if plans:
                 return plan_text(planner.checked_plan(is_preview=True)[1])
             deploy(shop.client, planner, Waiting(waits=False))
-            return protected_stacks(shop.client)
+            found = protected_stacks(shop.client)
+        return {name: row["MaxLoss"] for name, row in found.items()}
 
         return await asyncio.to_thread(work)
 

@@ -49,6 +49,7 @@ function tab({ name, tab }, services) {
 /** @param {string} name @param {Service[]} services */
 function protection(name, services) {
   const found = swarm.status?.ProtectedStacks?.find((one) => one.Name === name);
+  if (found?.Survival) return found.Survival.Text;
   if (found) return `protected: a failover may lose up to ${duration(found.MaxLossSeconds)} of writes`;
   return (
     !cloneOf(name) && services.some((one) => one.HasVolumes) && ["not protected by ", h("code", {}, "stack protect")]
