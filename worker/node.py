@@ -12,6 +12,7 @@ from common.errors import SystemFailureError
 from common.events import EventLog
 from common.system.clock import Clock
 from common.system.disk_space import is_disk_full
+from worker.agent.host_checker import HostChecker
 from worker.agent.interfaces import AssignmentHandler
 from worker.agent.load_reporter import LoadReporter
 from worker.agent.route_reporter import RouteReporter
@@ -78,6 +79,7 @@ class WorkerNode:
                 self._clock,
             ),
             RouteReporter(self._networks.routes, self._clock),
+            HostChecker(self._clock),
         ]
 
     async def __aenter__(self) -> Self:

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable
 from functools import lru_cache
+from posixpath import normpath
 from typing import Any, Final, NamedTuple
 
 from common.text.numbers import digits, seconds
@@ -11,6 +12,8 @@ REPLICAS_MAX: Final = 100_000
 """The most replicas of one service: the size for which the whole cluster is designed."""
 HOST_ADDRESSES_MAX: Final = 4
 OFF: Final = "off"
+SHARED: Final = "shared"
+DISPOSABLE: Final = "disposable"
 _WHOLE_PERCENT: Final = 100
 _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 _INTEGER: Final = r"\d{1,9}"
@@ -197,6 +200,18 @@ def _list(text: str) -> tuple[str, ...]:
     return tuple(item.strip() for item in text.split(",") if item.strip())
 
 
+def _mount_declarations(text: str) -> dict[str, str]:
+    found = {}
+    for item in _list(text):
+        path, _, word = item.rpartition(":")
+        if not path.startswith("/") or word not in (SHARED, DISPOSABLE):
+            raise ValueError(
+                f"invalid entry {item!r}: use /PATH:{SHARED} or /PATH:{DISPOSABLE}, with the container's path"
+            )
+        found[normpath(path)] = word
+    return found
+
+
 def _cpu_set(text: str) -> str:
     if not re.fullmatch(_CPU_SET, text, re.ASCII):
         raise ValueError(f'invalid CPU set "{text}": use numbers and ranges, such as 0-2,4')
@@ -218,6 +233,9 @@ DURATION: Final = ValueType("duration", seconds)
 BOUNDS: Final = ValueType("`MIN:MAX`", _bounds)
 HOST_ADDRESSES: Final = ValueType("list of IPv4 and IPv6 addresses", _host_addresses)
 URL_PATH: Final = ValueType("path", _url_path)
+MOUNT_DECLARATIONS: Final = ValueType(
+    "list of `PATH:shared` and `PATH:disposable`", _mount_declarations
+)
 CPU_SET: Final = ValueType("CPU set, such as `0-2,4`", _cpu_set)
 CGROUP_PATH: Final = ValueType("cgroup path", _cgroup_path)
 ACTION: Final = ValueType(

@@ -17,6 +17,7 @@ from common.model.pair import SwarmMoment, SyncFigures
 from common.model.secret import Secret
 from common.model.swarm_time import ClockReading
 from common.model.task import Task, TaskStatus
+from common.protocol.host_messages import PROTOCOL_OF_HOST_CHECKS, CheckHost, HostFindings
 from common.protocol.image_messages import (
     BlobFound,
     ChangeTags,
@@ -38,7 +39,7 @@ from common.protocol.image_messages import (
 )
 from common.protocol.load_messages import LoadReport, MeasureLoad, RequestsHeld
 from common.protocol.network_records import Record
-from common.protocol.route_messages import PROTOCOL_OF_FAILING_ROUTES, RouteResults, WatchRoutes
+from common.protocol.route_messages import RouteResults, WatchRoutes
 from common.protocol.volume_messages import (
     MoveReports,
     PairReports,
@@ -47,11 +48,12 @@ from common.protocol.volume_messages import (
     VolumeInventory,
 )
 
-PROTOCOL_VERSION = PROTOCOL_OF_FAILING_ROUTES
+PROTOCOL_VERSION = PROTOCOL_OF_HOST_CHECKS
 """What this code speaks. 1 (release 0.1.0) knows nothing of ``NodeTold``, secrets and configs, and is sent none; who
 speaks less than 3 does not know ``DialBack``, who speaks less than 4 nothing of networks of the cluster, who speaks
 less than 5 nothing of images that nodes give to each other (``image_messages``). Version 6 adds ``volume_messages``,
-version 7 the messages about tags, version 8 ``load_messages``, version 9 ``route_messages``."""
+version 7 the messages about tags, version 8 ``load_messages``, version 9 ``route_messages``, version 10
+``host_messages``."""
 ATTACHMENTS_AT_ONCE_MAX = 64
 """``AttachNetwork`` of one node that may be without an answer."""
 PROTOCOL_OF_NETWORKS = 4
@@ -359,8 +361,16 @@ class NetworkAttached:
     """The Engine API's status code of the error: 400, 404 or 503."""
 
 
-KindAssignment = VolumeAssignments | SendVolumes | MeasureLoad | WatchRoutes
-KindReport = VolumeInventory | MoveReports | PairReports | LoadReport | RequestsHeld | RouteResults
+KindAssignment = VolumeAssignments | SendVolumes | MeasureLoad | WatchRoutes | CheckHost
+KindReport = (
+    VolumeInventory
+    | MoveReports
+    | PairReports
+    | LoadReport
+    | RequestsHeld
+    | RouteResults
+    | HostFindings
+)
 """The messages of assignment kinds other than tasks. Each side routes them to the kind that declares them."""
 FromAgent = (
     Register

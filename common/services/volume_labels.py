@@ -1,6 +1,7 @@
 """Labels that control how tasks follow their volumes. Pure."""
 
 from collections.abc import Mapping
+from posixpath import normpath
 from typing import Final
 
 from common.labels import table
@@ -23,6 +24,15 @@ def is_pinned(labels: Mapping[str, str]) -> bool:
 def keeps_anonymous_volumes(labels: Mapping[str, str]) -> bool:
     """Whether anonymous volumes outlive the tasks of a service with these labels."""
     return boolean_or(labels.get(KEEP_ANONYMOUS, ""), default=False)
+
+
+def declaration_of(labels: Mapping[str, str], target: str) -> str:
+    """What a service with these labels declares about its mount at a path: "shared", "disposable" or ""."""
+    try:
+        declared: Mapping[str, str] = table.MOUNTS.type.parse(labels.get(table.MOUNTS.name, ""))
+    except ValueError:  # an older release has stored it without validation
+        return ""
+    return declared.get(normpath(target), "")
 
 
 def leaves_volumes(node_labels: Mapping[str, str]) -> bool:

@@ -31,6 +31,10 @@ class Wording(NamedTuple):
     advice: str = ""
 
 
+_BIND_ADVICE: Final = (
+    "copy the files into a named volume with `swarmctl volume import`, "
+    "or add the service label swarmd.mounts=TARGET:shared or TARGET:disposable"
+)
 _COPIES: Final = "volume ls --all-nodes"
 _INSPECT: Final = "service inspect --pretty …"
 _PROMOTE: Final = "node promote …"
@@ -73,6 +77,20 @@ class Code(Enum):
     RECOVERY_REFUSED = Wording("{quote}")
     OTHER_VOLUMES = Wording("its standby is of other volumes than its services use now")
     TOO_MANY_VOLUMES = Wording("{services} has more volumes than a task can follow, so its standby lacks {volumes}")
+
+    # What a host has, and no standby
+    HOST_LACKS = Wording("{services} cannot start on node {target}, where {detail}")
+    HOST_UNCONFIRMED = Wording("node {target} has not confirmed {detail} for {services}")
+    BIND_WITHOUT_FILES = Wording(
+        "{services} stays with its bind mount on node {node}: {detail} on {target}; provide the files there, "
+        "or give them up with the label swarmd.mounts=TARGET:disposable", advice=_BIND_ADVICE)
+    UNCOVERED_BIND = Wording("{services} gets no standby of the bind mount of {detail}", advice=_BIND_ADVICE)
+    UNGUARDED_BIND = Wording(
+        "{services} gets no standby of the bind mount of {detail}, and fails over without its files",
+        advice=_BIND_ADVICE)
+    UNCOVERED_ANONYMOUS = Wording(
+        "{services} gets no standby of the anonymous volume at {detail}, and fails over with an empty one",
+        advice="mount a named volume there, or add the service label swarmd.mounts=TARGET:disposable")
 
     # The quorum
     TWO_MANAGERS = Wording(

@@ -125,7 +125,7 @@ class Scheduler:
 
     def _classify(self, old: Task | None, new: Task | None) -> None:
         if new is not None and new.status.state == PENDING and new.desired_state <= COMPLETE:
-            has_volumes = mounts_volumes(new.spec)
+            has_volumes = mounts_volumes(new.spec) or self._with_volumes.needs_host(new)
             if has_volumes and self._locked_out.add(new):
                 self._dequeue(new)
             elif new.node_id:

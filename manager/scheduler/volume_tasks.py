@@ -7,6 +7,7 @@ from functools import cache
 from common.model.cluster import Cluster
 from common.model.node import Node
 from common.model.service import Service
+from common.model.stack import Stack
 from common.model.standby import Standby
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
@@ -17,7 +18,7 @@ from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.volumes.location import Located, Location, Locator
 
-VOLUME_KINDS = (Cluster, Service, VolumeCopy, VolumeMove, Standby)
+VOLUME_KINDS = (Cluster, Service, Stack, VolumeCopy, VolumeMove, Standby)
 """What locations depend on, besides nodes and tasks."""
 
 
@@ -37,6 +38,15 @@ class VolumeTasks:
     def has_unlocated(self) -> bool:
         """Whether ``locate`` has work."""
         return bool(self.tasks) and (bool(self._unlocated) or self._is_all_unlocated)
+
+    def needs_host(self, task: Task) -> bool:
+        """Whether it is protected and has a bind, a device or a host port. It is then located even without a volume."""
+        if not self._state.protected_stacks.keys():
+            return False
+        from manager.volumes.host_needs import has_needs, stack_protection  # noqa: PLC0415 - only with protection
+
+        service = self._state.services.get(task.service_id)
+        return bool(service and stack_protection(self._state, service) and has_needs(task))
 
     def add(self, task: Task) -> None:
         """Adds or updates a task."""
@@ -65,11 +75,13 @@ class VolumeTasks:
                 self._mark(move.volumes)
             case Task() as task if task.status.state is TaskState.ASSIGNED:
                 self._mark(_names(task))  # it may have taken the place of another replica
-            case Node() | Cluster():
+            case Node() | Cluster() | Stack():
                 self._is_all_unlocated = True
             case Service():
                 services = (one for one in (old, new) if isinstance(one, Service))
-                if any(mounts_volumes(service.spec.task_template) for service in services):
+                if self._state.protected_stacks.keys() or any(
+                    mounts_volumes(service.spec.task_template) for service in services
+                ):
                     self._is_all_unlocated = True
             case _:
                 pass
@@ -87,6 +99,10 @@ class VolumeTasks:
             if found.first_of_group:
                 location = replace(found.location, preferred=nodes_for(found.first_of_group))
                 found = replace(found, location=location)
+            if self.needs_host(task := self.tasks[task_id]):
+                from manager.volumes.host_needs import narrowed  # noqa: PLC0415 - only with protection
+
+                found = replace(found, location=narrowed(self._state, task, found.location))
             self._located[task_id] = found
         return [(self.tasks[task_id], self._located[task_id].location) for task_id in ids]
 

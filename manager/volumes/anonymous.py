@@ -16,7 +16,7 @@ from common.services.backup_labels import is_backed_up
 from common.services.constraints import parse_constraints
 from common.services.revisions import current_revision
 from common.services.scaling import sleep_after_seconds
-from common.services.volume_labels import keeps_anonymous_volumes
+from common.services.volume_labels import declaration_of, keeps_anonymous_volumes
 from common.text.plain_text import one_line
 from common.text.wording import and_more
 from manager.store.state import State
@@ -45,12 +45,15 @@ def anonymous_volumes(service: Service, tasks: Iterable[Task]) -> list[Anonymous
     }
     for mount in _mounts(service.spec.task_template):
         if mount.type is MountType.VOLUME and not mount.source:
-            path, options = _shown(mount.target), mount.volume_options or VolumeOptions()
+            path, options = shown_path(mount.target), mount.volume_options or VolumeOptions()
             is_remote = bool(options.driver_config and options.driver_config.options)
             is_wanted = is_backed_up(labels, options.labels)
             is_scratch = is_job or mount.read_only or is_remote or not is_wanted
             found[path] = AnonymousVolume(path, is_from_image=False, is_scratch=is_scratch)
-    return sorted(found.values())
+    return sorted(
+        volume._replace(is_scratch=True) if declaration_of(labels, path) else volume
+        for path, volume in found.items()
+    )
 
 
 def current_anonymous_volumes(state: State, service: Service) -> list[AnonymousVolume]:
@@ -62,7 +65,7 @@ def current_anonymous_volumes(state: State, service: Service) -> list[AnonymousV
         for task in state.tasks_of_service(service.id)
         if task.image_digest in digests and _image(task.spec) == _image(template)
     )
-    covered = {_shown(mount.target) for mount in _mounts(template)}
+    covered = {shown_path(mount.target) for mount in _mounts(template)}
     found = anonymous_volumes(service, tasks)
     return [one for one in found if not (one.is_from_image and one.path in covered)]
 
@@ -95,7 +98,7 @@ def deploy_warnings(state: State, service: Service) -> list[str]:
     if not keeps_anonymous_volumes(service.spec.labels):
         return _warning(service, found, "is lost whenever a task is replaced")
     mounts = _mounts(service.spec.task_template)
-    parents = tuple(f"{_shown(mount.target)}/" for mount in mounts if mount.source)
+    parents = tuple(f"{shown_path(mount.target)}/" for mount in mounts if mount.source)
     hiding = [one for one in found if one.is_from_image and one.path.startswith(parents)]
     return _warning(service, hiding, "is not in the mount of its parent directory")
 
@@ -149,10 +152,10 @@ def _bounded(warnings: Iterable[str]) -> list[str]:
 
 def _reported(task: Task) -> Iterable[str]:
     container = task.status.container_status
-    return map(_shown, container.image_volumes[:IMAGE_VOLUMES_MAX]) if container else ()
+    return map(shown_path, container.image_volumes[:IMAGE_VOLUMES_MAX]) if container else ()
 
 
-def _shown(path: str) -> str:
+def shown_path(path: str) -> str:
     """An image or a node can supply any text."""
     return normpath(one_line(path[:IMAGE_VOLUME_CHARS_MAX]))
 

@@ -238,7 +238,7 @@ def host_options(labels: Mapping[str, str], reserved: Iterable[DeviceRequest] = 
             if not device.is_cdi
         ),
         device_cgroup_rules=given.device_cgroup_rule,
-        device_requests=(*reserved, *_by_name(given.device), *_gpus(given.gpus)),
+        device_requests=(*reserved, *_by_name(given.device), *gpu_requests(given.gpus)),
         cpu_shares=given.cpu_shares,
         cpuset_cpus=given.cpuset_cpus,
         runtime=given.runtime,
@@ -253,7 +253,8 @@ def _by_name(devices: Iterable[Device]) -> tuple[DeviceRequest, ...]:
     return (DeviceRequest(driver="cdi", device_ids=names),) if names else ()
 
 
-def _gpus(text: str) -> tuple[DeviceRequest, ...]:
+def gpu_requests(text: str) -> tuple[DeviceRequest, ...]:
+    """For a value of ``--gpus``."""
     if not text:
         return ()
     capabilities = (("gpu",),)

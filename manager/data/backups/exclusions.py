@@ -13,8 +13,8 @@ from common.text.plain_text import one_line
 from manager.data.backups.coverage import covered_volumes, is_left_out
 from manager.data.backups.dumps import why_not_dumped
 from manager.store.state import State
-from manager.volumes.anonymous import current_anonymous_volumes
 from manager.volumes.claims import has_data, has_options, host_of
+from manager.volumes.uncovered import uncovered_mounts
 
 RECORDED_MAX: Final = 500
 PATH_CHARS_MAX: Final = 256
@@ -46,12 +46,12 @@ def _of_service(state: State, service: Service) -> Iterator[Excluded]:
     name, container = service.spec.name, service.spec.task_template.container_spec
     if container is None or (service.job_status is not None and service.job_status.one_off):
         return
+    uncovered = {mount.target: mount.kind for mount in uncovered_mounts(state, service)}
     for mount in container.mounts:
-        if reason := _why_excluded(state, service, mount):
+        if reason := uncovered.pop(mount.target, "") or _why_excluded(state, service, mount):
             yield Excluded(service=name, source=mount.source, target=mount.target, reason=reason)
-    for one in current_anonymous_volumes(state, service):
-        if one.is_from_image:
-            yield Excluded(service=name, source="", target=one.path, reason="VOLUME of the image")
+    for path, kind in uncovered.items():
+        yield Excluded(service=name, source="", target=path, reason=kind)
     if reason := why_not_dumped(state, service):
         yield Excluded(service=name, source="dump command", target="", reason=reason)
 
@@ -71,14 +71,11 @@ def _other_copies(state: State, named: set[str]) -> Iterator[Excluded]:
 
 
 def _why_excluded(state: State, service: Service, mount: Mount) -> str:
-    if mount.type is MountType.BIND:
-        return "bind mount"
     if mount.type is not MountType.VOLUME:
         return ""
     options = mount.volume_options
     driver = options.driver_config if options else None
     reasons = {
-        "anonymous volume": not mount.source,
         "excluded by label": not is_backed_up(
             service.spec.labels, options.labels if options else {}
         ),

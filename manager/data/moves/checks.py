@@ -3,17 +3,22 @@
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
+from common.model.container_spec import MountType
 from common.model.node import Node, NodeState
 from common.model.service import Service
+from common.model.stack import STACK_LABEL
 from common.model.task import TaskState, may_run
 from common.model.volume import VolumeMove
 from common.network.host_ports import ports_at_of
 from common.services.scaling import awake_replicas
+from common.text.wording import and_more
 from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import requirement_from, requirement_of_service
 from manager.store.state import State
+from manager.volumes.anonymous import shown_path
 from manager.volumes.groups import VolumeGroup, joined, parts_of, suits_all
+from manager.volumes.host_needs import why_host_unfit
 from manager.volumes.move_checks import unsuitable_target
 
 
@@ -21,13 +26,39 @@ def why_cannot_take_tasks(
     state: State, group: VolumeGroup, target: Node, staying: Collection[str] = ()
 ) -> str:
     """Why the target cannot take the group's tasks; "" if it can. Those of ``staying`` services do not count."""
+    if why := why_cannot_schedule(state, group, target, staying):
+        return why
+    leaving = tuple(user for user in group.users if user.service.spec.name not in staying)
+    unfit = why_host_unfit(state, replace(group, users=leaving), target)
+    return unfit.text(state) if unfit else ""
+
+
+def why_cannot_schedule(
+    state: State, group: VolumeGroup, target: Node, staying: Collection[str] = ()
+) -> str:
+    """The same without the host checks: by availability, constraints and room."""
     services = [one for one in group.services if one.spec.name not in staying]
     if why := unsuitable_target(target, services):
         return why
     for service in services:
         if not suits_all((service,), target):
-            return f"the constraints of service {service.spec.name} exclude it"
+            return f"the constraints of service {service.spec.name} exclude it{_pin_note(service)}"
     return _lack_of_room(state, group, target, staying)
+
+
+def _pin_note(service: Service) -> str:
+    """The user may have written no constraint."""
+    spec = service.spec.task_template
+    constraints = spec.placement.constraints if spec.placement else ()
+    mounts = spec.container_spec.mounts if spec.container_spec else ()
+    binds = [shown_path(mount.source) for mount in mounts if mount.type is MountType.BIND]
+    is_pinned = STACK_LABEL in service.spec.labels and any(
+        text.startswith("node.id==") for text in constraints
+    )
+    note = (
+        f"; it binds {and_more(binds)}, and a deploy ties a service to the node of a relative bind"
+    )
+    return note if binds and is_pinned else ""
 
 
 def moving_group(state: State, move: VolumeMove) -> VolumeGroup:

@@ -16,7 +16,7 @@ Why that is safe. ``failover_plan`` returns a ``Reason`` unless steps 1 to 6 hol
 4. The standby is complete, on a node that is not down, and has every write from before its ``data_at``. A volume
    that it lacks is newer than that, within ``covers.NOTING_SECONDS``, and starts empty. So the loss is
    ``fenced_at - data_at``, or none after a last sync. A negative span means that a clock was set back, and is refused.
-   So is a service with more volumes than a task can follow.
+   So is a service with more volumes than a task can follow, or one that needs what the host lacks (``host_needs``).
 5. The accepted loss is for accidents. A planned stop whose last writes are not synced prevents a failover (``stops``).
 6. The standby is newer than the last rollback of the swarm's state, which may have forgotten tasks that still run.
 7. The entry that starts the recovery names the node's version, so the store rejects it if the node has returned.
@@ -66,6 +66,7 @@ from manager.volumes.claims import (
 from manager.volumes.failovers import arriving_groups, essential, quoting
 from manager.volumes.groups import VolumeGroup, groups_on
 from manager.volumes.history_notes import rolled_back_at
+from manager.volumes.host_needs import why_host_unfit
 from manager.volumes.locks import running_writers
 from manager.volumes.losses import waiting_users
 from manager.volumes.standbys import (
@@ -306,6 +307,8 @@ def _why_unusable(state: State, group: VolumeGroup, standby: Standby) -> Reason 
         return Reason(Code.CLOCK_SET_BACK)
     if not is_available(state, standby):
         return Reason(Code.STANDBY_DOWN, node=name_of_node(state, standby.target_id))
+    if why := why_host_unfit(state, essential(group), state.nodes[standby.target_id]):
+        return why
     return _excessive_loss(group, _written_until(state, standby) - standby.data_at)
 
 

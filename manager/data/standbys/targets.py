@@ -9,7 +9,7 @@ from common.model.node import Node, is_down, node_name
 from common.model.standby import Standby
 from common.model.task import may_run
 from common.services.constraints import attribute
-from manager.data.moves.checks import why_cannot_take_tasks, why_not_ready
+from manager.data.moves.checks import why_cannot_schedule, why_cannot_take_tasks, why_not_ready
 from manager.data.moves.planner import Refusal, refusals_text
 from manager.data.recovery.targets import why_cannot_activate
 from manager.scheduler.requirements import requirement_from
@@ -18,6 +18,7 @@ from manager.store.state import State
 from manager.volumes.claims import CLAIMS_PER_TASK_MAX, is_left_by_move
 from manager.volumes.failovers import essential
 from manager.volumes.groups import VolumeGroup
+from manager.volumes.host_needs import why_host_unfit
 
 STANDBYS_PER_NODE_MAX: Final = 100
 """As a source and as a target, each. Together they fit into one report."""
@@ -53,8 +54,13 @@ def why_cannot_take_over(state: State, group: VolumeGroup, node: Node) -> str:
         return why_not_ready(node)
     if not supports(node, STANDBY):
         return "it runs a release without standbys"
-    why = why_cannot_take_tasks(state, essential(group), node)
+    why = why_cannot_schedule(state, essential(group), node)
     return why or why_cannot_activate(state, group, node)
+
+
+def is_unfit(state: State, group: VolumeGroup, node: Node) -> bool:
+    """Whether the node lacks a bind, a device or a port. A standby there is still better than none."""
+    return why_host_unfit(state, essential(group), node) is not None
 
 
 def is_failing(standby: Standby) -> bool:
@@ -81,7 +87,14 @@ def best_target(state: State, group: VolumeGroup, excluded: Collection[str]) -> 
     """The node for a new standby."""
     nodes = (node for node in _others(state, group) if node.id not in excluded)
     unable = nodes_to_avoid(state, group.services)
-    ranked = sorted(nodes, key=lambda node: (node.id in unable, _rank(state, group, node)))
+    ranked = sorted(
+        nodes,
+        key=lambda node: (
+            is_unfit(state, group, node),
+            node.id in unable,
+            _rank(state, group, node),
+        ),
+    )
     return next((node for node in ranked if not _why_unsuitable(state, group, node)), None)
 
 

@@ -5,6 +5,7 @@ from manager.autoscaling.measurements import Measurements
 from manager.dispatcher.assignments import volumes
 from manager.dispatcher.assignments.exchange import AssignmentKind
 from manager.dispatcher.assignments.failing_routes import FailingRoutes
+from manager.dispatcher.assignments.host_checks import HOST_CHECKS
 from manager.dispatcher.assignments.load import load_kind
 
 
@@ -12,4 +13,9 @@ def assignment_kinds(
     measurements: Measurements, failing_routes: FailingRoutes, clock: Clock
 ) -> tuple[AssignmentKind, ...]:
     """In the order in which they are sent."""
-    return (volumes.volume_kind(clock), load_kind(measurements, clock), failing_routes.kind)
+    return (
+        volumes.volume_kind(clock),
+        load_kind(measurements, clock),
+        failing_routes.kind,
+        HOST_CHECKS,
+    )

@@ -1,0 +1,81 @@
+"""Looks at a path, a device or a port of this host, and changes nothing. A probe blocks if its mount hangs."""
+
+import errno
+import os
+import socket
+import stat
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from common.errors import InvalidInputError
+from common.model.host_checks import CheckKind, Finding, HostCheck
+from worker.agent.container_config import gpu_requests
+from worker.runtime.cdi import DeviceSelection, edits_for, is_qualified, selected_devices
+from worker.runtime.cdi_files import SpecificationFiles
+
+ENTRIES_MAX: Final = 1000
+"""A tree with more directories than this counts as having files."""
+_ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+_CDI: Final = SpecificationFiles()
+
+
+def probe(check: HostCheck) -> Finding:
+    """The present result of a check."""
+    try:
+        match check.kind:
+            case CheckKind.DATA:
+                return _content(Path(check.subject))
+            case CheckKind.PORT:
+                _bind(check.subject)
+            case CheckKind.GPUS:
+                [request] = gpu_requests(check.subject)
+                wanted = DeviceSelection(
+                    count=request.count,
+                    device_ids=request.device_ids,
+                    capabilities=request.capabilities,
+                )
+                edits_for(selected_devices(wanted, _CDI.registry()), _CDI.registry())
+            case CheckKind.DEVICE if is_qualified(check.subject):
+                edits_for([check.subject], _CDI.registry())
+            case _:
+                Path(check.subject).stat()
+    except (InvalidInputError, ValueError):  # no such CDI device, or a path with a null byte
+        return Finding.MISSING
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            return Finding.IN_USE
+        return Finding.MISSING if error.errno in _ABSENT else Finding.UNREADABLE
+    return Finding.PRESENT
+
+
+def _content(path: Path) -> Finding:
+    """Empty directories are no data: ``mkfs`` and provisioning leave them."""
+    status = path.stat()
+    if stat.S_ISREG(status.st_mode):
+        return Finding.FILES if status.st_size else Finding.EMPTY
+    if not stat.S_ISDIR(status.st_mode):
+        return Finding.PRESENT
+    queue, seen = [str(path)], 0
+    while queue:
+        with suppress(FileNotFoundError), os.scandir(queue.pop()) as entries:  # removed meanwhile
+            for entry in entries:
+                seen += 1
+                if entry.is_symlink() or entry.is_file() or seen > ENTRIES_MAX:
+                    return Finding.FILES
+                if entry.is_dir():
+                    queue.append(entry.path)
+    return Finding.EMPTY
+
+
+def _bind(subject: str) -> None:
+    """It does not listen, so no client connects, and a task that starts meanwhile still gets its TCP port."""
+    place, _, protocol = subject.rpartition("/")
+    address, _, port = place.rpartition(":")
+    is_ipv6 = ":" in address if address else socket.has_dualstack_ipv6()
+    kind = socket.SOCK_DGRAM if protocol == "udp" else socket.SOCK_STREAM
+    with socket.socket(socket.AF_INET6 if is_ipv6 else socket.AF_INET, kind) as opened:
+        if is_ipv6:
+            opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, bool(address))
+        opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
+        opened.bind((address.strip("[]"), int(port)))
