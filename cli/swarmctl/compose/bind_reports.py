@@ -99,7 +99,7 @@ def _fix(project: Project, mount: shipping.Json) -> str:
     )
     written = shown_path(project, shipping.writable_directory(project, source))
     where = f" to the writable bind of {written}" if mount.get("read_only") else ""
-    return f"for data, use a named volume, and fill it first with `swarmctl volume import`; to ship project files, add :ro{where}{key}"
+    return f"for data, `swarmctl volume import` it into a named volume; to ship project files, add :ro{where}{key}"
 
 
 def pinned_services(project: Project) -> Iterator[Fault]:
