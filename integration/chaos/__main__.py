@@ -35,6 +35,7 @@ from integration.chaos.routes import run_routes
 from integration.chaos.standby import run_standby
 from integration.chaos.standby_operator import run_operator
 from integration.chaos.stateful import run_stateful
+from integration.chaos.twin.run import run_twin
 from integration.chaos.upgrade import run_upgrades
 from integration.support import exhaustive
 from integration.support.host import REPOSITORY, Host, wait_for
@@ -289,6 +290,7 @@ PARTS = {
     "power": run_power,
     "stateful": run_stateful,
     "standby": break_standbys,
+    "twin": run_twin,
     "backups": run_backups,
     "releases": check_releases,
     "routes": run_routes,

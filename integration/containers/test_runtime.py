@@ -33,6 +33,7 @@ from worker.kernel.cgroup.interface import Hierarchies, Limits, find_hierarchies
 from worker.kernel.cgroup.v1 import CgroupsV1
 from worker.kernel.cgroup.v2 import CgroupsV2
 from worker.kernel.syscalls import clone
+from worker.runtime import wire
 from worker.runtime.bundle import BundleMount, CgroupLimits, LogOptions, RunLease
 from worker.runtime.client import RuntimeClient
 from worker.runtime.usage import read_usage
@@ -735,6 +736,12 @@ async def test_sigterm_stops_containers_in_their_own_way_and_ends_the_supervisor
     await world.client.start(world.bundle("frozen", "sleep", "100", init=True))
     await world.client.pause("frozen")
     wait_for("both", lambda: world.lines("polite") == world.lines("deaf") == ["ready"])
+    held = world.bundle("held", *polite, stop_signal=signal.SIGUSR1, stop_grace_seconds=60)
+    await world.client.start(held)
+    wait_for("the trap", lambda: world.lines("held"))
+    await world.client.pause("held")
+    (mark := world.root / "exec" / wire.HELD.format("held")).parent.mkdir(parents=True)
+    mark.touch()
     supervisor = world.supervisor()
     await world.client.close()
     began = time.monotonic()
@@ -744,6 +751,7 @@ async def test_sigterm_stops_containers_in_their_own_way_and_ends_the_supervisor
     # tests/worker/runtime/supervisor/test_shutdown.py.
     assert 1 <= time.monotonic() - began < bound(10)
     assert world.lines("polite") == ["ready", "bye"]
+    assert world.lines("held") == ["ready"]
     assert await world.client.running() == frozenset()
     with pytest.raises(NotFoundError):  # it ended with the host, and of itself it did not
         await world.client.wait("polite")

@@ -87,12 +87,21 @@ class DataLossError(AssertionError):
 class Client:
     """Connects to the published port of each host in turn."""
 
-    def __init__(self, hosts: Sequence[Host]) -> None:
+    def __init__(
+        self, hosts: Sequence[Host], port: int = PORT, pause_seconds: float = INSERT_PAUSE_SECONDS
+    ) -> None:
+        self._port, self._pause_seconds = port, pause_seconds
         self._hosts = itertools.cycle(hosts)
         self._ids = itertools.count(1)
         self.acknowledged: list[int] = []
         self._acknowledged_at: dict[int, float] = {}
         self._lost: set[int] = set()
+
+    def expected(self) -> dict[int, float]:
+        """The rows that the database must have, and when it acknowledged each."""
+        return {
+            row: at for row, at in self._acknowledged_at.copy().items() if row not in self._lost
+        }
 
     def accept_loss(self, since: float, until: float) -> None:
         """Stops expecting the rows that were acknowledged between these times."""
@@ -112,10 +121,10 @@ class Client:
             thread.join()
 
     def _write(self, stop: threading.Event) -> None:
-        while not stop.wait(INSERT_PAUSE_SECONDS):
+        while not stop.wait(self._pause_seconds):
             with contextlib.suppress(*UNAVAILABLE), self.connect() as connection:
                 connection.run("create table if not exists inserts (id integer primary key)")
-                while not stop.wait(INSERT_PAUSE_SECONDS):
+                while not stop.wait(self._pause_seconds):
                     row = next(self._ids)
                     connection.run(f"insert into inserts values ({row})")
                     self._acknowledged_at[row] = time.time()
@@ -151,7 +160,7 @@ class Client:
         host = next(self._hosts)
         with in_namespace(Path("/run/netns", host.client), socket.AF_INET) as stream:
             stream.settimeout(CONNECT_SECONDS_MAX)
-            stream.connect((host.address, PORT))
+            stream.connect((host.address, self._port))
             stream.settimeout(QUERY_SECONDS_MAX)
             with Connection("postgres", sock=stream, ssl_context=False) as connection:
                 yield connection
