@@ -1,6 +1,6 @@
 """A recovery: gives the services of a lost node their data back, from standbys, backups or copies on other nodes."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from common.model.fields import Timestamp
@@ -50,6 +50,10 @@ class RecoveredGroup:
     """Set if the managers have started it by themselves."""
     is_source_off: bool = False
     """The user has confirmed that, because a standby that cannot be reached may renew its leases. Needs ``pairs``."""
+    sealed_at: Timestamp = 0.0
+    """Since when the target is to start no writer, for a failback. This and the next two need ``pairs``."""
+    next_seal_at: Timestamp = 0.0
+    returned_at: Timestamp = 0.0
 
     @property
     def is_open(self) -> bool:
@@ -68,8 +72,14 @@ class Recovery(Stored):
     """The names of those that it has started."""
     ended_at: Timestamp = 0.0
     error: str = ""
+    returned: tuple[RecoveredGroup, ...] = ()
+    """Those that a failback has taken out of ``groups``. Needs ``pairs``."""
 
     @property
     def is_active(self) -> bool:
         """Whether it has neither completed nor failed."""
         return not self.ended_at
+
+    def with_group(self, old: RecoveredGroup, new: RecoveredGroup) -> "Recovery":
+        """The recovery after a change of one group."""
+        return replace(self, groups=tuple(new if group is old else group for group in self.groups))

@@ -107,6 +107,10 @@ class VolumeFacts:
     """With ``is_missing``: the directory is there, but its file system has this error. Needs ``protection``."""
     clone_id: str = ""
     """The value of its ``CLONE_LABEL``."""
+    is_unwritten: bool = False
+    """It was a standby, and no writer has started on it. This and the next field need ``pairs``."""
+    sealed_at: Timestamp = 0.0
+    """``AssignedVolume.sealed_at``, once that is on the node's disk: no writer has started, or will."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -87,6 +87,8 @@ class AssignedVolume:
     """It is stale, and a service that follows no volume mounts it read-only: such tasks may still start on it."""
     removed_clone_id: str = ""
     """This clone is being removed: the agent deletes the volume if it carries that id, once no container has it."""
+    sealed_at: Timestamp = 0.0
+    """If it is unwritten, no writer may start until an assignment from after this time calls it current."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

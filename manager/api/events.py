@@ -249,7 +249,13 @@ def _events_of_network(network: Network, changed: Changed) -> Iterator[Told]:
 
 
 def _events_of_recovery(state: State, old: Recovery, new: Recovery) -> Iterator[Told]:
-    """One for each volume that is switched. Further groups are only appended."""
+    """One for each volume that is switched, or goes back. Further groups are only appended."""
+    if len(new.returned) > len(old.returned):
+        target = name_of_node(state, new.returned[-1].target_id)
+        for volume in new.returned[-1].volumes:
+            attributes = {"node.old": target, "node.new": new.node_name, "lost": "nothing"}
+            yield "volume", "failback", volume.name, attributes
+        return
     for before, group in zip(old.groups, new.groups, strict=False):
         for volume in group.volumes if group.switched_at and not before.switched_at else ():
             attributes = {

@@ -42,7 +42,7 @@ from manager.volumes.claims import (
 )
 from manager.volumes.deletion import is_due, judge
 from manager.volumes.history_notes import assigned_history_note
-from manager.volumes.locks import is_being_deleted, running_users
+from manager.volumes.locks import is_being_deleted, running_users, seal_of
 from manager.volumes.needs import copies_with_changed_needs, needs_of
 from manager.volumes.readers import belongs_to_readers, unpinned_services
 from manager.volumes.set_aside import name_after_move, set_aside_name
@@ -158,8 +158,10 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:  # noqa: PL
 
 
 def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
-    if isinstance(changed.new, Recovery):  # an activation ends with it
-        return {one.target_id for one in state.standbys_by_source.of(changed.new.node_id)}
+    if isinstance(recovery := changed.new or changed.old, Recovery):  # for activations and seals
+        standbys = state.standbys_by_source.of(recovery.node_id)
+        targets = {group.target_id for group in recovery.groups if group.failover}
+        return targets | {standby.target_id for standby in standbys}
     versions = [one for one in (changed.old, changed.new) if isinstance(one, Standby)]
     orders = [
         (
@@ -229,6 +231,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         if services or stale or is_claimed
         else None,
         admits_readers=stale is not None and bool(unpinned_services(state, copy, writes=False)),
+        sealed_at=seal_of(state, copy)[0],
     )
 
 

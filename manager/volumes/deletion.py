@@ -46,6 +46,7 @@ from manager.volumes.claims import (
 from manager.volumes.histories import history_id, stale_data_at
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import InBackup, Inventory
+from manager.volumes.locks import seal_of
 from manager.volumes.readers import unpinned_services
 from manager.volumes.set_aside import original_name
 
@@ -74,7 +75,7 @@ class Replacement:
 
 
 Subject = Standby | VolumeCopy | VolumeMove
-"""A standby, the source of a move, a copy that was given up or discarded, or what a failed move has installed."""
+"""A standby, the source of a move, a copy that was given up, discarded or sealed, or the leftovers of a move."""
 
 
 class Outcome(Enum):
@@ -206,6 +207,9 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
                 or inventory.of(one.name).holders(one.history.id, until)
                 for one in subject.volumes or subject.deleting
             }
+        case VolumeCopy(stale=None) if source_id := seal_of(state, subject)[1]:
+            source = state.volumes.copy(subject.name, source_id)
+            found = {subject.name: [source] if source else []}
         case VolumeCopy() if is_discarded(subject):
             found = dict(manager.volumes.cloned.originals(state, subject))
         case VolumeCopy() if _is_given_up(state, subject):
@@ -289,6 +293,7 @@ def decide(state: State, subject_id: str, now: float, new_id: NewId) -> Decision
     is_waiting = subject is not None and is_due(subject) and is_node_ready(state, _node_of(subject))
     # The placement requests and cancels the checks of a standby that is still in service.
     are_needed = is_waiting or (isinstance(subject, Standby) and not subject.is_deleting)
+    are_needed |= isinstance(subject, VolumeCopy) and bool(seal_of(state, subject)[0])
     ends = [_end_of(state, one) for one in checks]
     if ended := [
         one

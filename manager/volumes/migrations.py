@@ -160,6 +160,21 @@ def marks_of_switch(
             yield Update(object=replace(service, job_status=marked))
 
 
+def marks_of_failback(state: State, copies: Iterable[VolumeCopy]) -> Iterator[Change]:
+    """Clears the marks of migrations that the parents of these copies have."""
+    inventory, restored = Inventory(state), dict[str, set[str]]()
+    for copy in copies:
+        parent_id = copy.history.parent_id if copy.history else ""
+        for service in filter(is_undone, migrations_of(state, _writers(state, copy))):
+            if not lacks_migration(inventory.of(copy.name), parent_id, math.inf, service):
+                restored.setdefault(service.id, set()).add(copy.name)
+    for key, names in restored.items():
+        service = state.services[key]
+        if (status := service.job_status) is not None:
+            left = tuple(name for name in status.undone_by if name not in names)
+            yield Update(object=replace(service, job_status=replace(status, undone_by=left)))
+
+
 def undone_marks(state: State, copy: VolumeCopy) -> Iterator[Change]:
     """Marks the migrations that the volume lacks since a copy has branched, and clears those that it has again."""
     if copy.stale or copy.history is None or not copy.history.parent_id:

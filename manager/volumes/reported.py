@@ -1,8 +1,9 @@
 """The record of a copy after its node has reported it."""
 
+import math
 from typing import Final
 
-from common.features import PROTECTION, is_enabled
+from common.features import PAIRS, PROTECTION, is_enabled
 from common.model.copy import changed
 from common.model.node import Node, node_name
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
@@ -27,6 +28,7 @@ def reported_copy(
     # The record of a missing volume is gone with its directory.
     described = copy.facts if facts.is_missing and copy.facts else facts
     has_failed = facts.is_missing and is_enabled(state.cluster(), PROTECTION)
+    is_unwritten = facts.is_unwritten and is_enabled(state.cluster(), PAIRS)
     stored = changed(
         facts,
         created_at=described.created_at,
@@ -38,6 +40,8 @@ def reported_copy(
         history_note=believed_history_note(state, facts),
         failure=failure_text(facts.failure) if has_failed else "",
         clone_id=described.clone_id[:ID_CHARS_MAX] if state.clones else "",
+        is_unwritten=is_unwritten,
+        sealed_at=facts.sealed_at if is_unwritten and math.isfinite(facts.sealed_at) else 0.0,
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
     if copy.facts is not None and copy.facts.created_at != stored.created_at:

@@ -6,6 +6,15 @@ from pathlib import Path
 import pytest
 
 BROKEN = {
+    "failback": (
+        "TRUSTS_TASK_STATES",
+        "ACCEPTS_ANY_SEAL",
+        "OBEYS_DELAYED_ASSIGNMENTS",
+        "SEAL_IN_MEMORY",
+        "WRITES_BEFORE_SAVING",
+        "NEVER_GOES_BACK",
+        "NEVER_LIFTS_A_SEAL",
+    ),
     "pair": (
         "NO_REVOCATION",
         "FORGETS_FORMER_GRANTOR",

@@ -2,9 +2,11 @@
 
 from collections import defaultdict
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from common.features import PROTECTION, VOLUMES, supports
+from common.errors import ConflictError
+from common.features import PAIRS, PROTECTION, VOLUMES, supports
 from common.model.cluster import Cluster
 from common.model.node import Node, NodeState
 from common.model.read_check import ReadCheck, ReadResult
@@ -89,6 +91,9 @@ class FakeDisks:
         for volume in volumes:
             new = FakeVolume(created_at=now, options_digest=volume.options_digest)
             disk.setdefault(volume.name, replace(new, stack=volume.labels.get(STACK_LABEL, "")))
+            if volume.writes and task.status.state is TaskState.RUNNING:
+                with suppress(ConflictError):  # a real agent would not have started it
+                    self.assigned[task.node_id].note_writer(volume.name)
         return [(volume.name, disk[volume.name]) for volume in volumes]
 
     def install(self, node_id: str, name: str, volume: FakeVolume, keeps_as: str = "") -> None:
@@ -100,6 +105,8 @@ class FakeDisks:
             assigned.note_set_aside(keeps_as)
         disk[name] = volume
         assigned.note_created(Volume(name=name, created_at=volume.created_at))
+        if volume.restore_id and node_id in self._nodes and supports(self._nodes[node_id], PAIRS):
+            assigned.note_activated(name)
 
     def remove(self, node_id: str, name: str) -> None:
         self.of(node_id).pop(name, None)
@@ -184,6 +191,8 @@ class FakeDisks:
                     failure=volume.failure,
                     stack=volume.stack,
                     clone_id=volume.clone_id,
+                    is_unwritten=name in assigned.unwritten,
+                    sealed_at=assigned.unwritten.get(name, 0.0),
                     history_note=assigned.history_note(name, volume.created_at),
                 )
                 for name, volume in (self.of(node_id) | missing).items()

@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 
+from common.model.task import TaskState
 from manager.data.moves import requests
 from manager.status.problems.survey import Survey
 from manager.status.progress import rollouts
@@ -67,14 +68,17 @@ class StandbySite(Site):
 @asynccontextmanager
 async def site(labels=STANDBY, others=("w2",), **service):
     """A database with the row "a" on w1, and its standby on the first of the other nodes."""
-    dead = set()
+    dead, stalled = set(), set()
 
     def behaviour(task, now):
+        is_preparing = task.status.state is TaskState.PREPARING
+        if task.node_id in stalled and is_preparing and task.desired_state <= TaskState.RUNNING:
+            return None, now + 5
         return (None, None) if task.node_id in dead else steady(task, now)
 
     async with swarm(behaviour=behaviour) as made, with_standbys(made.world) as agents:
         found = StandbySite(made)
-        found.agents, found.dead = agents, dead
+        found.agents, found.dead, found.stalled = agents, dead, stalled
         await found.join("w1")
         await made.create("db", "data", "wal", labels=labels, **service)
         await made.write("a")

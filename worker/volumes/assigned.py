@@ -11,6 +11,7 @@ from pathlib import Path
 
 from common.aio.isolated_task import run_whole
 from common.encoding.codec import CodecError, decode, encode
+from common.errors import ConflictError
 from common.model.history import HistoryNote, merge_history_note
 from common.model.volume import MovePhase
 from common.protocol.volume_messages import (
@@ -57,6 +58,11 @@ class _State:
     history_notes: Mapping[str, HistoryNote] = field(default_factory=dict)
     """They outlast assignments and memberships."""
     sleeping_services: tuple[SleepingService, ...] = ()
+    unwritten: Mapping[str, float] = field(default_factory=dict)
+    """The activated standbys on which no writer has started, each with the date of its seal or 0.0.
+
+    ``manager.data.recovery.failback`` relies on it. Earlier releases, which would not keep it true, drop it.
+    """
 
 
 class AssignedVolumes:
@@ -72,6 +78,8 @@ class AssignedVolumes:
         self._is_all_frozen = False
         self._needs_write = False
         """The last write has failed, and may have renamed the file."""
+        self._newly_written: set[str] = set()
+        """The volumes that the file may still call unwritten."""
 
     def load(self, path: Path | None) -> None:
         """Reads the file; without one nothing is stored. Blocks.
@@ -111,6 +119,7 @@ class AssignedVolumes:
                 self._needs_write = True
                 await run_whole(asyncio.to_thread(_write, path, state, is_frozen=is_frozen))
             self._saved, self._needs_write = state, False
+            self._newly_written.intersection_update(state.unwritten)
 
     async def save_freeze(self, names: Iterable[str]) -> None:
         """Makes sure that these frozen volumes are still frozen after a restart, even on a full disk.
@@ -180,6 +189,16 @@ class AssignedVolumes:
         found = self._state.history_notes.get(name)
         return found if found is not None and found.created_at == created_at else None
 
+    @property
+    def unwritten(self) -> Mapping[str, float]:
+        """The volumes on which no writer has started, each with the date of its seal or 0.0."""
+        return self._state.unwritten
+
+    def durable_seal(self, name: str) -> float:
+        """The date of the volume's seal, if that outlasts a crash; otherwise 0.0."""
+        sealed_at = self.unwritten.get(name, 0.0)
+        return sealed_at if self._saved.unwritten.get(name) == sealed_at else 0.0
+
     def was_stale(self, name: str) -> bool:
         """Whether managers of an earlier membership have called the volume stale."""
         found = self._state.left_behind.get(name)
@@ -219,7 +238,7 @@ class AssignedVolumes:
     def is_frozen(self, name: str) -> bool:
         """Whether a move copies the final state of the volume from this node."""
         if self._is_all_frozen:
-            return name in self._state.volumes
+            return name in self._state.volumes or name in self.unwritten  # nothing can be saved
         move = self._moving.get(name)
         return (
             move is not None and move.phase is MovePhase.SYNCING and move.source_id == self.node_id
@@ -265,6 +284,9 @@ class AssignedVolumes:
                     before.history_notes, assignments.volumes, existing, recreated
                 ),
                 sleeping_services=assignments.sleeping_services,
+                unwritten={
+                    name: _seal(at, volumes.get(name)) for name, at in before.unwritten.items()
+                },
             )
         )
 
@@ -278,8 +300,33 @@ class AssignedVolumes:
         if assigned is not None and assigned.stale and name not in state.recreated:
             self._state = replace(state, recreated=(*state.recreated, name))
 
+    def note_activated(self, name: str) -> None:
+        """Records that a standby has just become this volume."""
+        self._state = replace(self._state, unwritten={**self.unwritten, name: 0.0})
+
+    def note_writer(self, name: str) -> bool:
+        """Records that a writer is about to start; returns whether it has to wait for ``save``.
+
+        Raises:
+            ConflictError: the volume is sealed.
+        """
+        if self.unwritten.get(name):
+            raise ConflictError(
+                f"volume {name} on this node cannot be written: its failover was cancelled",
+                hint="mount it read-only, or select it with 'swarmctl volume use'",
+            )
+        if name in self.unwritten:
+            self._newly_written.add(name)
+            self._drop_unwritten(name)
+        return name in self._newly_written
+
+    def _drop_unwritten(self, name: str) -> None:
+        others = {key: at for key, at in self.unwritten.items() if key != name}
+        self._state = replace(self._state, unwritten=others)
+
     def note_removed(self, name: str) -> None:
         """Records that a volume was removed on purpose."""
+        self._drop_unwritten(name)
         state = self._state
         if name in state.held or name in state.left_behind or name in state.history_notes:
             self._state = replace(
@@ -318,6 +365,15 @@ class AssignedVolumes:
             name: one.name for one in state.sleeping_services for name in one.volumes
         }
         self._sleeping_service_names = {one.service_id: one.name for one in state.sleeping_services}
+
+
+def _seal(sealed_at: float, assigned: AssignedVolume | None) -> float:
+    """The seal of an unwritten volume after an assignment, which may be a delayed one."""
+    if assigned is None or assigned.stale:
+        return sealed_at
+    if assigned.sealed_at:
+        return max(sealed_at, assigned.sealed_at)
+    return sealed_at if assigned.restated_at < sealed_at else 0.0
 
 
 def _is_outdated(assigned: AssignedVolume, replaced: Mapping[str, float]) -> bool:

@@ -391,7 +391,8 @@ class LocalVolumes:
 
     async def _fill_empty(self, name: str, layers: Sequence[str], target: str) -> None:
         if name not in self._backed_up:  # its last holder has only just gone
-            async with self.writing((name,)):
+            self._refuse_moved((name,))
+            with self._counted((name,)):
                 await on_disk(self._disk.fill_empty, self._records.by_name[name], layers, target)
 
     async def _check_usable(self, name: str, container_id: str) -> None:
@@ -436,7 +437,22 @@ class LocalVolumes:
         await self._wait_for_backups(names)
         self._refuse_moved(names)
         with self._counted(names):
+            for name in names:
+                await self._admit_writer(name)
             yield
+
+    async def _admit_writer(self, name: str) -> None:
+        """The first write to an activated standby rules out a failback, so it is recorded beforehand."""
+        if not self.assigned.note_writer(name):
+            return
+        from worker.kernel.fs.reserve import Reserve  # noqa: PLC0415 - only after a failover
+
+        self.changed.notify()
+        try:
+            async with Reserve(self.root.parent).room():
+                await self.assigned.save()
+        except OSError as error:
+            raise SystemFailureError(f"cannot record the use of volume {name}: {error}") from error
 
     @contextmanager
     def backing_up(self, names: Collection[str]) -> Iterator[None]:
@@ -489,6 +505,8 @@ class LocalVolumes:
         async with self._locked_for_use(name):
             await self._check_usable(name, container_id)
             self._refuse_moved((name,))
+            if not read_only:
+                await self._admit_writer(name)
             await on_disk(self._disk.mount, self.get(name))
             self._running.setdefault(name, set()).add(container_id)
         attributes = {"container": container_id, "destination": destination, "propagation": ""}

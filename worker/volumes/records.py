@@ -90,17 +90,22 @@ class VolumeRecords:
                 self.assigned.note_removed(kept.name)
                 await self.save_assignments()
             raise
-        await self._add_installed(volume, kept)
+        is_standby = isinstance(staged, SyncedTree) and not (volume.is_kept or volume.clone_id)
+        await self._add_installed(volume, kept, is_activated=is_standby and bool(volume.restore_id))
 
-    async def _add_installed(self, volume: Volume, kept: Volume | None) -> None:
+    async def _add_installed(
+        self, volume: Volume, kept: Volume | None, *, is_activated: bool = False
+    ) -> None:
         if kept:
             self._volumes[kept.name] = kept
             self.log_event("create", kept.name)
-        await self._add(volume)
+        await self._add(volume, is_activated=is_activated)
 
-    async def _add(self, volume: Volume) -> None:
+    async def _add(self, volume: Volume, *, is_activated: bool = False) -> None:
         self._volumes[volume.name] = volume
         self.assigned.note_created(volume)
+        if is_activated:
+            self.assigned.note_activated(volume.name)
         self._announce(volume)
         self.log_event("create", volume.name)
         await self.save_assignments()
@@ -148,10 +153,13 @@ class VolumeRecords:
 
     async def save_assignments(self) -> None:
         """Writes the assignments to disk. A full disk stops no task and no removal: ``retry`` tries again."""
+        seals = {name: self.assigned.durable_seal(name) for name in self.assigned.unwritten}
         try:
             await self.assigned.save()
         except OSError as error:
             self.retry.failed(error)
+        if any(self.assigned.durable_seal(name) != at for name, at in seals.items()):
+            self.changed.notify()
 
     def _announce(self, volume: Volume) -> None:
         if not volume.is_anonymous or self.assigned.get(volume.name):

@@ -54,6 +54,10 @@ def _switches(state: State, recovery: Recovery) -> Iterator[Json]:
         kind = "failover" if group.failover else "recovery"
         detail = _detail(state, group)
         yield _event(recovery.node_id, recovery.node_name, kind, group.switched_at, detail)
+    for group in recovery.returned:
+        volumes = named("volume", [volume.name for volume in group.volumes])
+        detail = f"the failover of {volumes} was cancelled, losing no writes"
+        yield _event(recovery.node_id, recovery.node_name, "recovery", group.returned_at, detail)
 
 
 def _detail(state: State, group: RecoveredGroup) -> str:

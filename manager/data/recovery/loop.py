@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from common.model.cluster import Cluster
 from common.model.node import Node
+from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.restore import Restore
 from common.model.service import Service
@@ -19,7 +20,18 @@ class RecoveryLoop:
     """Advances recoveries; its key is the id of a recovery."""
 
     name = "recoveries"
-    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove, Restore, Recovery, Standby)
+    kinds = (
+        Cluster,
+        Node,
+        Service,
+        Task,
+        VolumeCopy,
+        VolumeMove,
+        Restore,
+        Recovery,
+        Standby,
+        ReadCheck,
+    )
     settle_seconds = 0.05
 
     def keys(self, state: State) -> Iterable[str]:
@@ -27,10 +39,10 @@ class RecoveryLoop:
         return list(state.recoveries)
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """The one that has changed, and those in progress: they are rare and short."""
+        """The one that has changed, those in progress, which are rare and short, and those that may fail back."""
         if not state.recoveries:
             return ()
-        return [one.id for one in state.recoveries.values() if one.is_active or one is changed.new]
+        return [key for key, recovery in state.recoveries.items() if _concerns(recovery, changed)]
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about one recovery."""
@@ -38,3 +50,14 @@ class RecoveryLoop:
 
         recovery = state.recoveries.get(key)
         return Decision() if recovery is None else advance(state, recovery, now, new_id)
+
+
+def _concerns(recovery: Recovery, changed: Changed) -> bool:
+    match changed.new or changed.old:
+        case Node(id=key) | VolumeCopy(node_id=key) | ReadCheck(node_id=key) if (
+            not recovery.is_active
+        ):
+            failovers = (group for group in recovery.groups if group.failover)
+            return any(key in (recovery.node_id, group.target_id) for group in failovers)
+        case _:
+            return recovery.is_active or recovery is changed.new

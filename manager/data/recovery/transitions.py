@@ -18,7 +18,7 @@ from common.services.disconnect import silence_seconds_until_stopped
 from common.services.jobs import last_run, pending_run
 from common.services.service_volumes import volumes_of_service
 from common.text.wording import named
-from manager.data.recovery import switch
+from manager.data.recovery import failback, switch
 from manager.data.recovery.activation import activate
 from manager.data.recovery.plan import services_of
 from manager.data.restores.transitions import KEPT_SECONDS, stop_deadline
@@ -47,18 +47,16 @@ ERRORS_MAX: Final = 10
 
 def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Decision:
     """The next step of a recovery."""
-    if not recovery.is_active:
-        if now < recovery.ended_at + KEPT_SECONDS:
-            return Decision(look_again_at=recovery.ended_at + KEPT_SECONDS)
-        return Decision(changes=(Delete(table="recovery", id=recovery.id),))
-    due = None
+    due = soonest(*(group.next_seal_at for group in recovery.groups if group.next_seal_at > now))
     for group in recovery.groups:
-        step = (
-            _switch(state, recovery, group, now, new_id) if group.is_open else _mark(state, group)
-        )
+        step = _advance_group(state, recovery, group, now, new_id)
         if step.changes:
             return step
         due = soonest(due, step.look_again_at)
+    if not recovery.is_active:
+        if now < recovery.ended_at + KEPT_SECONDS:
+            return Decision(look_again_at=soonest(due, recovery.ended_at + KEPT_SECONDS))
+        return Decision(changes=(Delete(table="recovery", id=recovery.id),))
     if changes := _start_migrations(state, recovery, now):
         return Decision(changes=changes)
     results = list(_results(state, recovery, now))
@@ -67,6 +65,16 @@ def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Deci
     errors = dict.fromkeys(one.reason for one in results if one.outcome is Outcome.FAILED)
     ended = replace(recovery, ended_at=now, error="\n".join(list(errors)[:ERRORS_MAX]))
     return Decision(changes=(Update(object=ended),))
+
+
+def _advance_group(
+    state: State, recovery: Recovery, group: RecoveredGroup, now: float, new_id: NewId
+) -> Decision:
+    if (step := failback.decide(state, recovery, group, now, new_id)) is not None:
+        return step
+    if not recovery.is_active:
+        return Decision()
+    return _switch(state, recovery, group, now, new_id) if group.is_open else _mark(state, group)
 
 
 def awaited_services(state: State, recovery: Recovery) -> list[Service]:
@@ -162,8 +170,7 @@ def _switch(
         after = replace(group, switched_at=now, move_id=new_id() if moves else "")
         marks = marks_of_switch(state, recovery.node_id, group.volumes if group.target_id else ())
         changes = (*switch.switched(state, recovery, after, now), *marks)
-    groups = tuple(after if one is group else one for one in recovery.groups)
-    return Decision(changes=(Update(object=replace(recovery, groups=groups)), *changes))
+    return Decision(changes=(Update(object=recovery.with_group(group, after)), *changes))
 
 
 def _writer_deadline(state: State, recovery: Recovery, group: RecoveredGroup, task: Task) -> float:

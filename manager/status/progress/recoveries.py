@@ -121,6 +121,10 @@ def _summary(state: State, recovery: Recovery) -> str:
     if losses := unrecovered(state, inventory, recovery.node_id):
         left = named("volume", sorted(one.copy.name for one in losses))
         return f"Recovered some volumes of node {recovery.node_name}. Keep the node: {left} must still be recovered."
+    if recovery.returned and not recovery.groups:
+        return (
+            f"Node {recovery.node_name} has returned, and keeps its volumes. No writes were lost."
+        )
     text = f"Recovered the volumes of node {recovery.node_name}."
     if node is None or not is_node_lost(state, node.id):
         return text
