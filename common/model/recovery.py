@@ -56,6 +56,11 @@ class RecoveredGroup:
     returned_at: Timestamp = 0.0
 
     @property
+    def names(self) -> tuple[str, ...]:
+        """The names of the volumes."""
+        return tuple(volume.name for volume in self.volumes)
+
+    @property
     def is_open(self) -> bool:
         """Whether it has neither been switched nor failed. Until then no task runs with its volumes."""
         return not (self.switched_at or self.error)

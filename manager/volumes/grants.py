@@ -1,10 +1,15 @@
 """Which standbys may still renew the lease of a task. Pure; see ``docs/contributors/pairs.md``."""
 
+from collections.abc import Collection
+
 from common.features import PAIRS, supports
-from common.model.task import Task
+from common.model.standby import Standby
+from common.model.task import Task, may_run
 from common.services.disconnect import granting_standbys
+from common.text.wording import named
 from manager.store.state import State
-from manager.volumes.claims import is_node_lost
+from manager.volumes.claims import is_node_lost, name_of_node
+from manager.volumes.locks import running_writers
 
 
 def open_grants(state: State, task: Task) -> list[str]:
@@ -30,11 +35,32 @@ def may_be_renewed(state: State, task: Task) -> bool:
     """For a task on a node that is down: whether a standby may keep it running."""
     keys = open_grants(state, task)
     if keys and keys == unreachable_grantors(state, task):
-        own = (item for item in state.recoveries.values() if item.node_id == task.node_id)
-        return not any(
-            group.is_open and group.is_source_off for item in own for group in item.groups
-        )
+        return not is_confirmed_off(state, task.node_id)
     return bool(keys)
+
+
+def is_confirmed_off(state: State, node_id: str) -> bool:
+    """Whether the user has confirmed that the node is off, for a recovery in progress."""
+    own = (item for item in state.recoveries.values() if item.node_id == node_id)
+    return any(group.is_open and group.is_source_off for item in own for group in item.groups)
+
+
+def why_may_still_serve(state: State, node_id: str, names: Collection[str]) -> str:
+    """Why only the user can tell that a node that is down no longer writes to these volumes; "" if leases do."""
+    writers = running_writers(state, node_id, names) if is_node_lost(state, node_id) else ()
+    services = sorted({task.service_name for task in writers if unreachable_grantors(state, task)})
+    if not services:
+        return ""
+    return (
+        f"node {name_of_node(state, node_id)} may still run {named('service', services)} and accept "
+        "writes, because its standby cannot be reached either, and may be renewing its lease"
+    )
+
+
+def is_awaited_grantor(state: State, standby: Standby) -> bool:
+    """Whether its record has to stay: without that, the lease of a task on its lost source never expires."""
+    tasks = state.tasks_of_node(standby.source_id) if is_node_lost(state, standby.source_id) else ()
+    return any(may_run(task) and standby.id in granting_standbys(task) for task in tasks)
 
 
 def is_handed_over(state: State, task: Task) -> bool:

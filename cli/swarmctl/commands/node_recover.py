@@ -104,7 +104,7 @@ class _RecoverCommand:
         except (KeyboardInterrupt, CannotConnectError):
             echo(_MAY_HAVE_STARTED, err=True)
             raise
-        if started["Volumes"] != plan["Volumes"]:  # another client was first
+        if _sources(started) != _sources(plan):  # another client was first
             self._show(started)
         self._screen.warn(started["Warnings"])
         return started
@@ -140,6 +140,14 @@ class _RecoverCommand:
         show_table([_HEADINGS, *map(_cells, plan["Volumes"])], whole=True)
         if text := " ".join(_consequences(plan)):
             echo(text)
+
+
+def _sources(plan: Plan) -> list[dict[str, Any]]:
+    """A standby may get another sync while the user reads the plan."""
+    return [
+        volume | {"DataAt": ""} if volume["Source"] == "standby" else volume
+        for volume in plan["Volumes"]
+    ]
 
 
 def _cells(volume: dict[str, Any]) -> tuple[str, ...]:

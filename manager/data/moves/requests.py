@@ -26,6 +26,7 @@ from manager.volumes.claims import (
     suits,
     tasks_mounting,
 )
+from manager.volumes.grants import why_may_still_serve
 from manager.volumes.groups import colocated_volumes, group_of
 from manager.volumes.histories import made_current
 from manager.volumes.locks import refuse_during_recovery
@@ -99,7 +100,7 @@ def use(
         more_changes, more_warnings = _choose(state, one, node, now)
         changes += more_changes
         warnings += more_warnings
-    return changes, warnings
+    return changes, list(dict.fromkeys(warnings))
 
 
 def _excluded_services(state: State, name: str, node: Node) -> list[str]:
@@ -165,6 +166,11 @@ def _choose(state: State, name: str, node: Node, now: float) -> tuple[list[Chang
             changes.append(Update(object=other))
         if other.stale and not copy.stale:
             warnings.append(f"the copy of volume {name} on {host_of(state, copy)} is now stale")
+        if other.users != copy.users and (why := why_may_still_serve(state, copy.node_id, (name,))):
+            warnings.append(
+                f"{why}. No new task starts until one of the two nodes returns, or you confirm that "
+                f"it is off with `swarmctl node rm --force {host_of(state, copy)}`"
+            )
     new = chosen or VolumeCopy(
         id=copy_id(name, node.id), name=name, node_id=node.id, node_name=host
     )

@@ -44,6 +44,17 @@ def activate(state: State, group: RecoveredGroup, now: float) -> Decision | str:
     return f"node {host} has not installed the standby"
 
 
+def with_final_data(state: State, group: RecoveredGroup) -> RecoveredGroup:
+    """A pair syncs until it is revoked, so the activated data may be newer than the plan says."""
+    volumes = (
+        replace(volume, data_at=state.standbys[group.standby_id].data_at)
+        if volume.source is SourceKind.STANDBY
+        else volume
+        for volume in group.volumes
+    )
+    return replace(group, volumes=tuple(volumes))
+
+
 def superseded_standbys(state: State, node_id: str, group: RecoveredGroup) -> Iterator[Change]:
     """Deletes those with older data. Of the one that the group has used, the volumes that it has left out are kept."""
     recovered = {(one.name, one.history_id): one.data_at for one in group.volumes}

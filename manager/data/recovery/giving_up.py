@@ -11,10 +11,11 @@ from manager.data.recovery.retirement import detach
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.volumes.claims import host_of, is_node_lost, name_of_node
+from manager.volumes.grants import is_awaited_grantor
 from manager.volumes.inventory import HistoryData, InBackup, Inventory
 from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.losses import loss_of, recovery_command
-from manager.volumes.standbys import source_copies
+from manager.volumes.standbys import source_copies, standbys_of
 from manager.volumes.warnings import WARNINGS_MAX
 
 
@@ -69,7 +70,10 @@ def backup_marks(data: HistoryData) -> list[Change]:
 
 
 def check_not_awaited(state: State, copies: Iterable[VolumeCopy]) -> None:
-    """Raises ``ConflictError`` if services wait for one of the copies: without its record they would start empty."""
+    """Raises ``ConflictError`` if services wait for one of the copies: without its record they would start empty.
+
+    The same holds for one that may still be written, whose standby's record they need.
+    """
     inventory = Inventory(state)
     for copy in copies:
         is_claimed = copy.users and is_node_lost(state, copy.node_id)
@@ -79,6 +83,12 @@ def check_not_awaited(state: State, copies: Iterable[VolumeCopy]) -> None:
                 f"{host_of(state, copy)}",
                 hint=f"run `{recovery_command(state, copy)}` to restore it; add --empty {copy.name} "
                 "only to give up its data",
+            )
+        if any(is_awaited_grantor(state, standby) for standby in standbys_of(state, copy)):
+            host = host_of(state, copy)
+            raise ConflictError(
+                f"node {host} may still write to volume {copy.name}",
+                hint=f"wait until its tasks are orphaned; if it is off, run `swarmctl node rm --force {host}`",
             )
 
 

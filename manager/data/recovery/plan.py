@@ -38,6 +38,7 @@ from manager.volumes.claims import (
     same_directory,
     volumes_over_limit,
 )
+from manager.volumes.grants import why_may_still_serve
 from manager.volumes.histories import derived_id, history_id, stale_data_at
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.volumes.later_secrets import later_secret_warnings
@@ -81,14 +82,20 @@ class Plan:
 
     @property
     def digest(self) -> str:
-        """Differs if a volume would get other data, or another node."""
+        """Differs if a volume would get other data or another node, or if there is more to confirm."""
         return derived_id(
             *(
-                f"{one.name} {one.source_id} {one.data_at} {group.target_id}"
+                f"{volume.name} {volume.source_id} {_data_key(group, volume)} {group.target_id}"
                 for group in self.groups
-                for one in group.volumes
-            )
+                for volume in group.volumes
+            ),
+            *("off" for group in self.groups if group.is_source_off),
         )
+
+
+def _data_key(group: RecoveredGroup, volume: RecoveredVolume) -> str | float:
+    """A source that reaches only its standby keeps syncing, which only makes the data newer."""
+    return group.standby_id if volume.source is SourceKind.STANDBY else volume.data_at
 
 
 def find_lost_node(state: State, reference: str) -> str:
@@ -155,7 +162,9 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
                 hint="try again in a moment",
             )
         standby_id = standby.id if standby and target_id else ""
-        groups.append(RecoveredGroup(volumes=volumes, target_id=target_id, standby_id=standby_id))
+        group = RecoveredGroup(volumes=volumes, target_id=target_id, standby_id=standby_id)
+        is_unfenced = bool(why_may_still_serve(state, wanted.node_id, group.names))
+        groups.append(replace(group, is_source_off=is_unfenced and wanted.standby is None))
         count += len(together)
     groups += _unfinished(state, wanted.node_id, losses)
     warnings = [text for group in groups for text in _warnings(state, wanted.node_id, group)]
@@ -337,6 +346,11 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
     if group.switched_at:
         yield f"the data of {names} is already recovered, and stays as it is"
         return
+    if group.is_source_off:
+        yield (
+            f"{why_may_still_serve(state, node_id, group.names)}. By starting this recovery you "
+            f"confirm that {_name(state, node_id)} is off; otherwise two copies will accept writes"
+        )
     if not group.target_id:
         yield (
             f"the data of {names} is not restored: each suitable node has its own copy, which "

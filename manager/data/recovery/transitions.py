@@ -19,7 +19,7 @@ from common.services.jobs import last_run, pending_run
 from common.services.service_volumes import volumes_of_service
 from common.text.wording import named
 from manager.data.recovery import failback, switch
-from manager.data.recovery.activation import activate
+from manager.data.recovery.activation import activate, with_final_data
 from manager.data.recovery.plan import services_of
 from manager.data.restores.transitions import KEPT_SECONDS, stop_deadline
 from manager.orchestrator import runs
@@ -29,6 +29,7 @@ from manager.store.changes import Change, Delete, Update
 from manager.store.decision import NEVER, Decision, NewId, soonest
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost, live_users
+from manager.volumes.grants import is_confirmed_off, why_may_still_serve
 from manager.volumes.migrations import (
     is_being_repeated,
     is_undone,
@@ -152,7 +153,7 @@ def _switch(
     if not all(cluster.has_adopted_volumes for cluster in state.clusters.values()):
         # After a rollback, a node may report that this switch has already happened.
         return Decision()
-    error = switch.failure(state, group)
+    error = switch.failure(state, group) or _why_unconfirmed(state, recovery, group)
     if not error and (writers := list(switch.writers(state, recovery, group))):
         deadline = partial(_writer_deadline, state, recovery, group)
         task = min(writers, key=deadline)
@@ -167,10 +168,20 @@ def _switch(
         after, changes = replace(group, error=error), tuple[Change, ...]()
     else:
         moves = switch.node_of_switch(group) != group.target_id
-        after = replace(group, switched_at=now, move_id=new_id() if moves else "")
-        marks = marks_of_switch(state, recovery.node_id, group.volumes if group.target_id else ())
+        after = replace(
+            with_final_data(state, group), switched_at=now, move_id=new_id() if moves else ""
+        )
+        marks = marks_of_switch(state, recovery.node_id, after.volumes if group.target_id else ())
         changes = (*switch.switched(state, recovery, after, now), *marks)
     return Decision(changes=(Update(object=recovery.with_group(group, after)), *changes))
+
+
+def _why_unconfirmed(state: State, recovery: Recovery, group: RecoveredGroup) -> str:
+    """The standby's node was lost after the plan was made, so no lease would ever expire."""
+    why = why_may_still_serve(state, recovery.node_id, group.names)
+    if not why or is_confirmed_off(state, recovery.node_id):
+        return ""
+    return f"{why}: reconnect one of the two nodes, or make sure that {recovery.node_name} is off"
 
 
 def _writer_deadline(state: State, recovery: Recovery, group: RecoveredGroup, task: Task) -> float:

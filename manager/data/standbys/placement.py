@@ -17,6 +17,7 @@ from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.claims import is_missing, is_node_lost, is_node_ready
 from manager.volumes.failovers import essential
+from manager.volumes.grants import is_awaited_grantor
 from manager.volumes.groups import VolumeGroup, groups_on, suits_all
 from manager.volumes.histories import history_id
 from manager.volumes.standby_settings import recorded, records_settings
@@ -56,9 +57,12 @@ def place(state: State, node_id: str, now: float, new_id: NewId) -> Decision:
         return Decision(look_again_at=now + RECHECK_SECONDS)
     if not is_node_ready(state, node_id):  # its standbys may be all that is left
         unusable = (one for one in standbys if _is_passed_over(state, one))
+        must_recheck = not records_settings(state) or any(
+            is_awaited_grantor(state, standby) for standby in standbys
+        )
         return Decision(
             changes=tuple(retire(state, one) for one in unusable),
-            look_again_at=None if records_settings(state) else now + RECHECK_SECONDS,
+            look_again_at=now + RECHECK_SECONDS if must_recheck else None,
         )
     withdrawn = tuple(filter(None, (without_leavers(state, one) for one in standbys)))
     if changes := withdrawn or tuple(_removal_marks(state, standbys, now)):
@@ -98,6 +102,7 @@ def _is_passed_over(state: State, standby: Standby) -> bool:
         and all(mark and mark.reason is not StaleReason.ABANDONED for mark in marks)
         and is_node_ready(state, standby.target_id)
         and not is_used_by_recovery(state, standby)
+        and not is_awaited_grantor(state, standby)
     )
 
 

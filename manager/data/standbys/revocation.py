@@ -10,6 +10,7 @@ from manager.volumes.claims import is_node_lost, name_of_node
 from manager.volumes.grants import unreachable_grantors
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.locks import running_writers
+from manager.volumes.standbys import source_copies
 
 RETURN_SECONDS: Final = 10.0
 """A source that was cut off together with its standby gets this long to follow it back."""
@@ -24,6 +25,7 @@ def must_revoke(state: State, standby: Standby, now: float, *, is_failover_due: 
     is_recovered = any(
         group.is_open and not group.failover for item in own for group in item.groups
     )
+    is_recovered |= any(copy.stale for copy in source_copies(state, standby))  # by `volume use`
     if is_recovered or standby.source_id not in state.nodes or not pair.status.is_linked:
         return True
     target = state.nodes.get(standby.target_id)

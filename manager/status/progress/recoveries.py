@@ -10,6 +10,7 @@ from common.model.node import Node, Role, node_name
 from common.model.recovery import RecoveredGroup, Recovery
 from common.model.restore import Restore, VolumeRestore
 from common.model.service import Service
+from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeMove
 from common.operation import OperationState, Row, Status
@@ -25,6 +26,7 @@ from manager.status.progress.restores import restore_rows
 from manager.status.progress.volume_moves import progress_row
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost, name_of_node
+from manager.volumes.grants import may_be_renewed
 from manager.volumes.inventory import Inventory
 from manager.volumes.losses import unrecovered
 from manager.volumes.migrations import is_undone
@@ -72,7 +74,8 @@ def _volume_rows(state: State, recovery: Recovery, group: RecoveredGroup) -> lis
     if group.is_open:
         text = f"waiting for {task.service_name} to stop" if task else "switching"
         if task and is_node_lost(state, task.node_id):
-            text += lease_wait((task,))
+            renewed = ", until its standby has stopped renewing its lease"
+            text += renewed if may_be_renewed(state, task) else lease_wait((task,))
         shown = OperationState.RUNNING
     elif group.error:
         text, shown = "not recovered", OperationState.FAILED
@@ -161,7 +164,7 @@ def _deployed(state: State, query: Query, found: Status) -> Deployed | None:
 
 KIND: Final = OperationKind(
     status=recovery_status,
-    reads=(Node, Service, Task, VolumeMove, Restore, VolumeRestore, Recovery),
+    reads=(Node, Service, Task, VolumeMove, Restore, VolumeRestore, Recovery, Standby),
     allows_deploy_role=False,
     deployed=_deployed,
 )
