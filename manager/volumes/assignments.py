@@ -42,9 +42,10 @@ from manager.volumes.claims import (
 )
 from manager.volumes.deletion import is_due, judge
 from manager.volumes.history_notes import assigned_history_note
-from manager.volumes.locks import is_being_deleted, running_users, seal_of
+from manager.volumes.locks import is_being_deleted, running_users
 from manager.volumes.needs import copies_with_changed_needs, needs_of
 from manager.volumes.readers import belongs_to_readers, unpinned_services
+from manager.volumes.seals import seal_of
 from manager.volumes.set_aside import name_after_move, set_aside_name
 from manager.volumes.sleeping_services import (
     nodes_of_changed_sleeping_service,

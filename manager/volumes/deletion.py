@@ -46,8 +46,8 @@ from manager.volumes.claims import (
 from manager.volumes.histories import history_id, stale_data_at
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.inventory import InBackup, Inventory
-from manager.volumes.locks import seal_of
 from manager.volumes.readers import unpinned_services
+from manager.volumes.seals import seal_of
 from manager.volumes.set_aside import original_name
 
 if TYPE_CHECKING:

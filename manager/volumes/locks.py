@@ -35,6 +35,7 @@ from manager.volumes.claims import (
     tasks_mounting,
     user_of,
 )
+from manager.volumes.seals import sealed_volumes
 
 LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery, Standby, VolumeMove, ReadCheck)
 
@@ -173,24 +174,9 @@ def _of_recoveries(state: State) -> Iterator[VolumeLock]:
         reason = f"volume {volume.name} of node {recovery.node_name} is being recovered"
         for node_id in locked_for_recovery(state, recovery, volume):
             yield VolumeLock(volume.name, node_id, reason, volume.users)
-    for recovery, group, volume in _sealed(state):
+    for recovery, group, volume in sealed_volumes(state):
         reason = f"volume {volume.name} is going back to node {recovery.node_name}"
         yield VolumeLock(volume.name, group.target_id, reason, volume.users)
-
-
-def _sealed(state: State) -> Iterator[tuple[Recovery, RecoveredGroup, RecoveredVolume]]:
-    for recovery in state.recoveries.values():
-        for group in recovery.groups:
-            if group.sealed_at:
-                yield from ((recovery, group, volume) for volume in group.volumes)
-
-
-def seal_of(state: State, copy: VolumeCopy) -> tuple[float, str]:
-    """When a failback has sealed the copy, and the id of the node that it goes back to; 0.0 and "" without one."""
-    for recovery, group, volume in _sealed(state):
-        if (volume.name, group.target_id) == (copy.name, copy.node_id):
-            return group.sealed_at, recovery.node_id
-    return 0.0, ""
 
 
 def _names_of(state: State, service: Service) -> set[str]:
