@@ -35,6 +35,7 @@ from manager.volumes.claims import (
     tasks_mounting,
     user_of,
 )
+from manager.volumes.seals import sealed_volumes
 
 LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery, Standby, VolumeMove, ReadCheck)
 
@@ -173,6 +174,9 @@ def _of_recoveries(state: State) -> Iterator[VolumeLock]:
         reason = f"volume {volume.name} of node {recovery.node_name} is being recovered"
         for node_id in locked_for_recovery(state, recovery, volume):
             yield VolumeLock(volume.name, node_id, reason, volume.users)
+    for recovery, group, volume in sealed_volumes(state):
+        reason = f"volume {volume.name} is going back to node {recovery.node_name}"
+        yield VolumeLock(volume.name, group.target_id, reason, volume.users)
 
 
 def _names_of(state: State, service: Service) -> set[str]:
@@ -310,7 +314,8 @@ def locked_services(state: State, changed: Changed) -> Iterable[str]:  # noqa: P
             return set(_service_ids(state, state.restore.volumes_of(restore_id)))
         case VolumeRestore() as volume:
             return list(_service_ids(state, (volume,)))
-        case Recovery(groups=groups):
+        case Recovery() as recovery:
+            groups = (*recovery.groups, *recovery.returned)
             names = {user.service for one in groups for each in one.volumes for user in each.users}
             users = (
                 service.id for service in filter(None, map(state.service_named, sorted(names)))

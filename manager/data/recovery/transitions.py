@@ -18,8 +18,8 @@ from common.services.disconnect import silence_seconds_until_stopped
 from common.services.jobs import last_run, pending_run
 from common.services.service_volumes import volumes_of_service
 from common.text.wording import named
-from manager.data.recovery import switch
-from manager.data.recovery.activation import activate
+from manager.data.recovery import failback, switch
+from manager.data.recovery.activation import activate, with_final_data
 from manager.data.recovery.plan import services_of
 from manager.data.restores.transitions import KEPT_SECONDS, stop_deadline
 from manager.orchestrator import runs
@@ -29,6 +29,7 @@ from manager.store.changes import Change, Delete, Update
 from manager.store.decision import NEVER, Decision, NewId, soonest
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost, live_users
+from manager.volumes.grants import is_confirmed_off, why_may_still_serve
 from manager.volumes.migrations import (
     is_being_repeated,
     is_undone,
@@ -47,18 +48,16 @@ ERRORS_MAX: Final = 10
 
 def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Decision:
     """The next step of a recovery."""
-    if not recovery.is_active:
-        if now < recovery.ended_at + KEPT_SECONDS:
-            return Decision(look_again_at=recovery.ended_at + KEPT_SECONDS)
-        return Decision(changes=(Delete(table="recovery", id=recovery.id),))
-    due = None
+    due = soonest(*(group.next_seal_at for group in recovery.groups if group.next_seal_at > now))
     for group in recovery.groups:
-        step = (
-            _switch(state, recovery, group, now, new_id) if group.is_open else _mark(state, group)
-        )
+        step = _advance_group(state, recovery, group, now, new_id)
         if step.changes:
             return step
         due = soonest(due, step.look_again_at)
+    if not recovery.is_active:
+        if now < recovery.ended_at + KEPT_SECONDS:
+            return Decision(look_again_at=soonest(due, recovery.ended_at + KEPT_SECONDS))
+        return Decision(changes=(Delete(table="recovery", id=recovery.id),))
     if changes := _start_migrations(state, recovery, now):
         return Decision(changes=changes)
     results = list(_results(state, recovery, now))
@@ -67,6 +66,16 @@ def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Deci
     errors = dict.fromkeys(one.reason for one in results if one.outcome is Outcome.FAILED)
     ended = replace(recovery, ended_at=now, error="\n".join(list(errors)[:ERRORS_MAX]))
     return Decision(changes=(Update(object=ended),))
+
+
+def _advance_group(
+    state: State, recovery: Recovery, group: RecoveredGroup, now: float, new_id: NewId
+) -> Decision:
+    if (step := failback.decide(state, recovery, group, now, new_id)) is not None:
+        return step
+    if not recovery.is_active:
+        return Decision()
+    return _switch(state, recovery, group, now, new_id) if group.is_open else _mark(state, group)
 
 
 def awaited_services(state: State, recovery: Recovery) -> list[Service]:
@@ -144,7 +153,7 @@ def _switch(
     if not all(cluster.has_adopted_volumes for cluster in state.clusters.values()):
         # After a rollback, a node may report that this switch has already happened.
         return Decision()
-    error = switch.failure(state, group)
+    error = switch.failure(state, group) or _why_unconfirmed(state, recovery, group)
     if not error and (writers := list(switch.writers(state, recovery, group))):
         deadline = partial(_writer_deadline, state, recovery, group)
         task = min(writers, key=deadline)
@@ -159,11 +168,20 @@ def _switch(
         after, changes = replace(group, error=error), tuple[Change, ...]()
     else:
         moves = switch.node_of_switch(group) != group.target_id
-        after = replace(group, switched_at=now, move_id=new_id() if moves else "")
-        marks = marks_of_switch(state, recovery.node_id, group.volumes if group.target_id else ())
+        after = replace(
+            with_final_data(state, group), switched_at=now, move_id=new_id() if moves else ""
+        )
+        marks = marks_of_switch(state, recovery.node_id, after.volumes if group.target_id else ())
         changes = (*switch.switched(state, recovery, after, now), *marks)
-    groups = tuple(after if one is group else one for one in recovery.groups)
-    return Decision(changes=(Update(object=replace(recovery, groups=groups)), *changes))
+    return Decision(changes=(Update(object=recovery.with_group(group, after)), *changes))
+
+
+def _why_unconfirmed(state: State, recovery: Recovery, group: RecoveredGroup) -> str:
+    """The standby's node was lost after the plan was made, so no lease would ever expire."""
+    why = why_may_still_serve(state, recovery.node_id, group.names)
+    if not why or is_confirmed_off(state, recovery.node_id):
+        return ""
+    return f"{why}: reconnect one of the two nodes, or make sure that {recovery.node_name} is off"
 
 
 def _writer_deadline(state: State, recovery: Recovery, group: RecoveredGroup, task: Task) -> float:
