@@ -343,7 +343,7 @@ class Liveness:
             for node_id in node_ids
             if node_id not in self._present and is_down(state.nodes.get(node_id))
         ]
-        updates = [update for one in gone for update in orphans(one, state.tasks_of_node(one), now)]
+        updates = [update for node_id in gone for update in orphans(state, node_id, now)]
         if not await self._write(
             updates, f"cannot mark the tasks of {len(gone)} nodes as orphaned yet"
         ):

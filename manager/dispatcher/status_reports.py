@@ -12,6 +12,7 @@ from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, ma
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
 from common.services.disconnect import granting_standbys, is_leased
+from common.services.service_volumes import volumes_of_task
 from manager.dispatcher.failures import AdmitOutput, failure_of
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
 from manager.dispatcher.status_writer import StatusUpdate
@@ -138,14 +139,22 @@ def _keys_in(description: NodeDescription) -> frozenset[bytes]:
     )
 
 
-def orphans(node_id: str, tasks: Iterable[Task], now: float) -> list[StatusUpdate]:
-    """Orphans the tasks of a node that has been down for too long."""
+def orphans(state: State, node_id: str, now: float) -> list[StatusUpdate]:
+    """Orphans the tasks of a node that has been down for too long.
+
+    Not the writers of a pair, which renews leases and syncs without a time limit. Its data may be recent enough for a
+    failover, so only a fence may end them.
+    """
+    pairs = (standby for standby in state.standbys_by_source.of(node_id) if standby.pair)
+    synced = {name for standby in pairs for name in standby.names}
     return [
         StatusUpdate(
             key=task.id, change=_observation(node_id, task.id, _orphaned(task.status, now))
         )
-        for task in tasks
-        if may_run(task) and not granting_standbys(task)  # a standby renews without a time limit
+        for task in state.tasks_of_node(node_id)
+        if may_run(task)
+        and not granting_standbys(task)
+        and not any(volume.writes and volume.name in synced for volume in volumes_of_task(task))
     ]
 
 

@@ -17,6 +17,8 @@ from manager.store.decision import Decision, soonest
 LEASE_EXPIRED = (
     "stopped by its node, which had no contact with a manager for longer than the task allows"
 )
+PAUSED_PER_ENTRY_MAX = 32
+"""So that they share an entry with the update of their node, which triggers the next decision."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,8 +78,7 @@ def decide(view: SilentNode, now: float) -> Decision:
             changes.append(orphaned(task, now, LEASE_EXPIRED))
         else:
             later.append(now + needed - view.silent_seconds)
-    if (
-        may_be_paused
-    ):  # a node that has returned meanwhile resumes it: the store then rejects the entry
-        changes.append(Update(object=view.node))
+    if may_be_paused:
+        # A node that has returned meanwhile resumes it: the store then rejects the entry.
+        changes = [Update(object=view.node), *changes[:PAUSED_PER_ENTRY_MAX]]
     return Decision(changes=tuple(changes), look_again_at=soonest(*later))

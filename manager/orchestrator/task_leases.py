@@ -31,6 +31,7 @@ from manager.orchestrator import grantors
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision
 from manager.store.state import State
+from manager.volumes.claims import is_node_ready
 
 
 def first_lease(service: Service, task: Task) -> TaskLease | None:
@@ -85,6 +86,8 @@ def decide(state: State, service: Service, now: float) -> Decision:
             extend = _needs_extension(node, is_leaderless=is_leaderless)
             seconds, grantor = _wanted_seconds(service, task), None
             if seconds and grantors.follows_pairs(state, task, node):
+                if not is_node_ready(state, node.id):
+                    continue  # It may be dead, and a new leader may not know of the latest syncs.
                 if now < (until := grantors.needed_until(state, service, node, standbys)):
                     grantor, due = grantors.grantor_for(state, task, standbys), min(due, until)
                 else:
