@@ -30,6 +30,10 @@ def with_report(
     if node_id != standby.target_id or report.status is None:
         return standby
     standby = replace(standby, pair=replace(standby.pair, status=report.status))
+    return _with_sync(state, standby, report, now)
+
+
+def _with_sync(state: State, standby: Standby, report: PairReport, now: float) -> Standby:
     if (sync := report.sync) is None or not _counts(state, standby, sync):
         return standby
     data_at = _began_at(state, sync, now)
