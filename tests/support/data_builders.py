@@ -3,13 +3,15 @@
 from dataclasses import replace
 from typing import Any
 
-from common.features import GUARDS, PROTECTION, SUPPORTED
+from common.features import GUARDS, PAIRS, PROTECTION, SUPPORTED
 from common.model.cluster import Cluster
 from common.model.history import History
 from common.model.node import Node, NodeState, Role
+from common.model.pair import Grantor, Pair, PairStatus, PairTerms
 from common.model.protection import ServiceProtection
 from common.model.service import JobStatus, ReplicatedJob, Service
 from common.model.standby import Standby, StandbyProgress, StandbyVolume
+from common.model.task import TaskLease
 from common.model.volume import VolumeCopy, VolumeUser
 from tests.support.builders import node
 from tests.support.volume_builders import TRACKING, copy, new_node
@@ -18,8 +20,11 @@ HISTORY = History(id="h")
 PROTECTED = ServiceProtection(
     stack="shop", standby_seconds=10, max_loss_seconds=300, lease_seconds=20
 )
-_RELEASE_3 = tuple(name for name in SUPPORTED if name not in (PROTECTION, GUARDS))
+_RELEASE_3 = tuple(name for name in SUPPORTED if name not in (PROTECTION, GUARDS, PAIRS))
 OLD_MANAGERS = replace(TRACKING, features=_RELEASE_3)
+WITHOUT_PAIRS = tuple(name for name in SUPPORTED if name != PAIRS)
+GRANTOR = Grantor(standby_id="s", pair_id="p")
+GRANTED = TaskLease(seconds=20, certain_seconds=20, number=2, grantor=GRANTOR)
 
 
 def old_node(name: str, **fields: Any) -> Node:
@@ -67,6 +72,15 @@ def standby(*names: str, history: History = HISTORY, **fields: Any) -> Standby:
         data_at=800.0,
     )
     return replace(complete, **fields)
+
+
+def pair(interval: float = 10, **status: Any) -> Pair:
+    """The pair "p", by default with a link."""
+    terms = PairTerms(id="p", interval_seconds=interval)
+    return Pair(terms=terms, status=PairStatus(**{"is_linked": True, **status}))
+
+
+REVOKED, FENCED = pair().revoked(), pair(fenced_id="p").revoked()
 
 
 def protected(service: Service, **fields: Any) -> Service:

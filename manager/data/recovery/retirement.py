@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 
+from common.features import PAIRS, supports
 from common.model.node import NodeState
 from common.model.pair import RENEW_SECONDS
 from common.model.standby import Standby
@@ -33,7 +34,16 @@ def retire_unwanted(
 
 def retire(state: State, standby: Standby) -> Change:
     """Ends a standby that no recovery can take any more."""
-    return detach(standby) if judge(state, standby).must_keep else start_deletion(standby)
+    return detach(standby) if _must_keep(state, standby) else start_deletion(standby)
+
+
+def _must_keep(state: State, standby: Standby) -> bool:
+    """The age of a revoked pair's data is unknown until its fence, which is therefore waited for."""
+    pair = standby.pair
+    is_ending = pair is not None and pair.terms.is_revoked and not pair.is_fenced
+    if is_ending and supports(state.nodes[standby.target_id], PAIRS):
+        return False
+    return judge(state, standby).must_keep
 
 
 def start_deletion(standby: Standby, *, is_deleted_by_user: bool = False) -> Change:
@@ -51,7 +61,7 @@ def await_deletion(state: State, standby: Standby, now: float) -> Decision:
     if (
         target is None
         or standby.target.ended_id == standby.id
-        or (target.status.state is NodeState.READY and judge(state, standby).must_keep)
+        or (target.status.state is NodeState.READY and _must_keep(state, standby))
     ):
         tasks = state.tasks.values() if standby.pair and target else ()
         if any(may_run(task) and standby.id in granting_standbys(task) for task in tasks):

@@ -8,25 +8,35 @@ import pytest
 
 from common.labels.table import VOLUME_KEEP_ANONYMOUS
 from common.model.container_spec import ContainerSpec, Mount, MountType
+from common.model.pair import SwarmMoment
+from common.model.standby import Activation
 from common.model.task import ContainerStatus, Task, TaskLease, TaskSpec, TaskState, TaskStatus
+from common.model.volume import VolumeUser
 from common.services import disconnect
 from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
-from manager.orchestrator import lease_expiry, task_leases
+from manager.orchestrator import grantors, lease_expiry, task_leases
 from manager.store.changes import Create, Update
 from manager.store.decision import Decision
-from tests.support.builders import NOW, service
+from tests.support.builders import NOW, node, service
 from tests.support.data_builders import (
+    GRANTED,
+    GRANTOR,
+    WITHOUT_PAIRS,
     as_job,
     as_manager,
+    data,
     disconnected,
     down,
     labelled,
     old_node,
+    pair,
     protected,
+    reported,
+    standby,
 )
 from tests.support.fake_clock import FakeBootClock, FakeClock
 from tests.support.mutation import Tables
-from tests.support.volume_builders import mounting, new_node, tracking
+from tests.support.volume_builders import TRACKING, mounting, new_node, tracking
 from worker.agent import lease as agent_lease
 
 TABLES = Tables()
@@ -77,6 +87,11 @@ FENCES = {
     "extended": (task(EXTENDED, acknowledged=2), NEW, 80.07),
     "shortened": (task(changed(20, 60), acknowledged=1), NEW, 80.07),
     "shortened and acknowledged": (task(changed(20, 60), acknowledged=2), NEW, 27.024),
+    "only its grantor is new": (task(GRANTED), NEW, 27.024),
+    "a new grantor on an unknown node": (task(GRANTED), None, 27.024),
+    "a new grantor on a node that was rolled back": (task(GRANTED), OLD, 40.03),
+    "shortened, with a grantor": (task(replace(GRANTED, certain_seconds=60)), NEW, 80.07),
+    "a label of the same length is replaced": (task(changed(20, 20)), NEW, 40.03),
     "removed": (task(changed(0, 0), acknowledged=2), NEW, None),
     "removed, which leaves the label": (task(changed(0, 30), LABEL, acknowledged=2), NEW, 50.04),
 }  # fmt: skip
@@ -89,6 +104,17 @@ def fence_seconds(leased, node):
     assert leased.lease or not disconnect.is_acknowledged(leased)
     return seconds and round(seconds, 6)
 
+
+REPLACED = replace(GRANTED, former_standbys=("r",))
+GRANTING = {
+    "no lease": (task(), []),
+    "no grantor": (task(FIRST), []),
+    "a new grantor": (task(REPLACED, acknowledged=1), ["r", "s"]),
+    "it is acknowledged": (task(REPLACED, acknowledged=2), ["s"]),
+    "the grantor is withdrawn": (task(replace(REPLACED, grantor=None)), ["r"]),
+}
+TABLES.add(GRANTING)(disconnect.granting_standbys)
+TABLES.add({"no task": (None, None)})(disconnect.grantor_of)
 
 KILLS = {  # the lease; how long after its end the agent kills, and the supervisor
     "a label": (task(None, LABEL), (30, 10, 13)),
@@ -182,6 +208,25 @@ def expiry(seconds, *tasks):
     return [change.task_id for change in decision.changes], wait
 
 
+PAIRED = task(GRANTED)
+MANY = [replace(PAIRED, id=f"t{number}") for number in range(40)]
+GRANTS = {  # seconds of silence; what the standby allows; tasks; the objects in the entry
+    "it may renew": (1e9, {"may_be_renewed": bool}, PAIRED, []),
+    "fenced before the leader's lease ends": (27, {}, PAIRED, []),
+    "both have ended": (28, {}, PAIRED, ["n1", "t"]),
+    "beside a task without a grantor": (FENCE, {}, PAIRED, replace(LEASED, id="u"), ["n1", "t", "u"]),
+    "handed over": (0, {"is_handed_over": bool}, PAIRED, ["n1", "t"]),
+    "more tasks than one entry takes": (28, {}, *MANY, ["n1", *(item.id for item in MANY[:32])]),
+}  # fmt: skip
+
+
+@TABLES.add(GRANTS)
+def expiry_with_a_grantor(seconds, answers, *tasks):
+    view = lease_expiry.SilentNode(node=DOWN, tasks=tasks, silent_seconds=seconds, **answers)
+    changes = lease_expiry.decide(view, NOW).changes
+    return [item.object.id if isinstance(item, Update) else item.task_id for item in changes]
+
+
 def lease_at_100(*contacts):
     clock = FakeClock()
     lease = agent_lease.Lease(Path("unused"), FakeBootClock(clock, ahead=100 - clock.monotonic()))
@@ -210,6 +255,44 @@ AGENT = {  # the contacts; whether the lease is over, what is left of 10 s of gr
 def agent_at_100(leased, *contacts):
     lease = lease_at_100(*contacts)
     return lease.is_over(leased), lease.grace_seconds(leased, 10), lease.limits(leased)
+
+
+NEXT_PAIR = replace(GRANTOR, pair_id="q")
+RENEWALS = {  # the leader's last answer, and the grants or their release; the seconds left, the limits, the silence
+    "no grant": (90, (10, (111, 114), math.inf)),
+    "a later grant": (70, (GRANTOR, 95), (15, (116, 119), 5)),
+    "an earlier grant": (90, (GRANTOR, 85), (10, (111, 114), 15)),
+    "a grant of another pair": (70, (NEXT_PAIR, 95), (-10, (91, 94), math.inf)),
+    "the grant is given up": (70, (GRANTOR, 95), "s", (-10, (91, 94), math.inf)),
+    "those of another standby are": (70, (GRANTOR, 95), "r", (15, (116, 119), 5)),
+}
+
+
+@TABLES.add(RENEWALS)
+def granted_at_100(contact, *events):
+    lease = lease_at_100(contact)
+    lease.tasks = lambda: (PAIRED,)
+    for event in events:
+        if isinstance(event, str):
+            lease.give_up_grants(event)
+        else:
+            lease.grant(*event)
+    assert lease.grantor_silence(NEXT_PAIR) == math.inf
+    return lease.left_seconds(PAIRED), lease.limits(PAIRED), lease.grantor_silence(GRANTOR)
+
+
+@TABLES.add({"no contact": (math.inf,), "a contact": (70, 30)})
+def silence_of_the_leader_at_100(*contacts):
+    return lease_at_100(*contacts).leader_silence()
+
+
+@TABLES.add({"an old leader": (None, None), "less the drift": (SwarmMoment(at=500), 1499)})
+def swarm_time_1000_s_later(sent):
+    lease = lease_at_100()
+    lease.note_time(sent)
+    lease.now = lambda: 1100
+    moment = lease.swarm_moment()
+    return moment and moment.at
 
 
 @TABLES.add({"none has expired": (81, 1), "one has": (79, 9), "all have": (70, math.inf)})
@@ -280,13 +363,86 @@ CHANGES = {  # the protection has a lease of 20 s, and accepts a loss of 300 s
 }  # fmt: skip
 
 
-@TABLES.add(CHANGES)
+def decide_leases(*objects):
+    """By default the service has a standby without a pair."""
+    state = tracking(PROTECTED, data("n1", WEB), standby(), *objects)
+    return task_leases.decide(state, state.services["web"], NOW)
+
+
+WEB, PAIR = VolumeUser(service="web", slot=1), standby(pair=pair())
+NO_STANDBY, SUSPENDED = standby("unrelated"), changed(0, 0)
+_ENCRYPTION = replace(TRACKING.spec.encryption_config, auto_lock_managers=True)
+AUTOLOCK = replace(TRACKING, spec=replace(TRACKING.spec, encryption_config=_ENCRYPTION))
+NEEDS = {
+    "a pair": (task(FIRST), PAIR, GRANTED),
+    "it has its grantor": (PAIRED, PAIR, UNCHANGED),
+    "the pair has ended": (PAIRED, replace(changed(20, 20, 3), former_standbys=("s",))),
+    "a lease from a label has no grantor": (task(changed(30, 30), LABEL), PAIR, UNCHANGED),
+    "nor has a reader": (task(), PAIR, protected(PLAIN, lease_seconds=0), UNCHANGED),
+    "no standby": (task(FIRST), NO_STANDBY, SUSPENDED),
+    "no standby, with old managers": (task(FIRST), NO_STANDBY, replace(TRACKING, features=WITHOUT_PAIRS), UNCHANGED),
+    "no standby, on an old node": (task(FIRST), NO_STANDBY, node("n1", features=WITHOUT_PAIRS), UNCHANGED),
+    "only another volume of the stack has one": (
+        task(FIRST), standby("shop_a"), reported(data("n1", replace(WEB, service="a"), name="shop_a"), stack="shop"),
+        UNCHANGED,
+    ),
+    "the standby is down, and recent enough": (task(FIRST), down("n2"), standby(data_at=701), UNCHANGED),
+    "it is down and too old": (task(FIRST), down("n2"), standby(data_at=700), SUSPENDED),
+    "but another is up": (task(FIRST), down("n2"), standby(data_at=700), standby(id="r", target_id="n3"), UNCHANGED),
+    "but the source may be dead": (task(FIRST), down("n2"), standby(data_at=700), disconnected("n1"), UNCHANGED),
+    "it is too old, but up": (task(FIRST), standby(data_at=1), UNCHANGED),
+    "the quorum needs the source": (task(FIRST), as_manager(NEW), M2, SUSPENDED),
+    "a manager restarts": (task(FIRST), as_manager(EXITS), M2, M3, EXTENDED),
+    "it restarts with autolock": (task(FIRST), AUTOLOCK, as_manager(EXITS), M2, M3, SUSPENDED),
+    "it runs with autolock": (task(FIRST), AUTOLOCK, as_manager(NEW), M2, M3, UNCHANGED),
+    "its host shuts down with autolock": (
+        task(FIRST), AUTOLOCK, as_manager(new_node("n1", is_exiting=True, is_shutting_down=True)), M2, M3, UNCHANGED,
+    ),
+    "a worker restarts with autolock": (task(FIRST), AUTOLOCK, EXITS, EXTENDED),
+}  # fmt: skip
+
+
+@TABLES.add(CHANGES | NEEDS)
 def next_lease(*objects):
-    state = tracking(PROTECTED, *objects)
-    if not (changes := task_leases.decide(state, state.services["web"]).changes):
+    if not (changes := decide_leases(*objects).changes):
         return UNCHANGED
     (update,) = changes
     return update.object.lease
+
+
+@TABLES.add({"the standby is up": (None,), "it is down": (down("n2"), 1100)})
+def next_look_at_the_leases(*objects):
+    return decide_leases(task(FIRST), *objects).look_again_at
+
+
+def rival(*names, **fields):
+    return standby(
+        *names, **{"id": "r", "target_id": "n3", "pair": pair(), "created_at": 1, **fields}
+    )
+
+
+CHOICES = {  # the standby s is older than r
+    "no standby": (None,),
+    "the newer one": (PAIR, rival(), "r"),
+    "of the same age, in any order": (rival(created_at=0), PAIR, "s"),
+    "the complete one": (PAIR, rival(data_at=0), "s"),
+    "the one with its volume": (replace(PAIR, data_at=0), rival("wal"), "s"),
+    "its volume is joining": (PAIR, rival("wal", joining=PAIR.volumes), "r"),
+    "the one that is up": (PAIR, down("n2"), rival("wal", data_at=0), "r"),
+    "not one of another source": (PAIR, rival(source_id="n2"), "s"),
+    "not one that is activated": (PAIR, rival(activation=Activation(id="a", started_at=NOW, replaced={})), "s"),
+    "the best one is no pair": (PAIR, rival(pair=None), None),
+}  # fmt: skip
+
+
+@TABLES.add(CHOICES)
+def chosen_grantor(*objects):
+    state, writer = (
+        tracking(*objects),
+        task(mounts=(DATA, Mount(source="wal", target="/wal", read_only=True))),
+    )
+    grantor = grantors.grantor_for(state, writer, state.standbys.values())
+    return grantor and grantor.standby_id
 
 
 JOBS = {  # the job's mount, the change of its task, and that task's labels afterwards
@@ -316,6 +472,8 @@ EXITING = {
     "one of two managers": ("m1", task(FIRST), M1, M2, True),
     "extended": ("n1", task(EXTENDED, acknowledged=1), True),
     "extended and acknowledged": ("n1", task(EXTENDED, acknowledged=2), False),
+    "suspended": ("n1", task(SUSPENDED, acknowledged=1), True),
+    "suspended and acknowledged": ("n1", task(SUSPENDED, acknowledged=2), False),
     "no lease yet": ("n1", task(), False),
     "no longer protected": ("n1", task(FIRST), PLAIN, False),
     "the task has ended": ("n1", task(FIRST, state=TaskState.FAILED), False),
@@ -341,6 +499,7 @@ EQUIVALENT = {
         "renew: sent_at >= self._last_contact",  # only checks the leases once more
         "spare_seconds: one >= 0",  # the filter has dropped 0
     ],
+    grantors: [],
     lease_expiry: ["note: without node is None"],  # a removed node is not down
     task_leases: [
         "_wanted_seconds: without own",  # ``lease_of`` is never None there

@@ -16,12 +16,15 @@ from manager.volumes.deletion import Confirmation, Outcome, Replacement
 from manager.volumes.inventory import InBackup
 from tests.support.builders import NOW, numbered_ids
 from tests.support.data_builders import (
+    FENCED,
     HISTORY,
     OLD_MANAGERS,
+    REVOKED,
     data,
     disconnected,
     down,
     old_node,
+    pair,
     reported,
     rollback,
     standby,
@@ -167,6 +170,10 @@ STANDBYS = {
     "a branch before the last sync": (deleting(), READ, branch(799), LAST_COPY),
     "a branch, synced after a rollback": (deleting(), READ, branch(900), rollback(799), CONFIRMED),
     "a branch, synced at a rollback": (deleting(), READ, branch(900), rollback(800), LAST_COPY),
+    "a branch at the last sync of a pair": (standby(pair=pair()), READ, branch(800), CONFIRMED),
+    "the pair may have synced since": (deleting(pair=REVOKED), READ, branch(900), LAST_COPY),
+    "it may have synced, but only from the holder": (deleting(pair=REVOKED), READ, CONFIRMED),
+    "the pair is fenced": (deleting(pair=FENCED), READ, branch(800), CONFIRMED),
     "the standby of a refreshed clone": (deleting(), READ, REFRESHED, CONFIRMED),
 }  # fmt: skip
 

@@ -121,7 +121,8 @@ async def test_it_plans_the_moves_and_succeeds_with_one_standby_for_all_volumes(
             for one in found.state.tasks.values()
             if one.lease and one.lease.number > 1 and is_running(one)
         )
-        silent = replace(task, status=replace(task.status, acknowledged_lease=0))
+        added = replace(task.lease, certain_seconds=0.0)  # not a mere change of its grantor
+        silent = replace(task, lease=added, status=replace(task.status, acknowledged_lease=0))
         await found.world.abdicate()
         await found.world.store.propose([Update(object=silent)])
         assert "waiting for its lease" in [one.text for one in status(found).rows]

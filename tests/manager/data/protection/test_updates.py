@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from common.model.node import Availability
 from common.model.policies import FailureAction, UpdateConfig
 from common.model.service import UpdateState
 from manager.services.protection_conflicts import conflict_of
@@ -23,7 +24,10 @@ def template(found, name, **container):
 async def test_old_tasks_stay_protected_while_an_update_that_drops_their_mount_is_paused(labels):
     async with site(SHOP) as found:
         await protect(found.world)
-        await found.made.create("web", "data", mode=3, labels=labels, on="node.hostname==w1")
+        # A constraint would also rule out the standby, without which no task needs a lease.
+        await found.change_node("w2", availability=Availability.PAUSE)
+        await found.made.create("web", "data", mode=3, labels=labels)
+        await found.change_node("w2", availability=Availability.ACTIVE)
         config = UpdateConfig(parallelism=1, failure_action=FailureAction.PAUSE)
         broken = template(found, "web", mounts=(), image="missing")
         await found.world.change_spec("web", task_template=broken, update_config=config)

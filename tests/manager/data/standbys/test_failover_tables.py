@@ -8,21 +8,26 @@ from common.model.history import History
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import FailoverOutlook, Stop, StopStage
 from common.model.swarm_time import Period, SwarmTime
-from common.model.task import TaskState
-from common.model.volume import Staleness, StaleReason, VolumeUser
+from common.model.task import TaskLease, TaskState
+from common.model.volume import Failover, Staleness, StaleReason, VolumeUser
 from common.services.disconnect import STOP_AFTER_LABEL, fence_seconds
 from manager.cluster.reasons import Code, Reason
-from manager.data.standbys import failover, lost_volumes
+from manager.data.standbys import failover, lost_volumes, revocation
 from manager.store.changes import ClaimVolume
 from manager.volumes.groups import group_of
 from tests.support.builders import NOW, applied, numbered_ids, task
 from tests.support.data_builders import (
+    FENCED,
+    GRANTED,
+    GRANTOR,
     OLD_MANAGERS,
+    REVOKED,
     as_job,
     data,
     disconnected,
     down,
     labelled,
+    pair,
     protected,
     reported,
     rollback,
@@ -200,12 +205,49 @@ RETRIES = {
 }  # fmt: skip
 
 
+def waiting(seconds):
+    return protected(mounting("data"), failover_after_seconds=seconds)
+
+
+def granted_by(standby_id):
+    return task(
+        of=DATABASE, lease=replace(GRANTED, grantor=replace(GRANTOR, standby_id=standby_id))
+    )
+
+
+REBOOTED = pair(is_linked=False, has_rebooted=True, fenced_id="p").revoked()
+FAILING = pair(is_failing=True)
+PAIRS = {
+    "not revoked": (fenced(pair=pair()), Code.NOT_REVOKED),
+    "revoked": (fenced(pair=REVOKED), Code.NOT_REVOKED),
+    "an earlier pair is fenced": (fenced(pair=pair(fenced_id="o").revoked()), Code.NOT_REVOKED),
+    "a fence is reported before the revocation": (fenced(pair=pair(fenced_id="p")), Code.NOT_REVOKED),
+    "the pair is fenced": (fenced(pair=FENCED), 100),
+    "both nodes are cut off": (fenced(pair=REVOKED), down("n2"), Code.STANDBY_DOWN),
+    "an obstacle puts the revocation off": (fenced(pair=pair()), accepting(99), Code.EXCESSIVE_LOSS),
+    "a former standby may renew the lease": (fenced(pair=FENCED), granted_by("gone"), Code.GRANTOR_UNREACHABLE),
+    "a lease is suspended": (task(of=DATABASE, lease=TaskLease(seconds=0, certain_seconds=0)), Code.LEASE_SUSPENDED),
+    "a source that is up is not waited for": (*missing(51), waiting(600), fenced(pair=pair()), 100),
+    "just before --failover-after": (waiting(151), Code.AWAITS_SOURCE),
+    "at --failover-after": (waiting(150), 100),
+    "no wait, by a leader whose time is behind": (waiting(0), INTERRUPTED, data("n1", DB, lost_at=NOW + 1), 100),
+    "299 s after both were down": (*silent(299), waiting(60), fenced(pair=REBOOTED), Code.AWAITS_SOURCE),
+    "300 s after both were down": (*silent(300), fenced(pair=REBOOTED), 100),
+    "both were down after a last sync": (fenced(pair=REBOOTED, idle=SYNCED), 0),
+    "linked, but syncs fail": (fenced(pair=FAILING), Code.CANNOT_HAND_OVER),
+    "linked, but a move has suspended syncs": (fenced(pair=pair(0)), Code.CANNOT_HAND_OVER),
+    "syncs fail after the last one": (fenced(pair=FAILING, idle=SYNCED), Code.NOT_REVOKED),
+    "syncs fail without a link": (fenced(pair=pair(is_failing=True, is_linked=False)), Code.NOT_REVOKED),
+    "syncs fail after the revocation": (fenced(pair=FAILING.revoked()), Code.NOT_REVOKED),
+}  # fmt: skip
+
+
 def plan_with(*objects):
     state = state_with(*objects)
     return failover.failover_plan(state, group_of(state, state.copies["data@n1"]), NOW)
 
 
-@TABLES.add(LOSSES | STOPS | FENCES | LOST_VOLUMES | RETRIES)
+@TABLES.add(LOSSES | STOPS | FENCES | LOST_VOLUMES | RETRIES | PAIRS)
 def loss(*objects):
     if isinstance(planned := plan_with(*objects), Reason):
         return planned.code
@@ -232,6 +274,8 @@ MARKS = {
     "its lease has expired": (replace(INTERRUPTED, fenced_at=0), ORPHANED, (NOW, {"db": "db"})),
     "only a reader runs": (fenced(0), task(of=READER), (NOW, {})),
     "fenced earlier": (down("n2"), (900, {})),
+    "a pair has synced since": (fenced(pair=REVOKED, data_at=950), (950, {})),
+    "the clock was set back": (fenced(data_at=950), (900, {})),
     "the node is back": (INTERRUPTED, new_node("n1"), (0, {})),
 }
 
@@ -241,6 +285,39 @@ def fence_and_interrupted_services(*objects):
     state = state_with(*objects)
     marked = applied(state, decide(state).changes).standbys["s"]
     return marked.fenced_at, marked.interrupted
+
+
+LINKED, UNLINKED = fenced(pair=pair()), fenced(pair=pair(is_linked=False))
+SERVING = replace(INTERRUPTED, fenced_at=0, pair=pair())
+SECOND = standby("files", id="t", target_id="n3", fenced_at=900, pair=pair())
+REFUSING = accepting(99)
+REVOCATIONS = {
+    "a failover is due": (SERVING, granted_by("s"), SECOND, ["s"]),
+    "another pair renews a writer's lease": (SERVING, granted_by("t"), SECOND, ["s", "t"]),
+    "no failover is wanted": (LINKED, mounting("data"), []),
+    "it would lose too much": (LINKED, REFUSING, []),
+    "it is not due yet": (LINKED, waiting(151), []),
+    "no last sync is possible": (fenced(pair=FAILING), []),
+    "no link": (UNLINKED, REFUSING, ["s"]),
+    "no link to a source that is up": (replace(UNLINKED, fenced_at=0), new_node("n1"), []),
+    "revoked already": (fenced(pair=REVOKED, outlook=FailoverOutlook.IMMINENT), []),
+    "the target has returned 9 s ago": (LINKED, replace(new_node("n2"), updated_at=NOW - 9), []),
+    "it has returned 10 s ago": (LINKED, replace(new_node("n2"), updated_at=NOW - 10), ["s"]),
+    "the target was removed": (replace(LINKED, target_id="gone"), []),
+    "the source was removed": (standby(pair=pair(), source_id="gone"), ["s"]),
+    "a user recovers the node": (LINKED, REFUSING, recovery("files"), ["s"]),
+    "a user recovers another node": (LINKED, REFUSING, replace(recovery("files"), node_id="n3"), []),
+    "a recovery has failed": (LINKED, REFUSING, failed(20), []),
+    "another group fails over": (LINKED, REFUSING, recovery("files", failover=Failover(data_at=1, fenced_at=2)), []),
+}  # fmt: skip
+
+
+@TABLES.add(REVOCATIONS)
+def revoked_pairs(*objects):
+    state = state_with(*objects)
+    decision = failover.decide(state, state.standbys["s"].source_id, NOW, numbered_ids())
+    written = (change.object for change in decision.changes)
+    return sorted(item.id for item in written if item.pair.terms.is_revoked)
 
 
 POSSIBLE, IMMINENT, REFUSED = (
@@ -258,6 +335,8 @@ OUTLOOKS = {  # the outlook, and the time of the next decision
     "30 s before the fence": (*silent(FENCE - 30), UNFENCED, RUNS, (IMMINENT, SOON)),
     "31 s before the fence": (*silent(FENCE - 31), UNFENCED, RUNS, (POSSIBLE, SOON)),
     "31 s before the end of an idle wait": (*silent(FENCE - 31), (POSSIBLE, SOON)),
+    "30 s before --failover-after": (waiting(180), (IMMINENT, SOON)),
+    "31 s before --failover-after": (waiting(181), (POSSIBLE, SOON)),
     "the loss is acceptable so far": (accepting(200), UNFENCED, RUNS, (IMMINENT, SOON)),
     "the loss is too large already": (accepting(199), UNFENCED, RUNS, (REFUSED, SOON)),
     "a task has no lease": (UNFENCED, task(of=DATABASE), (REFUSED, SOON)),
@@ -321,6 +400,7 @@ EQUIVALENT = {
         "decide: always is_due",  # the next line filters the groups again
     ],
     lost_volumes: [],
+    revocation: [],
 }
 
 

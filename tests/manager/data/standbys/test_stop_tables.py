@@ -14,6 +14,7 @@ from manager.data.standbys import stops
 from manager.volumes.groups import group_of
 from tests.support.builders import NOW, task
 from tests.support.data_builders import (
+    FENCED,
     OLD_MANAGERS,
     as_job,
     data,
@@ -152,6 +153,18 @@ def stop_of_all_writers(before, last_task):
     return stops.noted(state_with(DATABASE, last_task), standby(idle=before), NOW).idle
 
 
+HANDOVERS = {
+    "the task that seems to run has handed over": ((RUNS.id,), SYNCED),
+    "another task has": (("other",), None),
+}
+
+
+@TABLES.add(HANDOVERS)
+def stop_after_a_handover(task_ids):
+    before = standby(idle=SYNCED, pair=replace(FENCED, handed_over=task_ids))
+    return stops.noted(state_with(DATABASE, RUNS, DEAD), before, NOW).idle
+
+
 LIMIT = {
     "100 removed services and one with a claim": (100, set()),
     "101 and one that is started again": (101, DATABASE, {"s1"}),
@@ -208,6 +221,19 @@ def after_request_and_after_success(stop):
     return after
 
 
+ROUTINE_SYNCS = {
+    "stopping": (STOPPING, 901, STOPPING),
+    "stopped before it": (STOPPED, 901, SYNCED),
+    "requested before it": (REQUESTED, 901, SYNCED),
+    "stopped at its start": (STOPPED, 900, STOPPED),
+}
+
+
+@TABLES.add(ROUTINE_SYNCS)
+def after_a_routine_sync(stop, began_at):
+    return stops.after_sync_at(known(stop), began_at).stops["db"]
+
+
 UNSYNCED = {
     "no stop": (standby(), ([], False)),
     "one of two is synced": (standby(stops={"db": STOPPED, "other": SYNCED}), (["db"], True)),
@@ -253,6 +279,7 @@ EQUIVALENT = [
     "_scaled_down: never task.desired_state < TaskState.REMOVE",
     "_scaled_down: without task.service_id",
     "_scaled_down: without task.slot",
+    "noted: without standby.pair.handed_over",  # only saves the loop
     # A name that is not stopped now comes from the known stops.
     "noted: without known",
 ]
