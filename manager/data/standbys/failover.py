@@ -283,8 +283,9 @@ def _unsynced_stop(state: State, standby: Standby) -> Reason | None:
 
 def _written_until(state: State, standby: Standby) -> float:
     """The end of the time whose writes a failover gives up."""
-    uncounted = state.time.uncounted_seconds(standby.data_at, standby.fenced_at)
-    return standby.data_at if standby.has_last_writes else standby.fenced_at + uncounted
+    until = revocation.end_of_writes(standby)
+    uncounted = state.time.uncounted_seconds(standby.data_at, until)
+    return standby.data_at if standby.has_last_writes else until + uncounted
 
 
 def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> Reason | None:
@@ -400,6 +401,7 @@ def _fence_marks(state: State, node_id: str, now: float) -> Iterator[Change]:
 
 
 def _with_fence(state: State, standby: Standby, now: float) -> Standby:
+    standby = revocation.with_end_of_leases(state, standby, now)
     if not lost_volumes.is_unavailable(state, standby.source_id, source_copies(state, standby)):
         return replace(standby, fenced_at=0.0, interrupted={})
     writers = running_writers(state, standby.source_id, standby.names)

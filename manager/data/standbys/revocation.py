@@ -1,15 +1,19 @@
 """When a pair whose source is lost has to end, and what a failover waits for until then. Pure."""
 
+from dataclasses import replace
 from typing import Final
 
-from common.model.pair import REBOOT_WAIT_SECONDS
+from common.model.node import is_down
+from common.model.pair import REBOOT_WAIT_SECONDS, Pair
 from common.model.standby import Standby
+from common.services.disconnect import granting_standbys, silence_seconds_until_stopped
 from manager.cluster.reasons import Code, Reason
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost, name_of_node
 from manager.volumes.grants import unreachable_grantors
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.locks import running_writers
+from manager.volumes.standbys import source_copies
 
 RETURN_SECONDS: Final = 10.0
 """A source that was cut off together with its standby gets this long to follow it back."""
@@ -24,6 +28,7 @@ def must_revoke(state: State, standby: Standby, now: float, *, is_failover_due: 
     is_recovered = any(
         group.is_open and not group.failover for item in own for group in item.groups
     )
+    is_recovered |= any(copy.stale for copy in source_copies(state, standby))  # by `volume use`
     if is_recovered or standby.source_id not in state.nodes or not pair.status.is_linked:
         return True
     target = state.nodes.get(standby.target_id)
@@ -45,9 +50,39 @@ def why_source_is_awaited(
         return Reason(
             Code.AWAITS_SOURCE, seconds=seconds, node=host, detail=detail, arguments=(host,)
         )
-    if pair and pair.status.is_linked and pair.status.is_failing and not pair.terms.is_revoked:
+    if pair and not standby.has_last_writes and _serves_without_syncs(pair):
         return Reason(Code.CANNOT_HAND_OVER, node=host, arguments=(host,))
     return None
+
+
+def _serves_without_syncs(pair: Pair) -> bool:
+    """A source without a leader cannot learn that syncs have resumed, as after a move that has failed."""
+    can_sync = pair.terms.interval_seconds and not pair.status.is_failing
+    return pair.status.is_linked and not (can_sync or pair.terms.is_revoked)
+
+
+def with_end_of_leases(state: State, standby: Standby, now: float) -> Standby:
+    """Notes ``Pair.leases_end_at`` before the writers are orphaned, since their records may then be deleted."""
+    pair, node = standby.pair, state.nodes.get(standby.source_id)
+    if pair is None:
+        return standby
+    if not is_down(node):
+        return replace(standby, pair=replace(pair, leases_end_at=0.0))
+    writers = running_writers(state, standby.source_id, standby.names)
+    fences = [silence_seconds_until_stopped(task, node) or 0.0 for task in writers]
+    grantors = {key for task in writers for key in granting_standbys(task)}
+    if pair.leases_end_at or not (fences and all(fences)) or grantors - {standby.id}:
+        return standby
+    return replace(standby, pair=replace(pair, leases_end_at=now + max(fences)))
+
+
+def end_of_writes(standby: Standby) -> float:
+    """At most ``fenced_at``. A target that was down too confirms the fence long after its last grant."""
+    pair = standby.pair
+    if not (pair and pair.is_fenced and pair.leases_end_at and pair.status.granted_within_seconds):
+        return standby.fenced_at
+    granted_until = standby.data_at + pair.status.granted_within_seconds
+    return min(standby.fenced_at, max(pair.leases_end_at, granted_until))
 
 
 def why_grants_are_open(state: State, group: VolumeGroup, standby: Standby) -> Reason | None:

@@ -8,6 +8,7 @@ import pytest
 
 from common.labels.table import VOLUME_KEEP_ANONYMOUS
 from common.model.container_spec import ContainerSpec, Mount, MountType
+from common.model.node import Availability
 from common.model.pair import SwarmMoment
 from common.model.standby import Activation
 from common.model.task import ContainerStatus, Task, TaskLease, TaskSpec, TaskState, TaskStatus
@@ -373,6 +374,7 @@ WEB, PAIR = VolumeUser(service="web", slot=1), standby(pair=pair())
 NO_STANDBY, SUSPENDED = standby("unrelated"), changed(0, 0)
 _ENCRYPTION = replace(TRACKING.spec.encryption_config, auto_lock_managers=True)
 AUTOLOCK = replace(TRACKING, spec=replace(TRACKING.spec, encryption_config=_ENCRYPTION))
+PAUSED = new_node("n2", availability=Availability.PAUSE)
 NEEDS = {
     "a pair": (task(FIRST), PAIR, GRANTED),
     "it has its grantor": (PAIRED, PAIR, UNCHANGED),
@@ -392,6 +394,11 @@ NEEDS = {
     "but the source may be dead": (task(FIRST), down("n2"), standby(data_at=700), disconnected("n1"), UNCHANGED),
     "it is too old, but up": (task(FIRST), standby(data_at=1), UNCHANGED),
     "the quorum needs the source": (task(FIRST), as_manager(NEW), M2, SUSPENDED),
+    "the quorum needs the target": (task(FIRST), as_manager(new_node("n2")), UNCHANGED),
+    "it needs the target, which is paused": (task(FIRST), as_manager(PAUSED), SUSPENDED),
+    "that target shuts down": (task(FIRST), as_manager(new_node("n2", is_shutting_down=True)), SUSPENDED),
+    "it does not need the paused target": (task(FIRST), as_manager(PAUSED), M2, M3, UNCHANGED),
+    "the target was just removed": (task(FIRST), standby(target_id="gone"), UNCHANGED),
     "a manager restarts": (task(FIRST), as_manager(EXITS), M2, M3, EXTENDED),
     "it restarts with autolock": (task(FIRST), AUTOLOCK, as_manager(EXITS), M2, M3, SUSPENDED),
     "it runs with autolock": (task(FIRST), AUTOLOCK, as_manager(NEW), M2, M3, UNCHANGED),
@@ -495,11 +502,20 @@ def test_decision(row):
 EQUIVALENT = {
     disconnect: ["is_leased: never task.lease is None"],  # only saves parsing the label
     agent_lease: [
+        # Either value differs from every contact.
+        "__init__: without None",
+        "__init__: without {}",
+        "_granted_until: always grantor",  # no grant has the key None
         "grace_seconds: without task is None",  # then ``left`` is None too
         "renew: sent_at >= self._last_contact",  # only checks the leases once more
         "spare_seconds: one >= 0",  # the filter has dropped 0
     ],
-    grantors: [],
+    grantors: [
+        # These only narrow the type.
+        "_will_be_locked: without cluster is not None",
+        "needed_until: without 0.0",
+        *["standbys_of_stack: always stack"] * 2,  # unused for a service without protection
+    ],
     lease_expiry: ["note: without node is None"],  # a removed node is not down
     task_leases: [
         "_wanted_seconds: without own",  # ``lease_of`` is never None there

@@ -215,6 +215,11 @@ def granted_by(standby_id):
     )
 
 
+def confirmed_late(leases_end_at, granted_within_seconds, fenced_id="p"):
+    known = pair(fenced_id=fenced_id, granted_within_seconds=granted_within_seconds).revoked()
+    return fenced(pair=replace(known, leases_end_at=leases_end_at))
+
+
 REBOOTED = pair(is_linked=False, has_rebooted=True, fenced_id="p").revoked()
 FAILING = pair(is_failing=True)
 PAIRS = {
@@ -223,7 +228,15 @@ PAIRS = {
     "an earlier pair is fenced": (fenced(pair=pair(fenced_id="o").revoked()), Code.NOT_REVOKED),
     "a fence is reported before the revocation": (fenced(pair=pair(fenced_id="p")), Code.NOT_REVOKED),
     "the pair is fenced": (fenced(pair=FENCED), 100),
+    "the grants ended before the fence": (confirmed_late(860, 70), 70),
+    "the leader's leases ended after them": (confirmed_late(880, 70), 80),
+    "the fence came first": (confirmed_late(880, 101), 100),
+    "the end of the grants is unknown": (confirmed_late(880, 0), 100),
+    "the end of the leases is unknown": (confirmed_late(0, 70), 100),
+    "the grants of an earlier pair ended": (confirmed_late(860, 70, "o"), accepting(99), Code.EXCESSIVE_LOSS),
     "both nodes are cut off": (fenced(pair=REVOKED), down("n2"), Code.STANDBY_DOWN),
+    "its age is not judged meanwhile": (fenced(pair=REVOKED), down("n2"), rollback(800), Code.STANDBY_DOWN),
+    "no obstacle puts a fence off": (fenced(0), accepting(99), Code.NOT_FENCED),
     "an obstacle puts the revocation off": (fenced(pair=pair()), accepting(99), Code.EXCESSIVE_LOSS),
     "a former standby may renew the lease": (fenced(pair=FENCED), granted_by("gone"), Code.GRANTOR_UNREACHABLE),
     "a lease is suspended": (task(of=DATABASE, lease=TaskLease(seconds=0, certain_seconds=0)), Code.LEASE_SUSPENDED),
@@ -288,7 +301,7 @@ def fence_and_interrupted_services(*objects):
 
 
 LINKED, UNLINKED = fenced(pair=pair()), fenced(pair=pair(is_linked=False))
-SERVING = replace(INTERRUPTED, fenced_at=0, pair=pair())
+SERVING = replace(INTERRUPTED, fenced_at=0, pair=replace(pair(), leases_end_at=880))
 SECOND = standby("files", id="t", target_id="n3", fenced_at=900, pair=pair())
 REFUSING = accepting(99)
 REVOCATIONS = {
@@ -307,6 +320,7 @@ REVOCATIONS = {
     "the source was removed": (standby(pair=pair(), source_id="gone"), ["s"]),
     "a user recovers the node": (LINKED, REFUSING, recovery("files"), ["s"]),
     "a user recovers another node": (LINKED, REFUSING, replace(recovery("files"), node_id="n3"), []),
+    "a user has chosen another copy": (LINKED, data("n1", stale=STALE), ["s"]),
     "a recovery has failed": (LINKED, REFUSING, failed(20), []),
     "another group fails over": (LINKED, REFUSING, recovery("files", failover=Failover(data_at=1, fenced_at=2)), []),
 }  # fmt: skip
@@ -318,6 +332,30 @@ def revoked_pairs(*objects):
     decision = failover.decide(state, state.standbys["s"].source_id, NOW, numbered_ids())
     written = (change.object for change in decision.changes)
     return sorted(item.id for item in written if item.pair.terms.is_revoked)
+
+
+@TABLES.add({"one that never fails over adds no wait": (None, 300), "a longer wait": (301, 301)})
+def wait_after_a_reboot(failover_after_seconds):
+    state = state_with(waiting(failover_after_seconds))
+    group = group_of(state, state.copies["data@n1"])
+    return revocation.why_source_is_awaited(state, group, fenced(pair=REBOOTED), 0).seconds
+
+
+LEASE_ENDS = {
+    "a writer runs on its grants": (granted_by("s"), 1027.024),
+    "another has a longer lease": (granted_by("s"), replace(RUNS, id="u"), 1050.04),
+    "another has no lease": (granted_by("s"), task(2, of=DATABASE), 0),
+    "it runs on the grants of another pair": (granted_by("t"), 0),
+    "no writer runs": (0,),
+    "noted earlier": (SERVING, granted_by("s"), 880),
+    "the source is back": (SERVING, granted_by("s"), new_node("n1"), 0),
+}
+
+
+@TABLES.add(LEASE_ENDS)
+def end_of_the_leaders_leases(*objects):
+    state = state_with(LINKED, *objects)
+    return round(applied(state, decide(state).changes).standbys["s"].pair.leases_end_at, 6)
 
 
 POSSIBLE, IMMINENT, REFUSED = (
@@ -395,12 +433,18 @@ def test_decision(row):
 EQUIVALENT = {
     failover: [
         # Only a protected stack has several covers, and each has one of its services.
+        "_is_due: without wants_failover(cover.group)",
         "_outlook_marks: always wants_failover(one.group)",
         "_plan_from: without not names",  # a cover needs at least one volume
+        "_revocations: without standby.pair",  # only narrows the type
         "decide: always is_due",  # the next line filters the groups again
     ],
     lost_volumes: [],
-    revocation: [],
+    revocation: [
+        # These only narrow the type.
+        "must_revoke: without pair is None",
+        "with_end_of_leases: without 0.0",
+    ],
 }
 
 

@@ -339,6 +339,26 @@ def renewal(*objects):
     return grants.may_be_renewed(state, writer), grants.unreachable_grantors(state, writer)
 
 
+SERVES = (
+    "node n1 may still run service db and accept writes, "
+    "because its standby cannot be reached either, and may be renewing its lease"
+)
+OUTAGES = {  # why the user must confirm that the source is off, and whether the standby's record must stay
+    "both are down": (DEAD, down("n2"), READS, (SERVES, True)),
+    "only the source is": (DEAD, ("", True)),
+    "only the target is": (down("n2"), ("", False)),
+    "the writer has no grantor": (DEAD, down("n2"), replace(RUNS, lease=None), ("", False)),
+    "it has ended": (DEAD, down("n2"), replace(ended(900), lease=GRANTED), ("", False)),
+}
+
+
+@TABLES.add(OUTAGES)
+def confirmation_and_record(*objects):
+    state = state_with(RUNS, *objects)
+    why = grants.why_may_still_serve(state, "n1", ("data",))
+    return why, grants.is_awaited_grantor(state, state.standbys["s"])
+
+
 HANDED_OVER = paired(pair=replace(FENCED, handed_over=("t",)))
 ENDS = {
     "its grantor names it": (RUNS, HANDED_OVER, True),
@@ -395,7 +415,11 @@ def test_decision(row):
 
 EQUIVALENT = {
     grants: [],
-    pair_reports: [],
+    pair_reports: [
+        # These only narrow the type.
+        "_with_handover: without pair",
+        "with_report: never standby.pair is None",
+    ],
     pair_updates: [],
 }
 
