@@ -67,6 +67,8 @@ class Pair:
     status: PairStatus = field(default_factory=PairStatus)
     handed_over: tuple[str, ...] = ()
     """The writers that have ended before the last sync, which their node could tell only the target."""
+    leases_end_at: Timestamp = 0.0
+    """While the source is down: after this, writers run only on grants of this target; 0.0: unknown."""
 
     @property
     def is_fenced(self) -> bool:

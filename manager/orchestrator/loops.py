@@ -274,7 +274,8 @@ def _protected(state: State, node_id: str = "") -> list[str]:
 
 def _lease_facts(node: Node) -> object:
     described = node.description
-    return node.status.state, node.spec.role, described.is_exiting, described.is_shutting_down
+    exits = described.is_exiting, described.is_shutting_down
+    return node.status.state, node.spec.role, node.spec.availability, exits
 
 
 class LeaseLoop:
