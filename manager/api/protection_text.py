@@ -21,7 +21,7 @@ from manager.cluster.quorum import has_spare_manager, managers_in
 from manager.data.moves.colocation import disagreements
 from manager.data.protection.preview import Preview
 from manager.dispatcher.fence_times import time_to_fence
-from manager.status.problems.drill.survival import uncovered_data
+from manager.status.problems.drill.survival import data_without_standby
 from manager.volumes.protected_services import interval_for
 from manager.volumes.warnings import WARNINGS_MAX, overruled_off_warnings
 
@@ -68,7 +68,9 @@ def notes(preview: Preview) -> list[str]:
 
 def warnings(preview: Preview, now: float) -> list[str]:
     """What the protection does not give."""
-    found = [*_about_managers(preview), *(why.text(preview) for why in uncovered_data(preview))]
+    found = [*_about_managers(preview)]
+    for why in data_without_standby(preview):
+        found.append("; ".join(filter(None, (why.text(preview), why.advice))))
     found += disagreements(preview, preview.covered, now)
     found += (text for one in preview.covered for text in overruled_off_warnings(one))
     return first_warnings(found, WARNINGS_MAX)

@@ -29,6 +29,7 @@ from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import active_move, is_node_lost, name_of_node, pinned_volumes
 from manager.volumes.groups import VolumeGroup
+from manager.volumes.host_needs import unconfirmed
 from manager.volumes.protected_services import protection_of
 from manager.volumes.standbys import copied_group, is_available, standby_volumes, standbys_of
 
@@ -55,6 +56,9 @@ def protection_status(state: State, query: Query, now: float) -> Status:
         return status._replace(state=_FAILED, reason=why)
     rows = [_of_group(preview, one, now, must_move=one.copies[0].id in moving) for one in groups]
     rows += (row for service in preview.covered for row in _of_service(preview, service))
+    rows += (
+        Row(f"hosts for {why.services[0]}", why.text(state)) for why in unconfirmed(state, query.id)
+    )
     status = status._replace(rows=tuple(rows))
     left = [row for row in rows if row.state is not _DONE]
     if not left:

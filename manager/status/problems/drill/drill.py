@@ -30,6 +30,7 @@ from manager.status.problems.drill.simulation import Simulation, VirtualClock, W
 from manager.status.problems.drill.state_copy import StateCopy
 from manager.status.problems.problem import natural
 from manager.store.state import State
+from manager.volumes.uncovered import uncovered_data
 
 QUIET_SECONDS: Final = 60.0
 """The swarm has settled once no affected service has made progress for this long, after every lease has expired."""
@@ -52,6 +53,7 @@ class Drill:
         self._managers, self._now, self._catalog = managers, now, catalog
         self._images = LocalImages()
         self._at_rest: set[Work] = set()
+        self._uncovered: list[Reason] = []
         self.results: list[NodeResult] = []
 
     def steps(self, node_ids: Sequence[str]) -> Iterator[None]:
@@ -59,6 +61,9 @@ class Drill:
         yield from self._copy.load(self._loops(VirtualClock(self._now)))
         if self._catalog is not None:
             yield from self._images.read(self._state, self._catalog)
+        for stack in sorted(self._state.protected_stacks.keys()):
+            self._uncovered += uncovered_data(self._state, stack)
+            yield
         yield from self._find_rest()
         for node_id in node_ids:
             yield from self._lose(self._state.nodes[node_id])
@@ -178,8 +183,11 @@ class Drill:
             yield "the swarm would lose its quorum"
         elif self._leads(node):
             yield "it is the leader, so the other managers first elect a new one"
-        for reason in loss.pair_notes(self._state, self._state.standbys_by_source.of(node.id)):
-            yield reason.text(self._state)
+        state = self._state
+        here = {task.service_name for task in state.tasks_of_node(node.id) if is_wanted(task)}
+        reasons = [reason for reason in self._uncovered if here.intersection(reason.services)]
+        reasons += loss.pair_notes(state, state.standbys_by_source.of(node.id))
+        yield from (reason.text(state) for reason in reasons)
         if other_routers:
             yield f"requests to a lost router's address would fail; the swarm has {other_routers + 1} routers"
 

@@ -20,8 +20,10 @@ from manager.store.state import State
 from manager.volumes.claims import has_disappeared, is_node_lost, name_of_node
 from manager.volumes.failovers import quoting
 from manager.volumes.groups import VolumeGroup
+from manager.volumes.host_needs import why_host_unfit
 from manager.volumes.protected_services import protection_of
 from manager.volumes.standbys import complete_standby, is_available
+from manager.volumes.uncovered import uncovered_data
 
 
 class Verdict(StrEnum):
@@ -70,7 +72,7 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
     # The drill would repeat a missing standby for each service.
     faults = [*filter(None, (_why_no_copy(state, group) for group in groups))]
     faults = faults or [reason for node, reason in failed if node.keeps_quorum]
-    obstacles, gaps = [*faults], [*uncovered_data(preview)]
+    obstacles, gaps = [*faults], [*data_without_standby(preview)]
     for node, reason in failed:
         if not node.keeps_quorum:
             has_data = any(group.node_id == node.id for group in groups)
@@ -95,8 +97,9 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
     return _with_times(state, found, standbys, [item for _, item in results], now)
 
 
-def uncovered_data(preview: Preview) -> Iterator[Reason]:
+def data_without_standby(preview: Preview) -> Iterator[Reason]:
     """What the stack's services write, and no standby gets."""
+    yield from uncovered_data(preview, preview.stack)
     for service in sorted(services_of(preview, preview.stack), key=lambda item: item.spec.name):
         volumes = (*volumes_of_service(service, 1), *node_volumes_of_service(service))
         local = {volume.name for volume in volumes if volume.writes and not volume.options_digest}
@@ -117,7 +120,7 @@ def _why_no_copy(state: State, group: VolumeGroup) -> Reason | None:
         return Reason(Code.ONLY_COPY, volumes=group.names, node=host)
     if error := standby.target.image_error:
         return quoting(state, Code.STANDBY_LACKS_IMAGE, error, group.names)
-    return None
+    return why_host_unfit(state, group, state.nodes[standby.target_id])
 
 
 def _with_times(

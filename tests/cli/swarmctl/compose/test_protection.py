@@ -105,7 +105,7 @@ def run(shop, folder):  # noqa: F811
                 return plan_text(planner.checked_plan(is_preview=True)[1])
             deploy(shop.client, planner, Waiting(waits=False))
             found = protected_stacks(shop.client)
-        return {name: row["MaxLoss"] for name, row in found.items()}
+            return {name: row["MaxLoss"] for name, row in found.items()}
 
         return await asyncio.to_thread(work)
 
