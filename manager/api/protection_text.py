@@ -69,8 +69,8 @@ def notes(preview: Preview) -> list[str]:
 def warnings(preview: Preview, now: float) -> list[str]:
     """What the protection does not give."""
     found = [*_about_managers(preview)]
-    for why in data_without_standby(preview):
-        found.append("; ".join(filter(None, (why.text(preview), why.advice))))
+    gaps = data_without_standby(preview)
+    found += ("; ".join(filter(None, (why.text(preview), why.advice))) for why in gaps)
     found += disagreements(preview, preview.covered, now)
     found += (text for one in preview.covered for text in overruled_off_warnings(one))
     return first_warnings(found, WARNINGS_MAX)
