@@ -30,3 +30,5 @@ class ServiceProtection:
     group: str = ""
     """The volumes of services with the same stack and group are kept on one node; "": they stay where they are."""
     failover_after_seconds: Seconds | None = 0.0
+    shares_volumes: bool = False
+    """It has several replicas, which all use one copy of each volume. Needs ``pairs``."""

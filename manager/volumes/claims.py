@@ -70,6 +70,15 @@ def tracks_volumes(state: State) -> bool:
 
 def wants_one_copy(service: Service, volume: NamedVolume) -> bool:
     """Whether the service wants one copy of the volume, and not one on each node of its replicas."""
+    return shares_volumes(service) or _has_one_user(service, volume)
+
+
+def shares_volumes(service: Service) -> bool:
+    """Whether the protection of a stack keeps its replicas on one node."""
+    return service.protection is not None and service.protection.shares_volumes
+
+
+def _has_one_user(service: Service, volume: NamedVolume) -> bool:
     mode = service.spec.mode
     count = most_replicas(service.spec)
     return count is not None and (
@@ -142,7 +151,7 @@ def live_users(state: State, copy: VolumeCopy) -> Iterator[LiveUser]:
         volume = None if service is None else _followed(service, user.slot, copy.name)
         if service is not None and volume is not None:
             may_be_scaled_away = (
-                user.slot > 1 and not volume.is_per_slot and wants_one_copy(service, volume)
+                user.slot > 1 and not volume.is_per_slot and _has_one_user(service, volume)
             )
             if may_be_scaled_away and service.id not in first_slots:
                 first_slots[service.id] = min(claimed_slots(state, service, copy.name))
@@ -274,6 +283,13 @@ def is_left_behind(state: State, copy: VolumeCopy) -> bool:
 def clone_of(state: State, service: Service) -> Clone | None:
     """The clone whose stack has the service."""
     return state.clone_named(service.spec.labels.get(STACK_LABEL, "")) if state.clones else None
+
+
+def is_lossless(copy: VolumeCopy) -> bool:
+    """Whether a failover that lost no writes has replaced it, and the user has not decided about it."""
+    stale = copy.stale
+    failover = stale.failover if stale and stale.reason is StaleReason.RECOVERED else None
+    return failover is not None and failover.fenced_at == failover.data_at
 
 
 def is_left_by_move(copy: VolumeCopy) -> bool:

@@ -32,6 +32,7 @@ from manager.volumes.claims import (
     is_replaced_while_down,
     pinned_volumes,
     shares_claim,
+    shares_volumes,
     suits,
     user_of,
     wants_one_copy,
@@ -135,6 +136,10 @@ class Locator:
             if (claim := claims.get(volume.name))
         ) or any(
             affinity.bond is Bond.FOUND and volume.writes and not wants_one_copy(service, volume)
+            for volume, affinity in zip(volumes, affinities, strict=True)
+        )
+        goes_first |= shares_volumes(service) and any(
+            affinity.bond not in (Bond.CLAIMED, Bond.EXTERNAL) and not volume.is_per_slot
             for volume, affinity in zip(volumes, affinities, strict=True)
         )
         is_shared = any(

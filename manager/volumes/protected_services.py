@@ -4,10 +4,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from common.features import PAIRS, is_enabled
 from common.model.protection import DEFAULT_MAX_LOSS_SECONDS, Protection, ServiceProtection
-from common.model.service import Outcome, Service
+from common.model.service import Outcome, Replicated, Service
 from common.model.stack import STACK_LABEL
 from common.services.revisions import has_earlier_tasks, revisions_of, spec_of
+from common.services.scaling import most_replicas
 from common.services.service_volumes import (
     NamedVolume,
     follows_volumes,
@@ -17,6 +19,7 @@ from common.services.service_volumes import (
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.indexes import stack_of_claimed
 from manager.store.state import State
+from manager.volumes.affinity import tasks_per_node_max
 from manager.volumes.claims import has_options
 from manager.volumes.stack_groups import stack_groups
 
@@ -82,11 +85,25 @@ class Services:
             max_loss_seconds=protection.max_loss_seconds,
             failover_after_seconds=protection.failover_after_seconds,
         )
-        groups = stack_groups(self.state, stack, users.values())
+        sharing = {key for key, service in users.items() if self._can_share(service)}
+        # The groups depend on which replicas share, and on the present groups.
+        members = (
+            replace(
+                service,
+                protection=replace(service.protection or shared, shares_volumes=key in sharing),
+            )
+            for key, service in users.items()
+        )
+        groups = stack_groups(self.state, stack, members)
         lease = 0.0 if protection.failover_after_seconds is None else lease_for(self.state)
         services = {}
         for key, one in sorted(users.items()):
-            own = replace(shared, group=groups[key], lease_seconds=lease * (key in writers))
+            own = replace(
+                shared,
+                group=groups[key],
+                lease_seconds=lease * (key in writers),
+                shares_volumes=key in sharing,
+            )
             services[key] = replace(one, protection=own)
         return Coverage(dict(sorted(volumes.items())), services)
 
@@ -116,6 +133,27 @@ class Services:
             others.update(map(stack_of_claimed, self.state.volumes.named(volume.name)))
             others.update(name for one, _ in self._mounts(volume.name) for name in _stacks_of(one))
         return list(dict.fromkeys(filter(None, (*_stacks_of(service), *sorted(others)))))
+
+    def _can_share(self, service: Service) -> bool:
+        """Not if the replicas have separate copies already, or their spec keeps them apart."""
+        spec, count = service.spec, most_replicas(service.spec) or 0
+        if count <= 1 or not (
+            isinstance(spec.mode, Replicated) and is_enabled(self.state.cluster(), PAIRS)
+        ):
+            return False
+        ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
+        if tasks_per_node_max(spec.task_template, ports) == 1:
+            return False
+        volumes = self._followed(service)
+        used = [
+            copy
+            for volume in volumes
+            for copy in self.state.volumes.named(volume.name)
+            if any(user.service == spec.name for user in copy.users)
+        ]
+        return len({copy.node_id for copy in used}) <= 1 and not all(
+            volume.is_per_slot for volume in volumes
+        )
 
     def _volumes_of_stack(self, stack: str, updating: Sequence[Service]) -> Iterator[NamedVolume]:
         """Those that its services follow, and those that it has created and others follow."""

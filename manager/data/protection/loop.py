@@ -76,7 +76,7 @@ def _outline(item: object) -> object:
         case VolumeCopy():
             return item.users, has_options(item), item.facts.stack if item.facts else ""
         case Cluster():
-            return item.spec.dispatcher
+            return item.spec.dispatcher, item.features
         case Node():
             return item.spec, item.description
         case _:

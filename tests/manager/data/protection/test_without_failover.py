@@ -1,0 +1,55 @@
+"""``--failover-after never``, with all control loops in virtual time."""
+
+from dataclasses import replace
+
+import pytest
+
+from common.errors import ConflictError, InvalidInputError
+from common.features import PAIRS
+from common.model.protection import Protection
+from common.services.disconnect import is_leased
+from manager.api.protections import wanted_protection
+from manager.store.changes import Update
+from tests.manager.data.protection.test_protect import planned, promote
+from tests.manager.status.problems.test_incidents import shown
+from tests.support.protected import SHOP, protect
+from tests.support.standby_site import FAILOVER, site
+
+NEVER = Protection(failover_after_seconds=None)
+
+
+async def test_the_lease_ends_and_only_a_recovery_switches_to_the_standby():
+    async with site(SHOP) as found:
+        for protection, has_lease in ((Protection(), True), (NEVER, False)):
+            await protect(found.world, protection=protection)
+            await found.advance(40)
+            assert [*map(is_leased, found.state.tasks_of_service("db"))] == [has_lease]
+        assert found.reasons() == {}
+        rows = found.rows()["1@w1"]
+        await found.lose()
+        await found.advance(600)
+        incident, others = shown(found)
+        assert (found.rows(), others, incident.command) == ({}, [], "swarmctl node recover w1")
+        assert "standby" in " ".join(incident.reasons)
+        assert (await found.recover(), found.rows()) == ("", {"1@w2": rows})
+
+
+async def test_two_managers_are_enough_and_their_refusal_says_so():
+    async with site(SHOP) as found:
+        await promote(found, "w1", "w2")
+        with pytest.raises(ConflictError) as caught:
+            planned(found)
+        assert "--failover-after never" in caught.value.hint
+        assert planned(found, NEVER)["FailoverAfter"] == "never"
+
+
+async def test_a_label_for_a_failover_and_an_older_manager_are_refused():
+    async with site(SHOP | FAILOVER) as found:
+        with pytest.raises(InvalidInputError, match="asks for a failover"):
+            planned(found, NEVER)
+        await found.world.abdicate()
+        cluster = found.state.cluster()
+        older = tuple(name for name in cluster.features if name != PAIRS)
+        await found.world.store.propose([Update(object=replace(cluster, features=older))])
+        with pytest.raises(ConflictError, match="needs the feature pairs"):
+            wanted_protection(found.state, "shop", {"failover-after": "never"})
