@@ -9,7 +9,7 @@ from manager.cluster.clock.display import shown_date_seconds
 from manager.cluster.reasons import swarmctl
 from manager.routes.failing import REFRESH_SECONDS
 from manager.routes.failure_watch import WHOLE, open_routes
-from manager.status.problems.failure_causes import last_deploy, missing_services
+from manager.status.problems.failure_causes import last_deploy, missing_services, relocation
 from manager.status.problems.problem import ROUTE_FAILING, ObjectType, Problem, Severity
 from manager.store.state import State
 
@@ -57,12 +57,12 @@ def failing_problems(
 def _reasons(
     state: State, service: Service, failure: RouteFailure, summary: str, now: float
 ) -> list[str]:
-    missing = missing_services(state, service, now)
+    cause = missing_services(state, service, now) or relocation(state, service, failure)
     reasons = [
-        missing,
+        cause,
         f"{summary}; failing since {shown_date_seconds(failure.since)}",
         f"paths: {', '.join(failure.paths)}" if failure.paths else "",
-        last_deploy(state, service, failure.since, now, may_be_cause=not missing),
+        last_deploy(state, service, failure.since, now, may_be_cause=not cause),
     ]
     if now - failure.last_failed_at > 2 * REFRESH_SECONDS:
         reasons.append(

@@ -1,13 +1,18 @@
-"""What may have made a route fail: a service that it needs, or a deploy. Pure."""
+"""What may have made a route fail: a service that it needs, a failover or drain, or a deploy. Pure."""
 
+import math
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 from common.metrics.series import INTERVAL_SECONDS
-from common.model.node import is_down_or_disconnected
+from common.model.history import Origin
+from common.model.node import Availability, is_down_or_disconnected
+from common.model.routes import RouteFailure
 from common.model.service import Outcome, Service
 from common.model.stack import Release
-from common.model.task import TaskState, is_serving, keeps_running, may_run
+from common.model.task import ReplaceReason, TaskState, is_serving, keeps_running, may_run
+from common.model.volume import MoveCause
 from common.services.depends_on import known_dependencies
 from common.services.revisions import current_revision, last_good_revision, revisions_of
 from common.services.scaling import wants_no_tasks
@@ -16,7 +21,13 @@ from common.text.wording import and_more
 from manager.cluster.reasons import swarmctl
 from manager.routes.claims import stack_of
 from manager.services.stacks.history import history_of, is_restorable, numbered
-from manager.status.problems.outages import stack_services
+from manager.status.problems.outages import (
+    NOTICE_SECONDS,
+    RESUME_SECONDS,
+    Outage,
+    stack_copies,
+    stack_services,
+)
 from manager.store.state import State
 
 SUSPECT_SECONDS: Final = 24 * 3600.0
@@ -66,6 +77,42 @@ def _outage(state: State, service: Service, now: float) -> str:
     newest = max(tasks, key=lambda one: one.created_at, default=None)
     has_completed = newest is not None and newest.status.state is TaskState.COMPLETE
     return "" if is_up or has_completed else "has no running task"
+
+
+def relocation(state: State, service: Service, failure: RouteFailure) -> str:
+    """Names the failover, move or drain in its stack during which all the requests have failed; "" without one."""
+    for start, end, text in _relocations(state, service):
+        outage = Outage(start - NOTICE_SECONDS, end + RESUME_SECONDS)
+        if outage.covers(failure.since) and outage.covers(failure.last_failed_at):
+            return f"possible cause: {text}"
+    return ""
+
+
+def _relocations(state: State, service: Service) -> Iterator[tuple[float, float, str]]:
+    for copy in stack_copies(state, service):
+        if (history := copy.history) and history.origin is Origin.COPY:
+            yield (
+                history.branched_at,
+                history.began_at,
+                f"the failover or recovery of volume {copy.name}",
+            )
+        for move in state.volumes.moves_of(copy.name):
+            if (
+                move.stopped_at and move.cause is not MoveCause.CONSTRAINT
+            ):  # a deploy has caused that one
+                yield move.stopped_at, move.ended_at or math.inf, f"the move of volume {copy.name}"
+    for member in stack_services(state, service):
+        text = f"a drain has moved service {member.spec.name}"
+        for task in state.tasks_of_service(member.id) if member.job_status is None else ():
+            node = state.nodes.get(task.node_id)
+            if task.replacement and task.replacement.reason is ReplaceReason.DRAIN:
+                yield task.created_at, max(task.created_at, task.running_at), text
+            elif (
+                node
+                and node.spec.availability is Availability.DRAIN
+                and task.status.state is TaskState.SHUTDOWN
+            ):
+                yield task.status.applied_at, task.status.applied_at, text
 
 
 def last_deploy(

@@ -8,7 +8,7 @@ import pytest
 from cli.swarmctl.parser import bind, split
 from common.model.engine_json import rfc3339_seconds
 from common.model.failure import Failure, FailureHistory
-from common.model.node import NodeState
+from common.model.node import Availability, NodeState
 from common.model.routes import RouteFailure
 from common.model.service import Outcome, Revision, UpdateState, UpdateStatus
 from common.model.stack import Member, Release, Stack
@@ -17,6 +17,7 @@ from common.model.webhook import Format, Notification, Webhook
 from common.protocol.route_messages import FailedRequests
 from manager.api import services
 from manager.routes.failing import checked
+from manager.status.problems.failing_routes import failing_problems
 from manager.status.problems.survey import Survey
 from manager.status.webhook.alerts import Debouncer, alert_of
 from manager.status.webhook.formats import message_of
@@ -235,3 +236,25 @@ async def test_a_credential_sees_only_those_of_its_stacks(monkeypatch):
             _, body = await swarm.call("GET", "/swarmd/problems")
             assert set(re.findall(r"/(\w+)-canary", str(body))) == stacks
         assert 'kind="route-failing"' in await swarm.root.get("/swarmd/metrics/swarm")
+
+
+@pytest.mark.parametrize("event", ["failover", "move", "drain"])
+async def test_errors_during_a_relocation_suggest_no_rollback_unless_they_outlast_it(event):
+    async with site(SHOP) as found:
+        await protect(found.world)
+        await found.made.create("cache", labels=SHOP)
+        await found.advance(200)
+        since = found.made.clock.now()
+        if event == "failover":
+            await found.lose()
+        elif event == "move":
+            await found.move("w2")
+        else:
+            await found.change_node("w2", availability=Availability.DRAIN)
+        await found.advance(90)
+        web = replace(WEB, revisions=(GOOD, Revision(number=2, created_at=since - 600)))
+        for first, last, is_explained in ((1, 20, True), (1, 300, False), (-150, 20, False)):
+            failure = replace(FAILURE, since=since + first, last_failed_at=since + last)
+            [problem] = failing_problems(found.state, web, failure, since + 300)
+            text = "; ".join(problem.reasons)
+            assert (event in text, "rollback" not in text) == (is_explained, is_explained), text
