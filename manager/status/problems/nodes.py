@@ -24,6 +24,7 @@ from manager.status.problems.problem import (
     natural,
     node_problem,
 )
+from manager.store.state import State
 
 Managers = Mapping[str, ManagerStatus]
 
@@ -99,13 +100,14 @@ def upgrade_problems(
         )
 
 
-def quorum_problems(
-    cluster: Cluster | None, managers: Managers, *, has_quorum: bool
-) -> Iterator[Problem]:
+def quorum_problems(state: State, managers: Managers, *, has_quorum: bool) -> Iterator[Problem]:
     """A quorum that is lost, or that the loss of one more manager would end."""
     reachable = sum(one.reachability is Reachability.REACHABLE for one in managers.values())
+    cluster, details = state.cluster(), list[str]()
     if not has_quorum:
-        kind = "no-quorum"
+        from manager.status.problems.lost_quorum import lost_quorum_reasons  # noqa: PLC0415 - rarely needed
+
+        kind, details = "no-quorum", [*lost_quorum_reasons(state, managers)]
         reason = "no leader: the swarm cannot accept changes, and this list may be out of date"
     elif reachable < len(managers) and reachable <= len(managers) // 2 + 1:
         kind, reason = "quorum-at-risk", "if one more is lost, the swarm cannot accept changes"
@@ -119,7 +121,7 @@ def quorum_problems(
         state=f"{reachable}/{len(managers)} managers",
         severity=Severity.WARNING if has_quorum else Severity.CRITICAL,
         command=swarmctl("--stale node ls"),
-        reasons=(reason,),
+        reasons=(reason, *details),
     )
 
 

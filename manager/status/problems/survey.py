@@ -89,7 +89,7 @@ class Survey:
         """
         state, self._is_of_some = self._state, only is not None
         if only is None or not self._has_quorum:
-            self._add(quorum_problems(state.cluster(), self._managers, has_quorum=self._has_quorum))
+            self._add(quorum_problems(state, self._managers, has_quorum=self._has_quorum))
         if only is None:
             yield from self._check_nodes()
             self._add(clock_problems(state))
