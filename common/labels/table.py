@@ -659,6 +659,14 @@ VOLUME_KEEP_ANONYMOUS: Final = Label(
     default="false; true under `compose up`",
     manual="guides/stacks.md#on-one-host",
 )
+MOUNTS: Final = Label(
+    "swarmd.mounts",
+    _SERVICE,
+    values.MOUNT_DECLARATIONS,
+    Allowed.ANY_VALUE,
+    "the binds and anonymous volumes that need no copy, by their paths in the container",
+    manual="reference/binds.md#shared-and-disposable-mounts",
+)
 BACKUP: Final = Label(
     "swarmd.backup",
     (Target.SERVICE, Target.MOUNT),

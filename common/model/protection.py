@@ -15,6 +15,8 @@ class Protection:
     max_loss_seconds: Seconds = DEFAULT_MAX_LOSS_SECONDS
     failover_after_seconds: Seconds | None = 0.0
     """For how long a lost node is waited for at least; None: there is no failover. Needs ``pairs``."""
+    guards_binds: bool = False
+    """No service leaves the files in a writable bind behind. False if 0.4.0 has protected it. Needs ``pairs``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ from aiohttp import web
 from common.access.caller import Caller, needs_admin
 from common.engine_api.http import flag, json_response
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.features import PAIRS, PROTECTION
+from common.features import PAIRS, PROTECTION, is_enabled
 from common.ids import id_source
 from common.labels.table import VOLUME_FAILOVER_MAX_LOSS
 from common.labels.values import duration_between
@@ -132,7 +132,9 @@ def wanted_protection(state: State, stack: str, query: Mapping[str, str]) -> Pro
             raise InvalidInputError("failover-after cannot be combined with max-loss=off")
         return None
     require_feature(state, "the protection of a stack", PROTECTION)
-    present = protection_of(state, stack) or Protection()
+    present = protection_of(state, stack) or Protection(
+        guards_binds=is_enabled(state.cluster(), PAIRS)
+    )
     wait_seconds = _wait_seconds(wait) if wait else present.failover_after_seconds
     if wait_seconds != 0:
         require_feature(state, "--failover-after", PAIRS)

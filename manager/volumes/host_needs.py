@@ -35,7 +35,6 @@ from manager.volumes.anonymous import shown_path
 from manager.volumes.claims import suits
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.location import Location
-from manager.volumes.standbys import standbys_of
 
 CHECKS_PER_STACK_MAX: Final = 256
 SUBJECT_CHARS_MAX: Final = 1024
@@ -203,26 +202,6 @@ def narrowed(state: State, task: Task, location: Location) -> Location:
         return location
     fit = frozenset(node_id for node_id, why in reasons.items() if why is None)
     return replace(location, nodes=fit, reason=first.text(state))
-
-
-def obstacles(state: State, stack: str) -> list[Reason]:
-    """For each service, why neither its standby's node, nor without a standby any other node, could take over."""
-    found = {}
-    for service in services_under(state, stack):
-        copies = list(state.volumes.of_service(service.spec.name))
-        for task in filter(may_run, state.tasks_of_service(service.id)):
-            own = (copy for copy in copies if copy.node_id == task.node_id)
-            ids = {standby.target_id for copy in own for standby in standbys_of(state, copy)}
-            others = filter(
-                None, map(state.nodes.get, sorted((ids or {*state.nodes}) - {task.node_id}))
-            )
-            slot = SlotNeeds(state, service, task.slot)
-            reasons = (
-                slot.why_not(node) for node in others if is_open(node) and suits(task.spec, node)
-            )
-            if (first := next(reasons, None)) and all(reasons):
-                found[service.id] = first
-    return list(found.values())
 
 
 def unconfirmed(state: State, stack: str) -> list[Reason]:

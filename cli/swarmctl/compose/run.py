@@ -317,6 +317,7 @@ class Planner:
         show_warnings(self.failover.call(lambda: list(of_secrets())))
         stale = partial(bind_reports.changed_sources, self._client, self._project, found)
         show_warnings(self.failover.call(stale))
+        show_warnings(list(bind_reports.abandoned_binds(found)))
         check = partial(check_plan, self._client, self._project, stack, found, self._present)
         answer = self.failover.call(partial(check, is_whole=is_preview))
         self.cluster.warn_of_refused_lookups()

@@ -89,10 +89,9 @@ async def test_a_service_leaves_only_for_a_host_with_what_it_needs(
 ):
     async with shop(*mounts, has_volume=has_volume, **options) as found:
         await report(found, w1=source, w2=target)
-        predicted = [reason.code for reason in host_needs.obstacles(found.state, "shop")]
         await found.lose()
         await found.advance(45)
-        assert (predicted, hosts(found)) == (([code], []) if code else ([], ["w2"]))
+        assert hosts(found) == ([] if code else ["w2"])
         if code and has_volume:
             [group] = groups_on(found.state, found.ids["w1"])
             assert failover_plan(found.state, group, found.made.clock.now()).code is code
