@@ -23,6 +23,7 @@ from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random
 from common.model.engine_json import CALENDAR
+from common.services.disconnect import grantor_of
 from common.system.clock import SystemClock
 from common.system.heap import trimmed_heap
 from common.system.log import set_up_logging
@@ -158,6 +159,11 @@ class Daemon:
             return False
         from manager.orchestrator import task_leases  # noqa: PLC0415 - only with protection
 
+        # Other managers may be exiting too, and only their announcements together show that the quorum will be lost.
+        own = state.nodes.get(node.node_id)
+        is_unannounced = own is not None and not own.description.is_exiting
+        if is_unannounced and any(map(grantor_of, state.tasks.values())):
+            return True
         return any(task_leases.awaited_extensions(state, node.node_id))
 
     async def _prepare_shutdown(self) -> None:
