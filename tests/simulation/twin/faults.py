@@ -9,8 +9,8 @@ from itertools import combinations, product
 from tests.simulation.twin.oracle import Exit
 
 THREE_MANAGERS = ("m1", "m2", "m3")
-SWARMS = (*[THREE_MANAGERS] * 3, ("m1", "w1", "w2"), (*THREE_MANAGERS, "a1", "a2"))
-"""The names of managers begin with m."""
+SWARMS = (*[THREE_MANAGERS] * 3, ("m1", "w1", "w2"), ("m1", "a1", "a2"), (*THREE_MANAGERS, "a1", "a2"))
+"""The names of managers begin with m. The data starts on the first host by name, and its standby on the second."""
 SECONDS = ((1, 8), (8, 22), (14, 36), (22, 45), (45, 90))
 """Around the pause, the heartbeats' grace, the fence and an extended lease."""
 CLOCK_ERRORS = (60, -60, 600, -600, 365 * 86400, -365 * 86400)
@@ -54,9 +54,9 @@ def setup_of(seed):
             rng.choice(OF_ONE_HOST * 2 + OF_THE_SWARM),
             round(rng.uniform(*rng.choice(SECONDS)), 1),
             rng.choice(("source", "source", "source", "standby", "leader")),
-            round(rng.uniform(0, 50 if number else 10), 1),
+            round(rng.uniform(0, 40 if number else 10), 1),
         )
-        for number in range(rng.choice((1, 1, 2, 2, 3)))
+        for number in range(rng.choice((1, 2, 2, 3, 3)))
     )
     failover_after = rng.choice((*[0.0] * 6, 60.0, None))
     return Setup(faults, rng.choice(SWARMS), rng.random() < 0.2, failover_after, seed)
@@ -80,6 +80,8 @@ class Faults:
         self._oracle.note(
             f"--- {fault.kind} {arguments} for {fault.seconds} s; the pair is {self._pair}"
         )
+        if fault.seconds > SECONDS[1][1] and victim == self._oracle.source and arguments:
+            self._oracle.printed(swarm.printed_losses(victim))
         await getattr(self, fault.kind)(fault.seconds, *arguments)
         self._oracle.note(f"--- the end of {fault.kind}")
 

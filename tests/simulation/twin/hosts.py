@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
-from cli.swarmd.daemon import EXTENSION_WAIT_SECONDS_MAX
+from cli.swarmd import daemon
 from cli.swarmd.node.manager_connection import ObservedChannel
 from cli.swarmd.node.peer_links import DIRECT_SECONDS_MAX
 from common.aio.doorbell import Doorbell
@@ -19,12 +19,12 @@ from common.events import EventLog
 from common.ids import id_source
 from common.model.node import NodeDescription
 from common.protocol import byte_stream, tls_channel
-from manager.orchestrator.task_leases import awaited_extensions
 from tests.simulation.leases import DRIFT_MAX
 from tests.support.fake_containers import KILLED, FakeContainers
 from tests.support.fake_images import FakeImages
 from tests.support.fake_ports import FakePorts
 from worker.agent.agent import Agent, AgentDependencies
+from worker.agent.host_checker import HostChecker
 from worker.agent.volume_sync import VolumeSync
 from worker.containers.record import ContainerState
 from worker.parts.agent import AgentParts
@@ -207,12 +207,13 @@ class Daemon(Process):
             clock=clock,
             rng=self._rng,
             boot_clock=clock,
-            handlers=(sync,),
+            handlers=(sync, checker := HostChecker(clock)),
         )
         self._agent = Agent(host.name, self._open_session, deps)
         sync.standbys.writers, sync.standbys.boot_clock = self._agent.paired_tasks, clock
         self.spawn(host.containers.unmount_after_exits())
         self.spawn(sync.for_agent(host.name, self).run())
+        self.spawn(checker.run())
         await self._agent.run()
 
     async def _open_session(self):
@@ -258,24 +259,28 @@ class Daemon(Process):
     def show_exit(self, *, is_shutdown):
         self._describe(is_shutting_down=is_shutdown)
 
-    def _awaits_extension(self):
-        if self._host.name in self._swarm.managers:
-            return any(awaited_extensions(self._swarm.state, self._host.name))
-        return self._agent.awaits_extension()
+    def ask_for_longer_leases(self):
+        self._describe(is_exiting=True)
 
     async def prepare_exit(self, *, is_shutdown):
-        """As ``cli.swarmd.daemon`` does under systemd."""
-        await asyncio.sleep(0.01)  # it may have just started
-        deadline = self._clock.monotonic() + EXTENSION_WAIT_SECONDS_MAX
-        while self._awaits_extension() and self._clock.monotonic() < deadline:
-            self._describe(is_exiting=True)
-            await asyncio.sleep(0.25)
-        sources = self.sync.standbys.sources
-        if is_shutdown and sources.active():
-            parts = SimpleNamespace(_agent=self._agent, _description=self, _clock=self._clock)
-            await AgentParts.sync_before_exit(
-                parts, lambda: list(sources.active().values()), is_shutdown=True
-            )
+        """Runs the real daemon's steps after SIGTERM, as under systemd."""
+        name, sources = self._host.name, self.sync.standbys.sources
+        parts = object.__new__(AgentParts)
+        parts._agent, parts._description, parts._clock = self._agent, self, self._clock
+        manager = SimpleNamespace(store=self._swarm) if name in self._swarm.managers else None
+        real = object.__new__(daemon.Daemon)
+        real._clock, real._node = self._clock, SimpleNamespace(node_id=name, manager=manager)
+        real._worker = SimpleNamespace(
+            agent=parts,
+            description=self,
+            standbys_of_own_volumes=lambda: list(sources.active().values()),
+        )
+        real._service_manager = SimpleNamespace(
+            is_host_shutting_down=partial(asyncio.sleep, 0.02, is_shutdown),
+            extend_timeout=lambda _: None,
+        )
+        await real._extend_leases()
+        await real._prepare_shutdown()
 
 
 class Host:

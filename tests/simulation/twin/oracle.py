@@ -21,6 +21,8 @@ DEAD_HOST_SECONDS = 40.0
 SHUTDOWN_SECONDS = 25.0
 """The waits for longer leases and for a sync, and the stop of the database."""
 REBOOT_WAIT_SECONDS = 120.0
+EXTENSION_SECONDS = 40.0
+"""What the manual adds to the lease if swarmd is stopped, and stays so."""
 
 
 class Rule(Enum):
@@ -68,7 +70,7 @@ class Oracle:
         self._numbers, self._rows, self._copied = itertools.count(1), {}, set()
         self._served, self._absences, self._last = set(), {}, {}
         self._waited, self._is_excused = 0.0, False
-        self._rows_alone = set()
+        self._rows_alone, self._printed = set(), {}
 
     def note(self, text):
         self.log.append(f"{self._now():8.2f} {text}")
@@ -149,6 +151,26 @@ class Oracle:
             self.standby, self._copied = "", set()
         self.source, self._writer = host, writer
 
+    def printed(self, answer):
+        """The product's prediction, just before a fault of the source."""
+        if "CutOffLossSeconds" in answer:
+            self.note(f"the stack {answer['Text']}")
+            self._printed = answer
+            self._mark(printed=True)
+
+    def _predicted_loss(self):
+        """It applies if the source has had no contact since."""
+        since = self._since("printed")
+        if since > self._since("contact") + 2 * TICK_SECONDS or since == math.inf:
+            return math.inf
+        if self._since("unattended") < since:
+            return self._printed["LeaseLossSeconds"] + EXTENSION_SECONDS * (
+                self._since("announced") < since
+            )
+        return self._printed[
+            "CutOffLossSeconds" if self._since("served") < since else "LossSeconds"
+        ]
+
     def _judge_loss(self, lost):
         self.lost_rows += len(lost)
         seconds, absence = max(lost.values()) - min(lost.values()), self._absences.get(self.source)
@@ -160,6 +182,8 @@ class Oracle:
             self.violated(Rule.LOSS, "the whole swarm was down, and has not waited for the source")
         if seconds > (recorded := self._swarm.recorded_loss()):
             self.violated(Rule.AMOUNT, f"{seconds:.1f} s, but the failover says {recorded:.1f} s")
+        if seconds > (predicted := self._predicted_loss()):
+            self.violated(Rule.AMOUNT, f"{seconds:.1f} s, but {predicted} s were predicted")
         if late := self._rows_alone & lost.keys():
             self.violated(Rule.AMOUNT, f"{len(late)} rows from after the pause was due")
 
@@ -203,6 +227,8 @@ class Oracle:
             no_leader=not has_leader,
             no_standby=not has_standby,
             contact=has_contact,
+            unattended=absence and absence.how in TOLERATED_SECONDS,
+            announced=absence and absence.how is Exit.RESTART,
             contact_or_no_swarmd=has_contact or absence,
             all_off=all(map(self._is_off, self._swarm.hosts)),
             going_down=absence and absence.how not in TOLERATED_SECONDS,

@@ -7,14 +7,14 @@ import pytest
 
 from common.features import SUPPORTED
 from tests.simulation.operated_swarm import _without_thread
+from tests.simulation.raft.virtual_time import VirtualLoop
 from tests.simulation.twin import hosts
 from tests.simulation.twin.faults import Faults
 from tests.simulation.twin.oracle import Rule
 from tests.simulation.twin.swarm import TwinSwarm
-from tests.simulation.raft.virtual_time import VirtualLoop
 from worker.volumes.standbys import copy, source
 
-SETTLE_SECONDS_MAX, RUN_SECONDS_MAX = 150, 2000
+SETTLE_SECONDS_MAX, RUN_SECONDS_MAX = 60, 2000
 QUIET_SECONDS = 12
 """Longer than the interval of syncs."""
 

@@ -20,6 +20,9 @@ from manager.dispatcher.dispatcher import Dispatcher
 from manager.node import run_loops
 from manager.orchestrator import transitions
 from manager.raft.log import Applied
+from manager.status.problems.drill.drill import Drill
+from manager.status.problems.drill.survival import survival
+from manager.status.problems.drill.survival_text import render_survival
 from manager.store.changes import Create
 from manager.store.replica import Replica
 from manager.store.store import Store
@@ -27,6 +30,7 @@ from tests.simulation.drilled_swarm import Planned
 from tests.simulation.twin.hosts import IMAGE, Host, Process
 from tests.simulation.twin.network import Network
 from tests.simulation.twin.oracle import PROTECTED, TICK_SECONDS, TWIN, Oracle
+from tests.support.fake_swarm import standing
 
 ELECTION_SECONDS = (1.0, 3.0)
 
@@ -122,6 +126,19 @@ class TwinSwarm:
             for host in self.hosts.values():
                 host.containers.work()
             self.oracle.tick()
+
+    def printed_losses(self, source):
+        """What ``stack protect`` would answer now; nothing if it promises no failover."""
+        if not self.path_to_leader(source):
+            return {}
+        leader, now = self.leader.name, self.leader.store.now()
+        managers = {
+            name: standing("", leader=name == leader, reachable=self.reaches(leader, name))
+            for name in self.managers
+        }
+        drill = Drill(self.state, managers, now)
+        list(drill.steps([source]))
+        return render_survival(self.state, survival(self.state, "shop", drill.results, now))
 
     def recorded_loss(self):
         """The seconds of writes that the latest failover says it has given up."""
