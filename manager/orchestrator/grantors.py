@@ -4,7 +4,7 @@ import math
 from collections.abc import Collection
 
 from common.features import PAIRS, is_enabled, supports
-from common.model.node import Node, Role, is_shutting_down
+from common.model.node import Availability, Node, Role, is_shutting_down
 from common.model.pair import Grantor
 from common.model.service import Service
 from common.model.standby import Standby
@@ -45,9 +45,17 @@ def needed_until(
         (
             item.data_at + loss if is_node_lost(state, item.target_id) else math.inf
             for item in standbys
+            if not _takes_quorum_away(state, state.nodes.get(item.target_id))
         ),
         default=0.0,
     )
+
+
+def _takes_quorum_away(state: State, target: Node | None) -> bool:
+    """Whether it takes no tasks now, and its reboot would leave the source without a leader as well."""
+    if target is None or can_be_lost(state, target):
+        return False
+    return target.spec.availability is not Availability.ACTIVE or is_shutting_down(target)
 
 
 def _will_be_locked(state: State, node: Node) -> bool:
