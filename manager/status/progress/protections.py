@@ -10,7 +10,7 @@ from common.model.standby import Standby
 from common.model.task import Task, TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeMove
 from common.operation import DRILL, OperationState, Row, Status
-from common.services.disconnect import EXTENSION_SECONDS, is_leased
+from common.services.disconnect import EXTENSION_SECONDS, grantor_of, is_acknowledged, is_leased
 from common.services.standby_labels import lease_of
 from common.text.sizes import size
 from common.text.spans import exact_span
@@ -173,10 +173,16 @@ def _of_service(preview: Preview, service: Service) -> Iterator[Row]:
         yield Row(name, "waiting for the leader")
     elif pending := _first_task(preview, service):
         yield Row(name, "waiting for its first task", error=pending.status.err)
-    elif lease_of(service) and any(not is_leased(one) for one in tasks):
+    elif lease_of(service) and any(map(_awaits_lease, tasks)):
         yield Row(name, "waiting for its lease")
     elif lease_of(service) and any(one.status.state is TaskState.RUNNING for one in tasks):
         yield Row(name, "has its lease", _DONE)
+
+
+def _awaits_lease(task: Task) -> bool:
+    """A running task neither pauses nor outlasts the quorum until its node knows of the grantor."""
+    is_paired = grantor_of(task) is not None and task.status.state is TaskState.RUNNING
+    return not is_leased(task) or (is_paired and not is_acknowledged(task))
 
 
 def _first_task(state: State, service: Service) -> Task | None:

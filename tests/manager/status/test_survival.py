@@ -10,11 +10,13 @@ from common.operation import OperationState, Status
 from manager.api import drills
 from manager.cluster.reasons import HIDDEN, Code
 from manager.status.metrics.swarm_series import SwarmSeries
+from manager.status.problems.drill.drill import Drill
 from manager.status.problems.survey import Survey
 from manager.status.progress.kind import Query
 from manager.store.changes import Update
 from manager.store.filtered import FilteredState
-from tests.manager.data.protection.test_protect import promote
+from tests.manager.data.protection import test_binds as binds
+from tests.manager.data.protection.test_protect import promote, status
 from tests.manager.status.test_drill import drilled, managers
 from tests.support.fake_swarm import FakeManager
 from tests.support.protected import SHOP, protect
@@ -166,3 +168,17 @@ async def test_the_answer_is_unknown_without_a_drill_of_this_protection(monkeypa
         assert answer(swarm, drill_steps_max=0)["Verdict"] == "unknown"
         monkeypatch.setattr(drills, "LIST_SECONDS_MAX", 0)
         assert (await listed(swarm))["Verdict"] == "unknown"
+
+
+async def test_a_bind_is_named_and_prevents_the_survival_without_its_files():
+    async with binds.shop(binds.DATA, has_volume=False) as swarm:
+        assert "has not confirmed path" in status(swarm).rows[-1].text
+        await binds.report(swarm, w1=binds.FILES, w2=binds.FILES)
+        found = answer(swarm)
+        assert (found["Verdict"], "/files" in found["Text"]) == ("partly", True)
+        drill = Drill(swarm.state, {}, swarm.made.clock.now())
+        list(drill.steps([swarm.ids["w1"], swarm.ids["w2"]]))
+        assert [list(node.notes) for node in drill.results] == [found["Reasons"], []]
+        await binds.report(swarm, w2=binds.EMPTY)
+        found = answer(swarm)
+        assert (found["Verdict"], "/srv/w2 is empty" in found["Text"]) == ("no", True)
