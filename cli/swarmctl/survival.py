@@ -14,8 +14,8 @@ def survival_cell(answer: Json | None) -> str:
     if answer is None:
         return "unknown"
     loss = answer.get("CutOffLossSeconds", answer.get("LossSeconds"))
-    verdict: str = answer["Verdict"]
-    return f"{verdict}, loses up to {exact_span(loss)}" if loss and verdict != "partly" else verdict
+    result: str = answer["Result"]
+    return f"{result}, loses up to {exact_span(loss)}" if loss and result != "partly" else result
 
 
 def show_survival(answers: Iterable[Json], *, with_notes: bool = True) -> None:

@@ -124,6 +124,7 @@ class Code(Enum):
     WOULD_FAIL = Wording("{services} might not survive the loss of {node}: {cause}")
     ONLY_COPY = Wording("no standby of {volumes} on {node} is complete and on a node that is up")
     SOURCE_LOST = Wording("the data of {volumes} on {node} is unavailable already")
+    DOWN_ALREADY = Wording("{services} is down already, and has no node to run on")
     STANDBY_LACKS_IMAGE = Wording("the node of its standby lacks an image: {quote}")
     VOLUME_NOT_COVERED = Wording("{services} gets no standby of {volumes}")
     VOLUMES_UNUSED = Wording("no task uses its volumes")

@@ -84,7 +84,7 @@ class SwarmSeries:
     def _add_survival(self) -> None:
         for stack, answer in self._survey.survival.items():
             text = "Whether the protected stack would survive the loss of a host."
-            labels = {"stack": stack, "verdict": answer["Verdict"]}
+            labels = {"stack": stack, "result": answer["Result"]}
             self._gauge("swarmd_stack_survival", text, 1, labels)
             for fault, key in _LOSSES.items():
                 if key in answer:

@@ -58,7 +58,7 @@ async def after_protect(swarm):
 async def test_all_show_the_same_answer_and_its_loss_follows_the_syncs():
     async with shop() as swarm:
         found = answer(swarm)
-        assert (found["Verdict"], found["Reasons"], found["Notes"]) == ("yes", [], [])
+        assert (found["Result"], found["Reasons"], found["Notes"]) == ("yes", [], [])
         assert 10 <= found["LossSeconds"] <= 13
         assert found["CutOffLossSeconds"] - found["LossSeconds"] in (5, 6)
         assert found["LeaseLossSeconds"] >= found["LossSeconds"] + 24
@@ -69,7 +69,7 @@ async def test_all_show_the_same_answer_and_its_loss_follows_the_syncs():
         series = SwarmSeries(swarm.state, {}, swarm.made.clock.now())
         list(series.steps())
         scraped = series.families.render().decode()
-        assert 'swarmd_stack_survival{stack="shop",verdict="yes"} 1' in scraped
+        assert 'swarmd_stack_survival{result="yes",stack="shop"} 1' in scraped
         assert f'{{fault="network",stack="shop"}} {found["CutOffLossSeconds"]}' in scraped
 
         swarm.agents.send_seconds = 8
@@ -93,16 +93,16 @@ async def test_a_stack_does_not_survive_a_second_loss_without_a_new_standby():
         assert "on w1 is unavailable already" in answer(swarm)["Text"]
         await swarm.advance(70)
         found = answer(swarm)
-        assert (found["Verdict"], "LossSeconds" in found) == ("no", False)
+        assert (found["Result"], "LossSeconds" in found) == ("no", False)
         assert found["Reasons"][0].startswith("no standby of volumes data and wal on w2")
         await swarm.join("w3")
         await swarm.advance(30)
-        assert answer(swarm)["Verdict"] == "yes"
+        assert answer(swarm)["Result"] == "yes"
 
 
 async def test_a_service_without_volumes_counts_if_it_is_tied_to_a_node():
     async with shop() as swarm:
-        assert answer(swarm)["Verdict"] == "yes"
+        assert answer(swarm)["Result"] == "yes"
         await swarm.made.create("web", labels=SHOP, on="node.hostname==w3")
         assert answer(swarm)["Reasons"][0].startswith(
             "service web might not survive the loss of w3"
@@ -110,12 +110,15 @@ async def test_a_service_without_volumes_counts_if_it_is_tied_to_a_node():
         assert (await after_protect(swarm)).state == "failed"
         view = FilteredState(swarm.state, lambda item: item.id != "web")
         assert answer(swarm, view=view)["Reasons"] == [HIDDEN]
+        await swarm.set_state("w3", NodeState.DOWN)
+        await swarm.advance(20)
+        assert "not survive the loss of a host now: service web is down" in answer(swarm)["Text"]
 
 
 async def test_without_a_quorum_a_task_runs_for_as_long_as_its_standby_renews_it():
     async with shop() as swarm:
-        verdicts = [answer(swarm, managers(swarm, host))["Verdict"] for host in ("w1", "w2", "w3")]
-        assert verdicts == ["no", "partly", "yes"]
+        results = [answer(swarm, managers(swarm, host))["Result"] for host in ("w1", "w2", "w3")]
+        assert results == ["no", "partly", "yes"]
         assert (
             drilled(swarm, "w2", managers(swarm, "w2"))["db"].reason.code
             is Code.PAUSED_WITHOUT_GRANT
@@ -145,29 +148,29 @@ async def test_autolock_is_noted_for_the_managers_of_a_pair():
 async def test_a_wait_for_the_host_adds_downtime_but_no_loss():
     async with shop(failover_after_seconds=12 * 3600.0) as swarm:
         found = answer(swarm)
-        assert found["Verdict"] == "yes", found
+        assert found["Result"] == "yes", found
         assert 0 < found["Seconds"] - 12 * 3600 < 15
         assert found["LeaseLossSeconds"] < 60
 
 
 async def test_a_stack_that_never_fails_over_needs_only_its_standby():
     async with shop(("w2",), failover_after_seconds=None) as swarm:
-        assert answer(swarm, managers(swarm, "w1", "w2"))["Verdict"] == "manual"
+        assert answer(swarm, managers(swarm, "w1", "w2"))["Result"] == "manual"
         assert (await after_protect(swarm)).state == "succeeded"
         db = drilled(swarm, "w1")["db"]
         assert (db.is_failure, db.reason.cause.code) == (False, Code.MANUAL_FAILOVER)
         await swarm.set_state("w2", NodeState.DOWN)
-        assert answer(swarm)["Verdict"] == "no"
+        assert answer(swarm)["Result"] == "no"
 
 
 async def test_the_answer_is_unknown_without_a_drill_of_this_protection(monkeypatch):
     async with shop() as swarm:
-        assert answer(swarm)["Verdict"] == "yes"
-        assert answer(swarm, has_quorum=False)["Verdict"] == "unknown"
+        assert answer(swarm)["Result"] == "yes"
+        assert answer(swarm, has_quorum=False)["Result"] == "unknown"
         await protect(swarm.world, protection=Protection(max_loss_seconds=120.0))
-        assert answer(swarm, drill_steps_max=0)["Verdict"] == "unknown"
+        assert answer(swarm, drill_steps_max=0)["Result"] == "unknown"
         monkeypatch.setattr(drills, "LIST_SECONDS_MAX", 0)
-        assert (await listed(swarm))["Verdict"] == "unknown"
+        assert (await listed(swarm))["Result"] == "unknown"
 
 
 async def test_a_bind_is_named_and_prevents_the_survival_without_its_files():
@@ -175,10 +178,10 @@ async def test_a_bind_is_named_and_prevents_the_survival_without_its_files():
         assert "has not confirmed path" in status(swarm).rows[-1].text
         await binds.report(swarm, w1=binds.FILES, w2=binds.FILES)
         found = answer(swarm)
-        assert (found["Verdict"], "/files" in found["Text"]) == ("partly", True)
+        assert (found["Result"], "/files" in found["Text"]) == ("partly", True)
         drill = Drill(swarm.state, {}, swarm.made.clock.now())
         list(drill.steps([swarm.ids["w1"], swarm.ids["w2"]]))
         assert [list(node.notes) for node in drill.results] == [found["Reasons"], []]
         await binds.report(swarm, w2=binds.EMPTY)
         found = answer(swarm)
-        assert (found["Verdict"], "/srv/w2 is empty" in found["Text"]) == ("no", True)
+        assert (found["Result"], "/srv/w2 is empty" in found["Text"]) == ("no", True)

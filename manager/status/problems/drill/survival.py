@@ -13,6 +13,7 @@ from common.services.service_volumes import node_volumes_of_service, volumes_of_
 from manager.cluster.reasons import Code, Reason
 from manager.data.protection.checks import placed_groups
 from manager.data.protection.preview import Preview
+from manager.orchestrator.slots import is_wanted
 from manager.services.stacks.history import services_of
 from manager.status.problems.drill import loss
 from manager.status.problems.drill.report import NodeResult, ServiceResult
@@ -26,7 +27,7 @@ from manager.volumes.standbys import complete_standby, is_available
 from manager.volumes.uncovered import uncovered_data
 
 
-class Verdict(StrEnum):
+class Survives(StrEnum):
     """Whether a stack would survive."""
 
     YES = "yes"
@@ -43,9 +44,9 @@ class Survival:
     """The answer for one stack. The times are the worst of any ``ServiceResult``."""
 
     stack: str
-    verdict: Verdict
+    result: Survives
     reasons: tuple[Reason, ...] = ()
-    """For the verdict, the most serious first."""
+    """For the result, the most serious first."""
     faults: tuple[Reason, ...] = ()
     """Those that fail ``stack protect``. It only warns about the quorum and uncovered data."""
     notes: tuple[Reason, ...] = ()
@@ -58,7 +59,7 @@ class Survival:
     @property
     def has_times(self) -> bool:
         """Whether the times apply."""
-        return self.verdict not in (Verdict.NO, Verdict.UNKNOWN)
+        return self.result not in (Survives.NO, Survives.UNKNOWN)
 
 
 def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: float) -> Survival:
@@ -72,23 +73,26 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
     # The drill would repeat a missing standby for each service.
     faults = [*filter(None, (_why_no_copy(state, group) for group in groups))]
     faults = faults or [reason for node, reason in failed if node.keeps_quorum]
-    obstacles, gaps = [*faults], [*data_without_standby(preview)]
+    obstacles, gaps = (
+        [*(faults or _stranded_services(state, stack))],
+        [*data_without_standby(preview)],
+    )
     for node, reason in failed:
         if not node.keeps_quorum:
             has_data = any(group.node_id == node.id for group in groups)
             (gaps if node.is_only_manager and not has_data else obstacles).append(reason)
     wait = preview.protection.failover_after_seconds
     if obstacles:
-        verdict = Verdict.NO
+        result = Survives.NO
     elif preview.covered and not groups:
-        verdict, obstacles = Verdict.UNKNOWN, [Reason(Code.VOLUMES_UNUSED)]
+        result, obstacles = Survives.UNKNOWN, [Reason(Code.VOLUMES_UNUSED)]
     elif nodes is None and wait is not None:
-        verdict, obstacles = Verdict.UNKNOWN, [Reason(Code.NO_DRILL)]
+        result, obstacles = Survives.UNKNOWN, [Reason(Code.NO_DRILL)]
     else:
-        verdict = Verdict.PARTLY if gaps else Verdict.MANUAL if wait is None else Verdict.YES
+        result = Survives.PARTLY if gaps else Survives.MANUAL if wait is None else Survives.YES
     found = Survival(
         stack=stack,
-        verdict=verdict,
+        result=result,
         reasons=(*obstacles, *gaps),
         faults=tuple(faults),
         notes=tuple(loss.pair_notes(state, standbys)),
@@ -105,6 +109,18 @@ def data_without_standby(preview: Preview) -> Iterator[Reason]:
         local = {volume.name for volume in volumes if volume.writes and not volume.options_digest}
         if left := tuple(sorted(local.difference(preview.coverage.volumes))):
             yield Reason(Code.VOLUME_NOT_COVERED, services=(service.spec.name,), volumes=left)
+
+
+def _stranded_services(state: State, stack: str) -> Iterator[Reason]:
+    """No further loss affects them, so a drill does not list them."""
+    for service in services_of(state, stack):
+        tasks = (
+            [] if service.job_status else [*filter(is_wanted, state.tasks_of_service(service.id))]
+        )
+        if tasks and all(
+            is_node_lost(state, task.node_id) if task.node_id else task.status.err for task in tasks
+        ):
+            yield Reason(Code.DOWN_ALREADY, services=(service.spec.name,))
 
 
 def _failure(node: NodeResult, result: ServiceResult) -> Reason:

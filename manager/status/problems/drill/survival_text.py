@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from common.text.spans import exact_span, lost_writes
 from manager.cluster.reasons import Reason
-from manager.status.problems.drill.survival import Survival, Verdict
+from manager.status.problems.drill.survival import Survival, Survives
 from manager.store.state import State
 
 REASONS_MAX: Final = 10
@@ -17,7 +17,7 @@ def render_survival(view: State, found: Survival) -> dict[str, Any]:
     """For a client with this view of the state."""
     answer: dict[str, Any] = {
         "Stack": found.stack,
-        "Verdict": found.verdict.value,
+        "Result": found.result.value,
         "Text": sentence(view, found),
         "Reasons": texts(view, found.reasons),
         "Notes": texts(view, found.notes),
@@ -39,14 +39,14 @@ def texts(view: State, reasons: Sequence[Reason], limit: int = REASONS_MAX) -> l
 def sentence(view: State, found: Survival) -> str:
     """What follows the name of the stack."""
     why = "; ".join(texts(view, found.reasons, REASONS_PER_SENTENCE_MAX))
-    match found.verdict:
-        case Verdict.NO:
+    match found.result:
+        case Survives.NO:
             return f"would not survive the loss of a host now: {why}"
-        case Verdict.UNKNOWN:
+        case Survives.UNKNOWN:
             return f"may or may not survive the loss of a host: {why}"
-        case Verdict.PARTLY:
+        case Survives.PARTLY:
             return f"would survive the loss of a host only in part: {why}. The rest {_cost(found)}"
-        case Verdict.YES | Verdict.MANUAL:
+        case Survives.YES | Survives.MANUAL:
             return f"would survive the loss of a host: it {_cost(found)}"
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-YES = {"Stack": "shop", "Verdict": "yes", "Reasons": [], "Notes": []}
-NO = YES | {"Verdict": "no", "Text": "would\nnot", "Reasons": ["why"]}
+YES = {"Stack": "shop", "Result": "yes", "Reasons": [], "Notes": []}
+NO = YES | {"Result": "no", "Text": "would\nnot", "Reasons": ["why"]}
 
 
 @pytest.mark.parametrize(
