@@ -16,7 +16,7 @@ class CheckKind(StrEnum):
     PORT = "port"
 
 
-class Finding(StrEnum):
+class CheckResult(StrEnum):
     """The result of a check."""
 
     PRESENT = "present"
@@ -40,5 +40,5 @@ class HostCheck:
 
     @property
     def key(self) -> str:
-        """Identifies its finding, and is short for any path."""
+        """Identifies its result, and is short for any path."""
         return sha256(f"{self.kind} {self.subject!a}".encode()).hexdigest()[:24]

@@ -7,7 +7,7 @@ from typing import Final
 
 from common.model.fields import NOT_IN_JSON, NOT_ZERO, Bytes, Timestamp, called
 from common.model.host import HostReport
-from common.model.host_checks import Finding
+from common.model.host_checks import CheckResult
 from common.model.meta import Stored
 from common.model.network import OVERLAY
 from common.model.placement import Platform
@@ -249,7 +249,7 @@ class Node(Stored):
     """When it was marked as down, oldest first; written by the dispatcher. Needs the feature ``protection``."""
     ended_drains: tuple[float, ...] = field(default=(), metadata=NOT_IN_JSON)
     """The ``drained_at`` of its earlier drains, likewise; written by the API."""
-    findings: Mapping[str, Finding] = field(default_factory=dict, metadata=NOT_IN_JSON)
+    check_results: Mapping[str, CheckResult] = field(default_factory=dict, metadata=NOT_IN_JSON)
     """The results of its host checks, by ``HostCheck.key``; written by the dispatcher. Needs ``pairs``."""
 
 

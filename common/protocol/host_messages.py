@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from common.encoding.codec import tagged
-from common.model.host_checks import Finding, HostCheck
+from common.model.host_checks import CheckResult, HostCheck
 
 PROTOCOL_OF_HOST_CHECKS: Final = 10
 CHECKS_MAX: Final = 1024
@@ -13,7 +13,7 @@ CHECKS_MAX: Final = 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckHost:
-    """The node answers each of these messages, and reports again when a finding changes."""
+    """The node answers each of these messages, and reports again when a result changes."""
 
     checks: tuple[HostCheck, ...] = ()
     mounted: tuple[str, ...] = ()
@@ -21,10 +21,10 @@ class CheckHost:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostFindings:
+class HostResults:
     """By the key of each check."""
 
-    findings: Mapping[str, Finding]
+    results: Mapping[str, CheckResult]
 
 
-tagged(CheckHost, HostFindings)
+tagged(CheckHost, HostResults)

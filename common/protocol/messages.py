@@ -17,7 +17,7 @@ from common.model.pair import SwarmMoment, SyncFigures
 from common.model.secret import Secret
 from common.model.swarm_time import ClockReading
 from common.model.task import Task, TaskStatus
-from common.protocol.host_messages import PROTOCOL_OF_HOST_CHECKS, CheckHost, HostFindings
+from common.protocol.host_messages import PROTOCOL_OF_HOST_CHECKS, CheckHost, HostResults
 from common.protocol.image_messages import (
     BlobFound,
     ChangeTags,
@@ -369,7 +369,7 @@ KindReport = (
     | LoadReport
     | RequestsHeld
     | RouteResults
-    | HostFindings
+    | HostResults
 )
 """The messages of assignment kinds other than tasks. Each side routes them to the kind that declares them."""
 FromAgent = (

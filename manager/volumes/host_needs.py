@@ -1,4 +1,4 @@
-"""What the services of a protected stack need of a host, and which nodes have it, by ``Node.findings``. Pure.
+"""What the services of a protected stack need of a host, and which nodes have it, by ``Node.check_results``. Pure.
 
 Failovers, recoveries, moves and the scheduler all ask ``SlotNeeds``. It never refuses the node on which the slot ran
 last, so a service restarts there as it would without protection.
@@ -14,7 +14,7 @@ from common.labels.table import RUN_DEVICE, RUN_GPUS
 from common.labels.values import DISPOSABLE
 from common.model.container_spec import Mount, MountType
 from common.model.endpoint import PortConfig, PublishMode
-from common.model.host_checks import CheckKind, Finding, HostCheck
+from common.model.host_checks import CheckKind, CheckResult, HostCheck
 from common.model.node import Availability, Node, NodeState, is_open, node_name
 from common.model.protection import Protection
 from common.model.service import Service
@@ -38,8 +38,8 @@ from manager.volumes.location import Location
 
 CHECKS_PER_STACK_MAX: Final = 256
 SUBJECT_CHARS_MAX: Final = 1024
-_FILES: Final = (Finding.FILES, Finding.USED_FILES)
-_NOTHING: Final = (Finding.MISSING, Finding.EMPTY)
+_FILES: Final = (CheckResult.FILES, CheckResult.USED_FILES)
+_NOTHING: Final = (CheckResult.MISSING, CheckResult.EMPTY)
 _NOUNS: Final = {CheckKind.DEVICE: "device", CheckKind.GPUS: "GPU", CheckKind.PORT: "port"}
 
 
@@ -54,12 +54,12 @@ class Need(NamedTuple):
         """As messages name it."""
         return f"{_NOUNS.get(self.check.kind, 'path')} {shown_path(self.check.subject)}"
 
-    def prevents_start(self, finding: Finding | None) -> bool:
-        """Whether a node with this finding would reject the task."""
+    def prevents_start(self, result: CheckResult | None) -> bool:
+        """Whether a node with this result would reject the task."""
         options = self.mount and self.mount.bind_options
-        if finding is Finding.MISSING:
+        if result is CheckResult.MISSING:
             return not (options and options.create_mountpoint)
-        return finding in (Finding.UNREADABLE, Finding.IN_USE)
+        return result in (CheckResult.UNREADABLE, CheckResult.IN_USE)
 
 
 def stack_protection(state: State, service: Service) -> Protection | None:
@@ -145,12 +145,12 @@ class SlotNeeds:
         return [
             node
             for node in state.nodes.values()
-            if any(finding is Finding.USED_FILES for _, finding in self._found_on(node))
+            if any(result is CheckResult.USED_FILES for _, result in self._found_on(node))
         ]
 
-    def _found_on(self, node: Node) -> list[tuple[Need, Finding | None]]:
+    def _found_on(self, node: Node) -> list[tuple[Need, CheckResult | None]]:
         needs = _needs(self._service, self._slot, node)
-        return [(need, node.findings.get(need.check.key)) for need in needs]
+        return [(need, node.check_results.get(need.check.key)) for need in needs]
 
     def why_not(self, node: Node) -> Reason | None:
         """Why the slot could not start on the node, or would start without its files."""
@@ -161,22 +161,22 @@ class SlotNeeds:
         for source in self.sources if self._guards_binds else ():
             for (need, after), (_, before) in zip(found, self._found_on(source), strict=False):
                 if need.check.kind is CheckKind.DATA and loses_files(before, after):
-                    standing = "no file or directory" if after is Finding.PRESENT else after
+                    standing = "no file or directory" if after is CheckResult.PRESENT else after
                     detail = f"{need.text} is {standing or 'not confirmed'}"
                     return replace(
                         about, code=Code.BIND_WITHOUT_FILES, node=node_name(source), detail=detail
                     )
-        for need, finding in found:
-            if need.prevents_start(finding):
-                return replace(about, detail=f"{need.text} is {finding}")
+        for need, result in found:
+            if need.prevents_start(result):
+                return replace(about, detail=f"{need.text} is {result}")
         return None
 
 
-def loses_files(source: Finding | None, target: Finding | None) -> bool:
+def loses_files(source: CheckResult | None, target: CheckResult | None) -> bool:
     """Whether a task would leave its data behind. A source that cannot tell may have some."""
     if source is None:
         return target in _NOTHING
-    return source in (*_FILES, Finding.UNREADABLE) and target not in _FILES
+    return source in (*_FILES, CheckResult.UNREADABLE) and target not in _FILES
 
 
 def why_host_unfit(state: State, group: VolumeGroup, node: Node) -> Reason | None:
@@ -210,7 +210,7 @@ def unconfirmed(state: State, stack: str) -> list[Reason]:
     for node in state.nodes.values() if is_enabled(unfiltered(state).cluster(), PAIRS) else ():
         if node.status.state is NodeState.READY and supports(node, PAIRS):
             for service, need, _ in _asked_of(state, stack, node):
-                if need.check.key not in node.findings:
+                if need.check.key not in node.check_results:
                     found[service.id] = Reason(
                         Code.HOST_UNCONFIRMED,
                         services=(service.spec.name,),
@@ -245,7 +245,7 @@ def _asked_of(state: State, stack: str, node: Node) -> Iterator[tuple[Service, N
         slots = {task.slot for task in tasks} if has_slot_paths(spec) else set()
         for slot in sorted((slots | here) or {1}):
             for need in _needs(service, slot, node):
-                has_data = node.findings.get(need.check.key) is Finding.USED_FILES
+                has_data = node.check_results.get(need.check.key) is CheckResult.USED_FILES
                 if (may_use or has_data) and need.check not in taken:
                     yield service, need, slot in here
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from common.model.container_spec import MountType
-from common.model.host_checks import CheckKind, Finding, HostCheck
+from common.model.host_checks import CheckKind, CheckResult, HostCheck
 from common.model.service import Service
 from common.services.volume_labels import declaration_of
 from manager.cluster.reasons import Code, Reason
@@ -62,4 +62,4 @@ def uncovered_data(state: State, stack: str) -> list[Reason]:
 def _is_socket_or_device(state: State, service: Service, path: str) -> bool:
     key = HostCheck(CheckKind.DATA, path).key
     nodes = (state.nodes.get(task.node_id) for task in state.tasks_of_service(service.id))
-    return {node.findings.get(key) for node in nodes if node} - {None} == {Finding.PRESENT}
+    return {node.check_results.get(key) for node in nodes if node} - {None} == {CheckResult.PRESENT}

@@ -5,9 +5,9 @@ from functools import partial
 from typing import Final, Never
 
 from common.aio.doorbell import Doorbell
-from common.model.host_checks import Finding, HostCheck
+from common.model.host_checks import CheckResult, HostCheck
 from common.protocol.channel import Channel
-from common.protocol.host_messages import CheckHost, HostFindings
+from common.protocol.host_messages import CheckHost, HostResults
 from common.system.clock import Clock
 from worker.agent.disk import in_own_thread
 
@@ -24,9 +24,9 @@ class HostChecker:
 
     def __init__(self, clock: Clock) -> None:
         self._clock, self._changed, self._found = clock, Doorbell(clock), Doorbell(clock)
-        self._report: HostFindings | None = None
+        self._report: HostResults | None = None
         self._assigned: CheckHost | None = None
-        self._running: dict[HostCheck, asyncio.Task[Finding]] = {}
+        self._running: dict[HostCheck, asyncio.Task[CheckResult]] = {}
 
     def handle(self, message: CheckHost) -> None:
         """Replaces the checks."""
@@ -38,19 +38,16 @@ class HostChecker:
         async with asyncio.TaskGroup() as group:
             while True:
                 if assigned := self._assigned:
-                    findings = {
+                    results = {
                         check.key: await self._find(check, group) for check in assigned.checks
                     }
-                    if (
-                        self._assigned
-                        and (report := HostFindings(findings=findings)) != self._report
-                    ):
+                    if self._assigned and (report := HostResults(results=results)) != self._report:
                         self._report = report
                         self._found.ring()
                 await self._changed.wait(INTERVAL_SECONDS if assigned and assigned.checks else None)
 
     async def report(self, channel: Channel) -> Never:
-        """Sends the findings after each assignment and each change."""
+        """Sends the results after each assignment and each change."""
         while True:
             await self._found.wait()
             if self._report:
@@ -60,15 +57,15 @@ class HostChecker:
         """The next leader may not know these reports."""
         self._assigned = self._report = None
 
-    async def _find(self, check: HostCheck, group: asyncio.TaskGroup) -> Finding:
+    async def _find(self, check: HostCheck, group: asyncio.TaskGroup) -> CheckResult:
         """A check that hangs gets no second thread."""
         from worker.agent.host_probes import probe  # noqa: PLC0415 - only with protection
 
         self._running = {key: task for key, task in self._running.items() if not task.done()}
         if check in self._running or len(self._running) >= HUNG_MAX:
-            return Finding.UNREADABLE
+            return CheckResult.UNREADABLE
         answered = Doorbell(self._clock)
         task = self._running[check] = group.create_task(in_own_thread(partial(probe, check)))
         task.add_done_callback(lambda _: answered.ring())
         await answered.wait(ANSWER_SECONDS_MAX)
-        return task.result() if task.done() else Finding.UNREADABLE
+        return task.result() if task.done() else CheckResult.UNREADABLE

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.model.host_checks import CheckKind, Finding, HostCheck
+from common.model.host_checks import CheckKind, CheckResult, HostCheck
 from worker.agent.container_config import gpu_requests
 from worker.runtime.cdi import DeviceSelection, edits_for, is_qualified, selected_devices
 from worker.runtime.cdi_files import SpecificationFiles
@@ -20,7 +20,7 @@ _ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.EADDRNOTAVAIL, errno.EAFNOS
 _CDI: Final = SpecificationFiles()
 
 
-def probe(check: HostCheck) -> Finding:
+def probe(check: HostCheck) -> CheckResult:
     """The present result of a check."""
     try:
         match check.kind:
@@ -41,31 +41,31 @@ def probe(check: HostCheck) -> Finding:
             case _:
                 Path(check.subject).stat()
     except (InvalidInputError, ValueError):  # no such CDI device, or a path with a null byte
-        return Finding.MISSING
+        return CheckResult.MISSING
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
-            return Finding.IN_USE
-        return Finding.MISSING if error.errno in _ABSENT else Finding.UNREADABLE
-    return Finding.PRESENT
+            return CheckResult.IN_USE
+        return CheckResult.MISSING if error.errno in _ABSENT else CheckResult.UNREADABLE
+    return CheckResult.PRESENT
 
 
-def _content(path: Path) -> Finding:
+def _content(path: Path) -> CheckResult:
     """Empty directories are no data: ``mkfs`` and provisioning leave them."""
     status = path.stat()
     if stat.S_ISREG(status.st_mode):
-        return Finding.FILES if status.st_size else Finding.EMPTY
+        return CheckResult.FILES if status.st_size else CheckResult.EMPTY
     if not stat.S_ISDIR(status.st_mode):
-        return Finding.PRESENT
+        return CheckResult.PRESENT
     queue, seen = [str(path)], 0
     while queue:
         with suppress(FileNotFoundError), os.scandir(queue.pop()) as entries:  # removed meanwhile
             for entry in entries:
                 seen += 1
                 if entry.is_symlink() or entry.is_file() or seen > ENTRIES_MAX:
-                    return Finding.FILES
+                    return CheckResult.FILES
                 if entry.is_dir():
                     queue.append(entry.path)
-    return Finding.EMPTY
+    return CheckResult.EMPTY
 
 
 def _bind(subject: str) -> None:

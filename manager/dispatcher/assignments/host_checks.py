@@ -1,11 +1,11 @@
-"""The assignment kind of host checks. Findings are stored, because they matter most once their node is lost."""
+"""The assignment kind of host checks. Results are stored, because they matter most once their node is lost."""
 
 from collections.abc import Iterable
 from dataclasses import replace
 
 from common.features import PAIRS, is_enabled
 from common.model.cluster import Cluster
-from common.model.host_checks import Finding
+from common.model.host_checks import CheckResult
 from common.model.node import Node
 from common.model.service import Service
 from common.model.stack import Stack
@@ -14,7 +14,7 @@ from common.protocol.host_messages import (
     CHECKS_MAX,
     PROTOCOL_OF_HOST_CHECKS,
     CheckHost,
-    HostFindings,
+    HostResults,
 )
 from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
 from manager.dispatcher.status_writer import StatusUpdate
@@ -39,7 +39,7 @@ class _Assigner:
         if (node := state.nodes.get(node_id)) is None:
             return None
         assigned = checks_of(state, node)
-        self._is_used |= bool(assigned.checks or node.findings)
+        self._is_used |= bool(assigned.checks or node.check_results)
         return assigned if self._is_used else None
 
 
@@ -83,23 +83,25 @@ def _outline(item: object) -> object:
             return item.features if isinstance(item, Cluster) else None
 
 
-def finding_updates(_state: State, node_id: str, report: HostFindings) -> list[StatusUpdate]:
-    """Stores the findings of the assigned checks, if they have changed."""
+def result_updates(_state: State, node_id: str, report: HostResults) -> list[StatusUpdate]:
+    """Stores the results of the assigned checks, if they have changed."""
 
     def change(state: State) -> Update | None:
         if (node := state.nodes.get(node_id)) is None:
             return None
-        assigned, findings = checks_of(state, node), {}
+        assigned, results = checks_of(state, node), {}
         for key in (check.key for check in assigned.checks):
-            before = node.findings.get(key)
-            found = report.findings.get(key, before)
-            if found in (Finding.FILES, Finding.USED_FILES):
-                is_used = key in assigned.mounted or before is Finding.USED_FILES
-                found = Finding.USED_FILES if is_used else Finding.FILES
+            before = node.check_results.get(key)
+            found = report.results.get(key, before)
+            if found in (CheckResult.FILES, CheckResult.USED_FILES):
+                is_used = key in assigned.mounted or before is CheckResult.USED_FILES
+                found = CheckResult.USED_FILES if is_used else CheckResult.FILES
             if found:
-                findings[key] = found
+                results[key] = found
         return (
-            None if findings == node.findings else Update(object=replace(node, findings=findings))
+            None
+            if results == node.check_results
+            else Update(object=replace(node, check_results=results))
         )
 
     return [StatusUpdate(key=node_id, change=change)]
@@ -111,10 +113,10 @@ HOST_CHECKS = AssignmentKind(
     assigner=_Assigner,
     reports=(
         ReportKind(
-            message=HostFindings,
-            entries=lambda report: len(report.findings),
+            message=HostResults,
+            entries=lambda report: len(report.results),
             entries_max=CHECKS_MAX,
-            updates=finding_updates,
+            updates=result_updates,
         ),
     ),
 )

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from common.model.host_checks import CheckKind, Finding, HostCheck
+from common.model.host_checks import CheckKind, CheckResult, HostCheck
 from common.protocol.host_messages import CheckHost
 from common.system.clock import SystemClock
 from worker.agent import host_checker, host_probes
@@ -16,33 +16,33 @@ from worker.agent.host_probes import probe
 
 def test_only_files_are_data(tmp_path):
     check = HostCheck(CheckKind.DATA, f"{tmp_path}/data")
-    assert probe(check) is Finding.MISSING
+    assert probe(check) is CheckResult.MISSING
     (tmp_path / "data/base").mkdir(parents=True)
-    assert probe(check) is Finding.EMPTY
+    assert probe(check) is CheckResult.EMPTY
     (tmp_path / "data/base/1").touch()
-    assert probe(check) is Finding.FILES
+    assert probe(check) is CheckResult.FILES
 
 
 @pytest.mark.parametrize(
-    ("kind", "subject", "finding"),
+    ("kind", "subject", "result"),
     [
-        (CheckKind.DATA, "/dev/null", Finding.PRESENT),
-        (CheckKind.DEVICE, "/dev/null", Finding.PRESENT),
-        (CheckKind.DEVICE, "example.com/none=0", Finding.MISSING),
-        (CheckKind.GPUS, "9999", Finding.MISSING),
-        (CheckKind.PATH, "/a\0b", Finding.MISSING),
+        (CheckKind.DATA, "/dev/null", CheckResult.PRESENT),
+        (CheckKind.DEVICE, "/dev/null", CheckResult.PRESENT),
+        (CheckKind.DEVICE, "example.com/none=0", CheckResult.MISSING),
+        (CheckKind.GPUS, "9999", CheckResult.MISSING),
+        (CheckKind.PATH, "/a\0b", CheckResult.MISSING),
     ],
 )
-def test_devices_and_odd_paths(kind, subject, finding):
-    assert probe(HostCheck(kind, subject)) is finding
+def test_devices_and_odd_paths(kind, subject, result):
+    assert probe(HostCheck(kind, subject)) is result
 
 
 @pytest.mark.parametrize("address", ["", "127.0.0.1:"])
 def test_a_port_of_another_program_is_in_use(address):
     with socket.create_server(("127.0.0.1", 0)) as server:
         check = HostCheck(CheckKind.PORT, f"{address}{server.getsockname()[1]}/tcp")
-        assert probe(check) is Finding.IN_USE
-    assert probe(check) is Finding.PRESENT
+        assert probe(check) is CheckResult.IN_USE
+    assert probe(check) is CheckResult.PRESENT
 
 
 async def test_a_hung_mount_takes_one_thread_and_only_changes_are_reported(monkeypatch):
@@ -55,7 +55,7 @@ async def test_a_hung_mount_takes_one_thread_and_only_changes_are_reported(monke
             released.wait(30)
         else:
             loop.call_soon_threadsafe(rounds.put_nowait, None)
-        return Finding.PRESENT
+        return CheckResult.PRESENT
 
     monkeypatch.setattr(host_probes, "probe", hanging)
     monkeypatch.setattr(host_checker, "INTERVAL_SECONDS", 0.01)
@@ -71,11 +71,14 @@ async def test_a_hung_mount_takes_one_thread_and_only_changes_are_reported(monke
                 (checker.run(), checker.report(SimpleNamespace(send=reports.put))),
             )
         ]
-        assert [*(await reports.get()).findings.values()] == [Finding.UNREADABLE, Finding.PRESENT]
+        assert [*(await reports.get()).results.values()] == [
+            CheckResult.UNREADABLE,
+            CheckResult.PRESENT,
+        ]
         for _ in range(4):
             await rounds.get()
         assert (calls.count("/hung"), reports.qsize()) == (1, 0)
         released.set()
-        assert {*(await reports.get()).findings.values()} == {Finding.PRESENT}
+        assert {*(await reports.get()).results.values()} == {CheckResult.PRESENT}
         for task in tasks:
             task.cancel()

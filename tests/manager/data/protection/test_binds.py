@@ -9,16 +9,16 @@ from common.errors import ConflictError
 from common.features import PAIRS, SUPPORTED
 from common.labels.table import MOUNTS
 from common.model.container_spec import BindOptions, Mount, MountType
-from common.model.host_checks import Finding
+from common.model.host_checks import CheckResult
 from common.model.node import NodeState
 from common.model.protection import Protection
 from common.model.service import Replicated
 from common.model.task import TaskState
-from common.protocol.host_messages import HostFindings
+from common.protocol.host_messages import HostResults
 from manager.cluster.reasons import Code
 from manager.data.backups.exclusions import excluded_mounts
 from manager.data.standbys.failover import failover_plan
-from manager.dispatcher.assignments.host_checks import checks_of, finding_updates
+from manager.dispatcher.assignments.host_checks import checks_of, result_updates
 from manager.store.changes import Delete, Update
 from manager.volumes import host_needs
 from manager.volumes.groups import groups_on
@@ -26,7 +26,12 @@ from manager.volumes.uncovered import uncovered_data
 from tests.support.protected import SHOP, protect
 from tests.support.standby_site import site
 
-FILES, EMPTY, MISSING, PRESENT = Finding.FILES, Finding.EMPTY, Finding.MISSING, Finding.PRESENT
+FILES, EMPTY, MISSING, PRESENT = (
+    CheckResult.FILES,
+    CheckResult.EMPTY,
+    CheckResult.MISSING,
+    CheckResult.PRESENT,
+)
 DATA = Mount(type=MountType.BIND, source="/srv/{{.Node.Hostname}}", target="/files")
 CREATED = replace(DATA, bind_options=BindOptions(create_mountpoint=True))
 READ = replace(DATA, read_only=True)
@@ -56,11 +61,11 @@ def asked(found, host):
     return checks_of(found.state, found.state.nodes[found.ids[host]]).checks
 
 
-async def report(found, **findings):
-    for host, finding in findings.items():
+async def report(found, **results):
+    for host, result in results.items():
         keys = ("not assigned", *(check.key for check in asked(found, host)))
-        message = HostFindings(findings=dict.fromkeys(keys if finding else (), finding))
-        [update] = finding_updates(found.state, found.ids[host], message)
+        message = HostResults(results=dict.fromkeys(keys if result else (), result))
+        [update] = result_updates(found.state, found.ids[host], message)
         if change := update.change(found.state):
             await found.world.store.propose([change])
 
@@ -105,8 +110,8 @@ async def test_a_service_leaves_only_for_a_host_with_what_it_needs(
     ("source", "target", "loses"),
     [
         (FILES, None, True),
-        (FILES, Finding.UNREADABLE, True),
-        (Finding.UNREADABLE, EMPTY, True),
+        (FILES, CheckResult.UNREADABLE, True),
+        (CheckResult.UNREADABLE, EMPTY, True),
         (None, EMPTY, True),
         (None, PRESENT, False),
         (None, None, False),
@@ -114,7 +119,7 @@ async def test_a_service_leaves_only_for_a_host_with_what_it_needs(
         (PRESENT, PRESENT, False),
     ],
 )
-def test_findings_that_lose_files(source, target, loses):
+def test_results_that_lose_files(source, target, loses):
     assert host_needs.loses_files(source, target) is loses
 
 
@@ -155,19 +160,19 @@ async def test_the_standby_goes_to_a_node_with_the_bind_and_moves_avoid_others()
             await found.move("w2")
 
 
-async def test_only_changed_findings_of_assigned_checks_are_stored():
+async def test_only_changed_results_of_assigned_checks_are_stored():
     async with shop(DATA) as found:
         assert host_needs.unconfirmed(found.state, "shop")
-        await report(found, w1=FILES, w2=Finding.USED_FILES)
-        stored = [[*found.state.nodes[key].findings.values()] for key in found.ids.values()]
-        assert stored == [[Finding.USED_FILES], [FILES]]
+        await report(found, w1=FILES, w2=CheckResult.USED_FILES)
+        stored = [[*found.state.nodes[key].check_results.values()] for key in found.ids.values()]
+        assert stored == [[CheckResult.USED_FILES], [FILES]]
         assert not host_needs.unconfirmed(found.state, "shop")
         index = found.state.index
         await report(found, w1=FILES, w2=FILES)
         assert found.state.index == index
         await protect(found.world, protection=None)
         await report(found, w1=FILES)
-        assert found.state.nodes[found.ids["w1"]].findings == {}
+        assert found.state.nodes[found.ids["w1"]].check_results == {}
 
 
 async def test_nothing_is_asked_of_an_excluded_node_or_before_the_feature():
