@@ -13,6 +13,7 @@ from common.model.fields import Seconds, Timestamp
 from common.model.history import History
 from common.model.meta import Stored
 from common.model.pair import Pair, SyncFigures
+from common.model.volume import Staleness
 
 FREEZES_KEPT: Final = 10
 LAST_SYNC_SECONDS_MAX: Final = 120.0
@@ -64,6 +65,8 @@ class ReplacedData:
     data_at: Timestamp = 0.0
     is_given_up: bool = False
     """The user has decided against it, and is not asked again under its new name."""
+    stale: Staleness | None = None
+    """The mark of an earlier failover, which says what that has lost. Needs ``pairs``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -186,6 +186,8 @@ class AssignedReadCheck:
     id: str
     volumes: Mapping[str, Timestamp]
     """The creation time of each. A volume with another one has other data."""
+    unchanged_since: Mapping[str, Timestamp] = field(default_factory=dict)
+    """The check fails if one of these volumes has changed later, by the node's clock. Needs ``pairs``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -75,7 +75,16 @@ def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
 def _read_checks(state: State, node_id: str) -> tuple[AssignedReadCheck, ...]:
     unanswered = (one for one in state.read_checks_by_node.of(node_id) if one.result is None)
     oldest = sorted(unanswered, key=lambda one: one.version)[:MOVE_REPORTS_MAX]
-    return tuple(AssignedReadCheck(id=one.id, volumes=one.volumes) for one in oldest)
+    if not oldest:
+        return ()
+    from manager.volumes.lossless import unchanged_since  # noqa: PLC0415 - only with read checks
+
+    return tuple(
+        AssignedReadCheck(
+            id=check.id, volumes=check.volumes, unchanged_since=unchanged_since(state, check)
+        )
+        for check in oldest
+    )
 
 
 def stale_text(stale: Staleness) -> str:  # noqa: C901, PLR0911 - one for each reason

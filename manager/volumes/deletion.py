@@ -15,6 +15,7 @@ Why that never deletes the last copy:
    when the copy is wanted again, and with a rollback of the swarm.
 5. A ``Replacement`` needs no check: the node that deletes has the newer data, and reads it first. Nor does a
    standby that a user has deleted together with its volumes (``compose down --volumes``).
+6. The old copy of a failover without loss is read too, to confirm that it has no later writes (``lossless``).
 
 This assumes that nodes report truthfully, and that the holder is not lost between its read and the deletion.
 """
@@ -38,6 +39,7 @@ from manager.volumes.claims import (
     has_data,
     is_discarded,
     is_left_by_move,
+    is_lossless,
     is_missing,
     is_node_lost,
     is_node_ready,
@@ -52,6 +54,7 @@ from manager.volumes.set_aside import original_name
 
 if TYPE_CHECKING:
     import manager.volumes.cloned
+    import manager.volumes.lossless
     import manager.volumes.old_copies
 else:
     manager = LazyPackage("manager")
@@ -196,7 +199,7 @@ def _judge_replacement(state: State, replacement: Replacement) -> Confirmation:
 
 
 def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy]]:
-    """By the name of each volume, the copies that have all its writes according to their records."""
+    """For each volume, the copies that have all its writes according to their records."""
     inventory = Inventory(state)
     match subject:
         case Standby():
@@ -218,6 +221,8 @@ def _holders(state: State, subject: Subject) -> Mapping[str, Sequence[VolumeCopy
             current = old_copies.current_copies(state, subject)
             is_whole = not any(old_copies.is_unavailable(state, copy) for copy in current)
             found = {original_name(subject.name): current if is_whole else []}
+        case VolumeCopy() if is_lossless(subject):
+            found = dict(manager.volumes.lossless.witnesses(state, subject))
         case VolumeCopy():
             found = {subject.name: inventory.of(subject.name).successors(subject)}
         case _:
@@ -256,12 +261,12 @@ def _why_cannot_confirm(state: State, node_id: str) -> str:
 def request_checks(state: State, subject: Subject, new_id: NewId) -> tuple[Change, ...]:
     """The checks that the deletion still lacks, one for each node."""
     wanted = defaultdict[str, dict[str, float]](dict)
-    for name, copies in _holders(state, subject).items():
+    for copies in _holders(state, subject).values():
         for copy in copies:
             node_id = copy.node_id
             can_answer = is_node_ready(state, node_id) and not _why_cannot_confirm(state, node_id)
             if can_answer and copy.facts and _check_of(state, subject, copy) is None:
-                wanted[node_id][name] = copy.facts.created_at
+                wanted[node_id][copy.name] = copy.facts.created_at
     return tuple(
         Create(
             object=ReadCheck(

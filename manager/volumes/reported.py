@@ -105,7 +105,7 @@ def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     for standby in state.standbys_by_target.of(node.id):
         for data in standby.activation.replaced.values() if standby.activation else ():
             if data.keeps_as == facts.name:
-                copy = changed(copy, history=data.history, lost_at=data.data_at)
+                copy = changed(copy, history=data.history, lost_at=data.data_at, stale=data.stale)
                 reason = StaleReason.REPLACED if data.is_given_up else reason
-    stale = Staleness(reason=reason, since=since, successor=node_name(node))
+    stale = copy.stale or Staleness(reason=reason, since=since, successor=node_name(node))
     return changed(copy, stale=changed(stale, is_damaged=facts.is_damaged and knows_all_marks))

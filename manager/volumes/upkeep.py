@@ -12,6 +12,7 @@ from manager.volumes.claims import (
     has_had_container,
     has_options,
     is_abandoned,
+    is_lossless,
     is_missing,
     is_node_lost,
     is_node_ready,
@@ -29,7 +30,7 @@ from manager.volumes.losses import is_awaited, slots_of
 from manager.volumes.migrations import undone_marks
 
 STALE_SECONDS = 7 * 24 * 3600.0
-"""How long the source of a move is kept."""
+"""How long the source of a move, or of a failover without loss, is kept."""
 REMOVED_NODE_SECONDS = 365 * 24 * 3600.0
 """How long the record of a claimed or stale copy on a removed node is kept, from its last change."""
 FORMER_USERS_MAX = 64
@@ -134,7 +135,7 @@ def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:
 def _expire(state: State, copy: VolumeCopy, now: float) -> Decision:
     """The source of a move outlasts its week while the copy that replaced it is unavailable or gone."""
     stale = copy.stale
-    if stale is None or stale.reason is not StaleReason.MOVED:
+    if stale is None or not (stale.reason is StaleReason.MOVED or is_lossless(copy)):
         return Decision()
     if now < (due := state.time.after_at_least(stale.since, STALE_SECONDS)):
         return Decision(look_again_at=due)
@@ -143,7 +144,12 @@ def _expire(state: State, copy: VolumeCopy, now: float) -> Decision:
     is_expired = is_node_ready(state, copy.node_id) and not any(
         _may_be_lost(state, one) for one in others
     )
-    is_expired = is_expired and not Inventory(state).of(copy.name).is_last_copy(copy)
+    if is_lossless(copy):
+        from manager.volumes.lossless import can_expire  # noqa: PLC0415 - only after a failover
+
+        is_expired = is_expired and can_expire(state, copy)
+    else:
+        is_expired = is_expired and not Inventory(state).of(copy.name).is_last_copy(copy)
     if is_expired and has_data(copy):
         # A manager of release 0.3.0 would take the mark for the order itself.
         is_expired = is_enabled(state.cluster(), PROTECTION)

@@ -53,6 +53,7 @@ class FakeVolume:
     restore_id: str = ""
     is_damaged: bool = False
     is_unreadable: bool = False
+    changed_at: float = 0.0
     failure: str = ""
     stack: str = ""
     clone_id: str = ""
@@ -157,18 +158,23 @@ class FakeDisks:
 
     def _evidence(self, state: State, node_id: str) -> list:
         checks = volume_assignments(state, node_id).read_checks if state.read_checks else ()
-        results = {one.id: self._read(node_id, one.volumes) for one in checks}
+        results = {one.id: self._read(node_id, one) for one in checks}
         leftovers = {volume.move_id for volume in self.of(node_id).values()}
         return [
             *read_check_updates(state, node_id, results),
             *leftover_updates(state, node_id, leftovers),
         ]
 
-    def _read(self, node_id: str, volumes) -> ReadResult:
-        disk = self.of(node_id)
+    def _read(self, node_id: str, check) -> ReadResult:
+        disk, volumes = self.of(node_id), check.volumes
         for name, created_at in volumes.items():
             if name not in disk or disk[name].is_missing or disk[name].created_at != created_at:
                 return ReadResult(error=f"volume {name} is missing, or was replaced")
+            if (
+                name in check.unchanged_since
+                and disk[name].changed_at > check.unchanged_since[name]
+            ):
+                return ReadResult(error=f"volume {name}: it has changed since its last sync")
             if disk[name].is_unreadable:
                 return ReadResult(error=f"volume {name}: Input/output error")
         return ReadResult(empty=tuple(name for name in volumes if not disk[name].rows))

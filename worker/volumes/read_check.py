@@ -16,10 +16,13 @@ from typing import Final
 from common.errors import ConflictError
 from common.model.read_check import ReadResult
 from common.system.descriptors import closing_fd
+from worker.kernel.fs.directory_trees import walk
 from worker.volumes.disk import VolumeDisk
 
 ENTRIES_MAX: Final = 256
 """Files and directories that a check of one volume visits."""
+COMPARED_MAX: Final = 1_000_000
+"""Entries whose change times a check compares. More would outlast the check."""
 DEPTH_MAX: Final = 32
 SAMPLE_BYTES: Final = 16 * 1024
 """Read from the start and from the end of each file."""
@@ -49,6 +52,24 @@ def _read_volume(disk: VolumeDisk, name: str, created_at: float) -> bool:
         raise ConflictError(f"volume {name} was replaced")
     _read_direct(disk.record_path(name))
     return has_files(disk.path(name))
+
+
+def why_changed(path: str | Path, since: float) -> str:
+    """Why a tree may differ from its state at that time; "" if it does not.
+
+    Raises:
+        OSError: it is missing, or the disk failed.
+    """
+    count = 0
+    with closing_fd(os.open(path, _DIRECTORY | _QUIET)) as root:
+        newest = os.fstat(root).st_mtime  # setting a volume aside may rename its root
+        for _, parent, names in walk(root):
+            if (count := count + len(names)) > COMPARED_MAX:
+                return f"it has more than {COMPARED_MAX} files, too many to check for changes"
+            times = (os.lstat(name, dir_fd=parent).st_ctime for name in names)
+            if max((newest, *times)) > since:
+                return "it has changed since its last sync"
+    return ""
 
 
 def _read_direct(path: Path) -> None:

@@ -1,5 +1,6 @@
 """What becomes of the data that the target of a recovery already has under the name of a volume."""
 
+from common.features import PAIRS, is_enabled
 from common.model.standby import ReplacedData, Standby
 from manager.store.state import State
 from manager.volumes.claims import is_decided_against
@@ -16,9 +17,11 @@ def replaced_data(
     copy = state.volumes.copy(name, node_id)
     if copy is not None and judge(state, Replacement(copy, data)).may_delete:
         return ReplacedData()
+    stale = copy.stale if copy and is_enabled(state.cluster(), PAIRS) else None
     return ReplacedData(
         keeps_as=set_aside_name(name, now),
         history=history_of(copy),
         data_at=stale_data_at(copy) if copy else 0.0,
         is_given_up=copy is not None and is_decided_against(copy),
+        stale=stale if stale and stale.failover and stale.awaits_decision else None,
     )

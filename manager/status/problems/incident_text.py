@@ -9,6 +9,7 @@ from typing import Final
 
 from common.features import PROTECTION, is_enabled
 from common.model.volume import Failover, VolumeCopy
+from common.text.spans import exact_span
 from common.text.wording import and_more, named
 from manager.cluster.clock.display import shown_date_seconds
 from manager.cluster.reasons import Code, Reason, swarmctl
@@ -24,7 +25,9 @@ from manager.store.filtered import FilteredState
 from manager.store.state import State
 from manager.volumes.claims import (
     has_data,
+    host_of,
     is_decided_against,
+    is_lossless,
     is_missing,
     is_node_ready,
     name_of_node,
@@ -62,14 +65,24 @@ def incident_of(state: State, facts: Facts) -> Incident:
         if one.kind not in ("failover-waiting", "volume-failover", "volume-last-copy")
     ]
     risks = [one for one in others if one.kind == FAILOVER_IMPOSSIBLE]
+    earlier = [
+        copy
+        for copy in facts.left_behind
+        if copy not in old
+        and copy.stale
+        and copy.stale.failover
+        and copy.stale.awaits_decision
+        and not is_lossless(copy)
+    ]
     found: list[Reason | str] = [
         *_waiting_failovers(state, waiting),
         *_services(of_type[ObjectType.SERVICE], Severity.CRITICAL, "is down"),
+        *_earlier_losses(state, earlier),
         *_switches(state, facts.name, old),
         *_services(of_type[ObjectType.SERVICE], Severity.WARNING, "is degraded"),
         *_volumes(state, [one for one in others if one.kind != FAILOVER_IMPOSSIBLE]),
         *_restarts({key: hosts for key, hosts in facts.restarts.items() if key not in switched}),
-        *_kept(state, facts, old),
+        *_kept(state, facts, [*old, *earlier]),
     ]
     reasons = _worded(state, found)
     subject = f"{facts.name} is down: " if reasons else ""  # alone, it follows the state
@@ -128,6 +141,20 @@ def _waiting_failovers(state: State, problems: Sequence[Problem]) -> Iterator[st
 def _services(problems: Sequence[Problem], severity: Severity, condition: str) -> Iterator[str]:
     for problem in (one for one in problems if one.severity is severity):
         yield f"{problem.name} {condition} ({problem.state}): {'; '.join(problem.reasons)}"
+
+
+def _earlier_losses(state: State, copies: Sequence[VolumeCopy]) -> Iterator[str]:
+    """Of copies that this failover has set aside. ``node forget`` would delete them too."""
+    groups = defaultdict[tuple[str, Failover], list[str]](list)
+    for copy in copies:
+        if copy.stale and copy.stale.failover:
+            groups[host_of(state, copy), copy.stale.failover].append(copy.name)
+    for (host, failover), names in groups.items():
+        yield (
+            f"an earlier failover gave up at most {exact_span(failover.fenced_at - failover.data_at)} of writes: "
+            f"those on {host} after {shown_date_seconds(failover.data_at)}, "
+            f"which it keeps in {named('volume', names)}"
+        )
 
 
 def _switches(state: State, host: str, old: Sequence[VolumeCopy]) -> Iterator[Reason]:

@@ -1,6 +1,7 @@
 """Problems of volumes, and the last copies of histories that have ended."""
 
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from functools import cache, partial
 from typing import Final
 
@@ -8,6 +9,7 @@ from common.features import PROTECTION, is_enabled
 from common.model.history import Origin
 from common.model.standby import Standby
 from common.model.volume import StaleReason, VolumeCopy, copy_id
+from common.text.plain_text import one_line
 from common.text.spans import exact_span
 from common.text.wording import named
 from manager.cluster.clock.display import shown_date_seconds
@@ -23,6 +25,7 @@ from manager.volumes.histories import history_id, records_histories
 from manager.volumes.inventory import HistoryData, InStandby, Inventory, OnNode, Source, VolumeData
 from manager.volumes.losses import loss_of, source_text
 from manager.volumes.problems import services_of, volume_problems
+from manager.volumes.set_aside import original_name
 from manager.volumes.standbys import copied_group, idle_copies, source_copies, wanted_interval
 
 _USABLE: Final = ("volume-abandoned", "volume-blocked")
@@ -106,7 +109,8 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
         stale = copy.stale
         if stale is None or stale.failover is None or stale.reason is not StaleReason.RECOVERED:
             continue
-        if services is not None and services.isdisjoint(services_of(state, copy)):
+        original = replace(copy, name=original_name(copy.name))
+        if services is not None and services.isdisjoint(services_of(state, original)):
             continue
         host, data_at = host_of(state, copy), stale.failover.data_at
         loss = exact_span(stale.failover.fenced_at - data_at)
@@ -124,6 +128,7 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
         if is_lossless := stale.failover.fenced_at == data_at:
             reasons = (
                 f"it lost no writes: the standby was synced after the last task on {host} had stopped",
+                *_expiry(state, copy),
                 f"to give up the old copy on {host}, run `{forget}`",
             )
         yield Problem(
@@ -137,6 +142,16 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             reasons=reasons,
             is_note=is_lossless,
         )
+
+
+def _expiry(state: State, copy: VolumeCopy) -> Iterator[str]:
+    from manager.volumes.lossless import can_expire  # noqa: PLC0415 - only after a failover
+
+    results = (check.result for check in state.read_checks_by_subject.of(copy.id))
+    if error := next((result.error for result in results if result and result.error), ""):
+        yield f"the old copy does not expire: {one_line(error)}"
+    elif can_expire(state, copy):
+        yield "the old copy expires a week after the failover, if it is unchanged and the newer data is confirmed"
 
 
 def last_copy_problems(state: State, now: float) -> Iterator[Problem]:

@@ -22,6 +22,7 @@ from common.protocol.volume_messages import (
 from tests.support.volume_nodes import eventually, volume_nodes
 from tests.worker.volumes.test_moves import MOVE
 from worker.volumes import read_check
+from worker.volumes.change_times import next_tick
 from worker.volumes.disk import SyncedTree
 from worker.volumes.standby_directory import Generation, TreeRecord
 from worker.volumes.volume import Volume
@@ -86,6 +87,34 @@ async def test_a_read_check_reads_the_disk(tmp_path, monkeypatch, fault, expecte
         assert reports(a).read_checks == {"c": expected}
         a.assign()
         await eventually(lambda: not reports(a).read_checks)
+
+
+CHANGES = {
+    "none": lambda data: (data / "file").read_text(),
+    "a write": lambda data: (data / "deep/log").write_text("more"),
+    "an old date": lambda data: os.utime(data / "deep/log", (1, 1)),
+    "a removal": lambda data: (data / "file").unlink(),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+async def test_a_read_check_of_an_old_copy_finds_later_changes(tmp_path, change):
+    async with volume_nodes(tmp_path) as (a, *_):
+        volume = await a.volumes.create("db")
+        a.write("db", "rows")
+        data = Path(a.volumes.path("db"))
+        (data / "deep").mkdir()
+        (data / "deep/log").touch()
+        since = next_tick() / 1e9
+        next_tick()
+        CHANGES[change](data)
+        check = AssignedReadCheck(
+            id="c", volumes={"db": volume.created_at}, unchanged_since={"db": since}
+        )
+        a.sync.handle(VolumeAssignments(read_checks=(check,)))
+        await eventually(lambda: reports(a).read_checks)
+        error = "" if change == "none" else "volume db: it has changed since its last sync"
+        assert reports(a).read_checks == {"c": ReadResult(error=error)}
 
 
 def test_a_read_check_is_bounded_and_follows_no_link(tmp_path, monkeypatch):
