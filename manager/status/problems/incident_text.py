@@ -21,6 +21,7 @@ from manager.status.problems.problem import (
     Severity,
     natural,
 )
+from manager.status.problems.volumes import expiry_notes
 from manager.store.filtered import FilteredState
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -223,6 +224,9 @@ def _advice(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[s
         likewise = f"; likewise for {and_more(others)}" if others else ""
         when = "" if is_node_ready(state, facts.node_id) else f"if {facts.name} returns, "
         yield f"{when}`{export}` saves an old copy with those writes{likewise}"
+    yield from sorted(
+        {note for copy in filter(is_lossless, old) for note in expiry_notes(state, copy)}
+    )
     if not all(map(is_decided_against, facts.left_behind)):
         who = "an administrator can run" if isinstance(state, FilteredState) else "run"
         forget = swarmctl("node forget", facts.reference)

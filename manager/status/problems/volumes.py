@@ -128,7 +128,7 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
         if is_lossless := stale.failover.fenced_at == data_at:
             reasons = (
                 f"it lost no writes: the standby was synced after the last task on {host} had stopped",
-                *_expiry(state, copy),
+                *expiry_notes(state, copy),
                 f"to give up the old copy on {host}, run `{forget}`",
             )
         yield Problem(
@@ -144,14 +144,15 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
         )
 
 
-def _expiry(state: State, copy: VolumeCopy) -> Iterator[str]:
+def expiry_notes(state: State, copy: VolumeCopy) -> Iterator[str]:
+    """When the old copy of a failover without loss expires, or why it has not."""
     from manager.volumes.lossless import can_expire  # noqa: PLC0415 - only after a failover
 
     results = (check.result for check in state.read_checks_by_subject.of(copy.id))
     if error := next((result.error for result in results if result and result.error), ""):
-        yield f"the old copy does not expire: {one_line(error)}"
+        yield f"an old copy does not expire: {one_line(error)}"
     elif can_expire(state, copy):
-        yield "the old copy expires a week after the failover, if it is unchanged and the newer data is confirmed"
+        yield "an old copy expires a week after the failover, if it is unchanged and the newer data is confirmed"
 
 
 def last_copy_problems(state: State, now: float) -> Iterator[Problem]:

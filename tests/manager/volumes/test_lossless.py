@@ -7,7 +7,7 @@ from manager.status.problems.volumes import failover_problems
 from manager.volumes import upkeep
 from tests.manager.data.protection.test_protect import downgrade
 from tests.manager.data.standbys.test_planned_stops import scale
-from tests.manager.status.problems.test_incidents import shown
+from tests.manager.status.problems.test_incidents import shown, survey_of
 from tests.support.standby_site import FAILOVER, site
 
 WEEK = 400
@@ -47,7 +47,7 @@ async def test_only_a_confirmed_copy_without_lost_writes_expires(obstacle):
         assert "data" in found.on_disk("w1")
         await found.advance(WEEK)
         assert ("data" in found.on_disk("w1")) == bool(obstacle)
-        reports = str([*failover_problems(found.state, None)])
+        reports = str([incident.advice for incident in survey_of(found).incidents])
         assert ("does not expire" in reports) == (
             obstacle in ("later write", "unreadable successor")
         )
