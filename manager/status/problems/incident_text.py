@@ -78,8 +78,9 @@ def incident_of(state: State, facts: Facts) -> Incident:
     found: list[Reason | str] = [
         *_waiting_failovers(state, waiting),
         *_services(of_type[ObjectType.SERVICE], Severity.CRITICAL, "is down"),
+        *_switches(state, facts.name, [copy for copy in old if not is_lossless(copy)]),
         *_earlier_losses(state, earlier),
-        *_switches(state, facts.name, old),
+        *_switches(state, facts.name, [*filter(is_lossless, old)]),
         *_services(of_type[ObjectType.SERVICE], Severity.WARNING, "is degraded"),
         *_volumes(state, [one for one in others if one.kind != FAILOVER_IMPOSSIBLE]),
         *_restarts({key: hosts for key, hosts in facts.restarts.items() if key not in switched}),

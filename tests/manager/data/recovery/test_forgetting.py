@@ -65,7 +65,7 @@ async def test_one_command_covers_what_its_failover_has_set_aside():
         survey = Survey(one.state, {}, one.made.clock.now(), has_quorum=True)
         list(survey.steps())
         [incident] = (each for each in survey.incidents if each.name == "w2")
-        assert "also kept on w1 as volumes data-replaced-" in "; ".join(incident.reasons)
+        assert "which it keeps in volumes data-replaced-" in "; ".join(incident.reasons)
         assert await forget(one, "w2") == [
             "data-replaced@w1",
             "data@w2",
