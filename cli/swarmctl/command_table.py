@@ -30,7 +30,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.backup_restore": "restore",
     },
     "builder": {"build.builder": "prune", "build.command": "build"},
-    "cluster": {"cluster.commands": "setup add create upgrade"},
+    "cluster": {"cluster.commands": "setup add create reboot upgrade"},
     "compose": {"commands.compose": "setup build config down exec logs ps pull run up"},
     "config": {"commands.config": "create inspect ls rm"},
     "container": {
@@ -170,7 +170,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "secret": "Manage Swarm secrets",
         "config": "Manage Swarm configs",
         "swarm": "Manage Swarm",
-        "cluster": "Install, join and upgrade hosts over ssh",
+        "cluster": "Install, join, upgrade and reboot hosts over ssh",
         "backup": "Manage backups of the swarm and its volumes",
         "access": "Manage credentials for the API port",
         "webhook": "Manage the webhook that reports problems",

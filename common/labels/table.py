@@ -710,6 +710,22 @@ DRAIN_VOLUMES: Final = Label(
     commands=("node drain",),
     manual="guides/volumes.md",
 )
+REBOOT_AVAILABILITY: Final = Label(
+    "swarmd.reboot.availability",
+    (Target.NODE,),
+    one_of("active", "pause", "drain"),
+    Allowed.NO_VALUE,
+    "set by `cluster reboot`: the availability that it restores",
+    manual="guides/cluster.md#reboot",
+)
+REBOOT_BOOT_ID: Final = Label(
+    "swarmd.reboot.boot-id",
+    (Target.NODE,),
+    values.TEXT,
+    Allowed.NO_VALUE,
+    "set by `cluster reboot` until all hosts are done: the boot ID before the reboot",
+    manual="guides/cluster.md#reboot",
+)
 
 # ---------------------------------------------------------------------------------------- containers
 

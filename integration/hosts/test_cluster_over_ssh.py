@@ -5,10 +5,12 @@ import stat
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
-from integration.support.host import wait_for
+from integration.support import ledger
+from integration.support.host import REPOSITORY, wait_for
 from integration.support.ssh_hosts import (
     BUILDS,
     FAIL_START,
@@ -27,7 +29,7 @@ WITHOUT_WAITING = (
 )
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def lab() -> Iterator[SshHosts]:
     with ssh_hosts((*MANAGERS, "w1")) as made:
         yield made
@@ -168,6 +170,31 @@ def upgrade_stops_at_the_first_failure_and_resumes(lab: SshHosts) -> None:
     assert json.loads(saved)["Objects"]["node"] == 4
 
 
+def protected_ledger(lab: SshHosts) -> ledger.Ledger:
+    for name in lab.hosts:
+        script = lab.workstation.run("ssh", name, 'head -c 200 "$(command -v systemctl)"').stdout
+        assert "reboot) setsid" in script, "only the stand-in for systemctl may be asked to reboot"
+    image = f"{REPOSITORY}/examples/hello/build.sh | swarmctl image import - hello:1"
+    lab["m1"].run("sh", "-ec", f"PATH=/usr/local/bin:$PATH; {image}; {ledger.CREATE}")
+    on(lab, "m1", "stack", "protect", "shop")
+    url = f"http://{lab.addresses['m1']}:{ledger.PORT}"
+    curl = ("curl", "-fs", "--noproxy", "*", "-m", "3")
+    return ledger.Ledger(lambda path: lab.workstation.run(*curl, url + path, check=False).stdout)
+
+
+def reboot_hands_over_a_protected_stack(lab: SshHosts) -> None:
+    client = protected_ledger(lab)
+    where = ("service", "ps", "-f", "desired-state=running", "--format={{.Node}}", "shop_ledger")
+    source = on(lab, "m1", *where)
+    lab[source].path("/run/reboot-required").touch()
+    with client.writing():
+        assert "Rebooted 1 of 4 hosts" in output(lab.swarmctl("cluster", "reboot", "--if-required"))
+    client.check()
+    assert lab.take_starts() == [source]
+    assert on(lab, "m1", *where) != source
+    assert set(on(lab, "m1", "node", "ls", "--format={{.Availability}}").split()) == {"Active"}
+
+
 def no_token_or_key_is_in_a_command_line_or_a_log(lab: SshHosts) -> None:
     commands = (lab.shared / "commands").read_text()
     assert "dial-stdio" in commands
@@ -190,4 +217,29 @@ def test_a_cluster_is_checked_created_extended_and_upgraded(lab: SshHosts) -> No
     a_second_create_changes_nothing(lab)
     another_swarm_is_left_alone(lab)
     upgrade_stops_at_the_first_failure_and_resumes(lab)
+    reboot_hands_over_a_protected_stack(lab)
     no_token_or_key_is_in_a_command_line_or_a_log(lab)
+
+
+@pytest.mark.exhaustive
+def test_a_reboot_of_autolocked_managers_resumes_after_an_interrupt() -> None:
+    with ssh_hosts(MANAGERS) as lab, ThreadPoolExecutor() as pool:
+        output(lab.swarmctl(*CREATE))
+        on(lab, "m1", "swarm", "update", "--autolock")
+        client = protected_ledger(lab)
+        lab.take_starts()
+        availabilities = partial(on, lab, "m1", "node", "ls", "--format={{.Availability}}")
+        with client.writing():
+            running = pool.submit(lab.swarmctl, "cluster", "reboot")
+            wait_for(
+                "the first node",
+                lambda: running.done() or set(availabilities().split()) != {"Active"},
+            )
+            pid = lab.workstation.run("pgrep", "-f", "cluster reboot", check=False).stdout.strip()
+            lab.workstation.run("kill", "-INT", pid, check=False)
+            assert "may take no tasks until you resume" in output(running.result(), 130)
+            print(output(lab.swarmctl("cluster", "reboot")))
+        print(client.check())
+        assert sorted(lab.take_starts()) == list(MANAGERS)
+        assert set(availabilities().split()) == {"Active"}
+        on(lab, "m1", "status")

@@ -31,7 +31,7 @@ CASES: dict[str, Case] = {
         firewalls.firewalld, firewalls.ufw_swarm, firewalls.firewalld_swarm, containers.own_cgroups,
         containers.traefik, containers.apparmor, routes.routes, routes.scaling, standby.standby,
         observing.observing, lifecycle.uninstall, lifecycle.quickstart, self_test.self_test,
-        cluster.cluster_create, cluster.cluster_upgrade, debian13.debian13_install,
+        cluster.cluster_create, cluster.cluster_upgrade, cluster.cluster_reboot, debian13.debian13_install,
         debian13.debian13_upgrade, small_hosts.small_hosts, arm64.arm64,
     )
 }  # fmt: skip

@@ -1,4 +1,4 @@
-"""Cases: ``swarmctl cluster`` on this host sets up and upgrades three machines over ssh."""
+"""Cases: ``swarmctl cluster`` on this host sets up, upgrades and reboots machines over ssh."""
 
 import contextlib
 import os
@@ -9,6 +9,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -16,8 +17,15 @@ from pathlib import Path
 
 from integration.real_hosts.firewalls import SETUP_FIREWALLD, SETUP_UFW
 from integration.real_hosts.machine import WEB_PORT, Machine, has_kvm
-from integration.real_hosts.machines import INSTALL_SECONDS_MAX, Machines, allow_slow_start
+from integration.real_hosts.machines import (
+    INSTALL_SECONDS_MAX,
+    START_SECONDS_MAX,
+    Machines,
+    allow_slow_start,
+)
+from integration.support import ledger
 from integration.support.host import REPOSITORY
+from integration.support.links import run
 from integration.support.load import Fresh
 
 ADD_USER = (
@@ -101,6 +109,48 @@ def cluster_upgrade(machines: Machines) -> str:
     assert [host.run(CONTAINERS) for host in hosts] == before
     first.run_until("swarmctl status")
     return f"upgraded in {took:.0f} s; none of {len(responses)} requests failed"
+
+
+def cluster_reboot(machines: Machines) -> str:
+    """A worker and an autolocked manager reboot under writes to a protected stack; none is lost."""
+    hosts = manager, worker = machines.installed(), machines.second()
+    for host in hosts:
+        host.run(f"date -s @{time.time():.1f}")
+    heartbeat = "" if has_kvm() else "--dispatcher-heartbeat 20s"
+    manager.run(f"swarmctl swarm update --autolock {heartbeat} >/dev/null")
+    worker.write("/root/token", manager.ask("swarmctl swarm join-token -q worker"))
+    worker.run_until(
+        f"swarmctl swarm join --token $(cat /root/token) --advertise-addr {worker.address} {manager.address}:2377"
+    )
+    manager.run(ledger.CREATE)
+    manager.run_until("swarmctl stack protect --yes shop", seconds=START_SECONDS_MAX)
+    ports = deque(host.web_port for host in hosts)
+
+    def get(path: str) -> str:
+        """As a load balancer does, it stays with a host until that fails."""
+        for _ in hosts:
+            url = f"http://127.0.0.1:{ports[0]}{path}"
+            if body := run("curl", "-fs", "--noproxy", "*", "-m", "10", url, check=False).stdout:
+                return body
+            ports.rotate()
+        return ""
+
+    client, boot_ids = ledger.Ledger(get), {host.boot_id() for host in hosts}
+    worker.run("touch /run/reboot-required")
+    command = ("cluster", "reboot", *(f"--member=root@{host.name}" for host in hosts))
+    with workstation(machines, hosts) as swarmctl:
+        plan = swarmctl(*command, "--if-required", "--dry-run")
+        assert ("reboot worker" in plan, "reboot leader" in plan) == (True, False)
+        began = time.monotonic()
+        with client.writing():
+            assert "Rebooted 2 of 2 hosts" in swarmctl(*command)
+    summary = f"rebooted in {time.monotonic() - began:.0f} s; {client.check()}"
+    print(summary, flush=True)
+    assert boot_ids.isdisjoint(
+        host.run_until("cat /proc/sys/kernel/random/boot_id") for host in hosts
+    )
+    manager.run_until("swarmctl node drill h2")
+    return summary
 
 
 @contextlib.contextmanager

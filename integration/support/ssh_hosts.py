@@ -46,9 +46,17 @@ for name in swarmd swarmctl; do
 done
 """
 _SYSTEMCTL = """#!/bin/sh
-[ "$1" = restart ] || exit 0
+case $1 in
+reboot) setsid "$0" boot >/dev/null 2>&1 </dev/null & exit ;;
+boot | restart) ;;
+*) exit 0 ;;
+esac
 if pid=$(cat /run/swarmd/swarmd.pid 2>/dev/null) && kill "$pid"; then
     while kill -0 "$pid" 2>/dev/null; do sleep 0.05; done
+fi
+if [ "$1" = boot ]; then # the kernel is shared, so a reboot is a restart of swarmd with a new boot ID
+    rm -f /run/reboot-required
+    cat /proc/sys/kernel/random/uuid >/run/boot_id
 fi
 ! rm {fail} 2>/dev/null || exit 1
 uname -n >>{shared}/starts
@@ -69,6 +77,9 @@ ForceCommand printf '%s\\n' "$SSH_ORIGINAL_COMMAND" >>{shared}/commands; eval "$
 _SET_UP = """
 set -e
 hostname {name}
+cat /proc/sys/kernel/random/uuid >/run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
+[ ! -d /boot ] || mount -t tmpfs tmpfs /boot
 mkdir -p /run/home/.ssh /run/sshd /run/systemd/system /run/bin/upper /run/bin/work
 sed -e 's|^root:.*|root:x:0:0:root:/run/home:/bin/sh|' -e /^sshd:/d -i /etc/passwd
 echo 'sshd:x:65533:65534::/run/sshd:/usr/sbin/nologin' >>/etc/passwd

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from cli.swarmctl.cluster.facts import MANAGER, Facts, Swarm, Target, numbers
 
+REBOOT_VERSION_MIN: Final = (0, 5)
 KERNEL_MIN: Final = (5, 14)
 """Only for hosts without Python, where the installer's test of system calls cannot run yet."""
 PYTHON_MIN: Final = (3, 11)
@@ -52,6 +53,19 @@ def upgrade_problems(
             *(() if target.facts.runs(digest) else install_problems(target.facts, version)),
             *_same_node(target, targets),
         )
+    ]
+
+
+def reboot_problems(targets: Sequence[Target], swarm: Swarm | None) -> list[Problem]:
+    """Why these hosts cannot be rebooted in turn."""
+    return [
+        Problem(target.name, text)
+        for target in targets
+        for text in (*_membership_problems(target, swarm), *_same_node(target, targets))
+    ] + [
+        Problem(node.hostname, f"runs swarmd {node.version}: run swarmctl cluster upgrade first")
+        for node in (swarm.nodes.values() if swarm else ())
+        if node.role == MANAGER and node.version and numbers(node.version) < REBOOT_VERSION_MIN
     ]
 
 

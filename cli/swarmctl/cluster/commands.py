@@ -1,8 +1,9 @@
-"""swarmctl cluster: create, add and upgrade."""
+"""swarmctl cluster: create, add, upgrade and reboot."""
 
 import sys
 import textwrap
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -14,13 +15,16 @@ from cli.swarmctl.cluster.fleet import Fleet, ProblemsError, open_fleet
 from cli.swarmctl.cluster.hosts import Host, parse_host
 from cli.swarmctl.cluster.inventory import DEFAULT_NAME, Inventory, cluster_name
 from cli.swarmctl.cluster.join import JoinRequest, join_hosts
+from cli.swarmctl.cluster.reboot import reboot_hosts
 from cli.swarmctl.cluster.release import Release, own_release
 from cli.swarmctl.cluster.upgrade import upgrade_hosts
 from cli.swarmctl.errors import CommandError, failure, wrong_usage
 from cli.swarmctl.flags.declaration import command, integer, option, repeatable, switch
 from cli.swarmctl.output.display import echo
+from common.labels.values import duration_between
 
 HOSTS_MAX: Final = 100
+STEP_SECONDS: Final = 900.0
 _RESUME: Final = "Run the same command again to resume."
 _NEW_HOSTS: Final = (
     repeatable("--manager HOST", "Host that becomes a manager", to="managers", read=parse_host),
@@ -44,7 +48,7 @@ _DRY_RUN: Final = switch(
 
 @command()
 def setup() -> None:
-    """Install, join and upgrade hosts over ssh.
+    """Install, join, upgrade and reboot hosts over ssh.
 
     A HOST is [USER@]HOST[:PORT][,advertise-addr=IP]. The user must be root, or have sudo without a password.
     The hosts get the release of this swarmctl.
@@ -110,6 +114,37 @@ def upgrade(members: tuple[Host, ...], name: str | None, *, dry_run: bool) -> No
     )
 
 
+@command(
+    *_EXISTING,
+    switch("--if-required", "Skip hosts whose package manager does not ask for a reboot"),
+    option(
+        "--timeout DURATION", "Longest wait for each step, such as the return of a host (default 15m)",
+        read=duration_between(min_seconds=1, max_hours=24).parse,
+    ),
+    _DRY_RUN,
+)  # fmt: skip
+def reboot(
+    members: tuple[Host, ...],
+    name: str | None,
+    timeout: float | None,
+    *,
+    if_required: bool,
+    dry_run: bool,
+) -> None:
+    """Reboot all hosts, one at a time, the leader last.
+
+    Hands protected stacks over to their standbys, and moves tasks without volumes. Other volumes stay, and their
+    services wait. The next host follows once all services are up and all standbys are current.
+    Stops at the first failure; run the command again to resume.
+    """
+    inventory, named = _existing(name, members), _roles((), (), members)
+    work = partial(
+        reboot_hosts, inventory=inventory, members=named,
+        if_required=if_required, timeout=timeout or STEP_SECONDS, dry_run=dry_run,
+    )  # fmt: skip
+    _run(_with_saved(members, inventory), work, started="A move or a reboot")
+
+
 def _roles(
     managers: Sequence[Host], workers: Sequence[Host], members: Sequence[Host]
 ) -> dict[str, str]:
@@ -151,7 +186,11 @@ def _with_saved(given: Sequence[Host], inventory: Inventory) -> list[Host]:
     return [*given, *(Host(name) for name in inventory.hosts if name not in named)]
 
 
-def _run(hosts: Sequence[Host], work: Callable[[Fleet, Release], Sequence[str]]) -> None:
+def _run(
+    hosts: Sequence[Host],
+    work: Callable[[Fleet, Release], Sequence[str]],
+    started: str = "An installer",
+) -> None:
     if sys.platform == "win32":
         raise failure("swarmctl cluster is not supported on Windows: run it in WSL")
     if len(hosts) > HOSTS_MAX:
@@ -163,10 +202,13 @@ def _run(hosts: Sequence[Host], work: Callable[[Fleet, Release], Sequence[str]])
         except ProblemsError as error:
             raise CommandError(_report(error.problems, has_changed=fleet.has_changed)) from None
         except KeyboardInterrupt:
-            after = f"An installer that has started finishes by itself. {_RESUME}"
+            after = f"{started} that has started finishes by itself. {_RESUME}"
             raise CommandError(
                 f"\nInterrupted. {after if fleet.has_changed else 'Nothing was changed.'}", 130
             ) from None
+        finally:
+            if fleet.left_behind:
+                fleet.say(fleet.left_behind)
     echo("\n".join(["", *lines]))
 
 

@@ -83,11 +83,17 @@ class Node:
     address: str = ""
     version: str = ""
     is_ready: bool = True
-    is_active: bool = True
+    availability: str = "active"
+    labels: Mapping[str, str] = field(default_factory=dict)
     manager_address: str = ""
     """Empty unless it is a member of the Raft group."""
     is_reachable: bool = False
     is_leader: bool = False
+
+    @property
+    def is_active(self) -> bool:
+        """Whether it gets new tasks."""
+        return self.availability == "active"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -196,7 +202,8 @@ def _read_node(node: Mapping[str, Any]) -> Node:
         address=node["Status"].get("Addr", ""),
         version=description.get("Engine", {}).get("EngineVersion", ""),
         is_ready=node["Status"]["State"] == "ready",
-        is_active=node["Spec"]["Availability"] == "active",
+        availability=node["Spec"]["Availability"],
+        labels=node["Spec"].get("Labels") or {},
         manager_address=manager.get("Addr", ""),
         is_reachable=manager.get("Reachability") == "reachable",
         is_leader=bool(manager.get("Leader")),

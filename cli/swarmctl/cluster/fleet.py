@@ -37,6 +37,8 @@ class Fleet:
         self.sessions, self.stopwatch = sessions, stopwatch
         self.has_changed = False
         """Whether the command has begun to change hosts."""
+        self.left_behind = ""
+        """What the user has to know if the command ends now."""
         self._live = LiveLines()
         self._states: dict[str, str] = {}
         self._lock = threading.Lock()

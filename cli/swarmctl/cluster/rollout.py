@@ -25,6 +25,12 @@ def node_problem(node: Node) -> str:
     return ""
 
 
+def is_needed_for_quorum(swarm: Swarm, node: Node) -> bool:
+    """Whether it is the only manager, or one of two."""
+    count = sum(bool(other.manager_address) for other in swarm.nodes.values())
+    return bool(node.manager_address) and count - 1 <= count // 2
+
+
 def restart_problems(swarm: Swarm, outdated: Collection[str]) -> Iterator[Problem]:
     """Why none of these nodes may be restarted now.
 
@@ -40,8 +46,9 @@ def restart_problems(swarm: Swarm, outdated: Collection[str]) -> Iterator[Proble
     managers = [node for node in swarm.nodes.values() if node.manager_address]
     if not any(node.is_leader for node in managers):
         yield Problem("swarm", "it has no leader")
-    quorum = len(managers) // 2 + 1
-    if 0 < len(managers) - 1 < quorum and any(node.id in outdated for node in managers):
+    if managers[1:] and any(
+        node.id in outdated and is_needed_for_quorum(swarm, node) for node in managers
+    ):
         yield Problem(
             "swarm",
             "restarting one of two managers loses the quorum: add or promote a third one, or demote one",

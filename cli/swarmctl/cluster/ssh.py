@@ -138,6 +138,10 @@ class Session:
         self._is_closed = True
         for process in self._processes.copy():
             process.terminate()
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        """Ends the shared connection; the next command logs in again."""
         if self._control_socket.exists():
             command = self._ssh("-O", "exit")
             with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:

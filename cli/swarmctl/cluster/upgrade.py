@@ -13,26 +13,22 @@ from cli.swarmctl.cluster.facts import Node, Swarm
 from cli.swarmctl.cluster.fleet import Fleet, ProblemsError
 from cli.swarmctl.cluster.host_steps import (
     activate,
-    check_quorum,
-    fetch_membership,
-    fetch_swarm,
     inspect_host,
     prepare,
 )
 from cli.swarmctl.cluster.inventory import Inventory
 from cli.swarmctl.cluster.overlay_test import check_overlay
 from cli.swarmctl.cluster.release import Release
+from cli.swarmctl.cluster.restarts import HEALTHY_SECONDS_MAX, Restarts, swarm_problems
 from cli.swarmctl.cluster.restic import warn_of_missing_restic
-from cli.swarmctl.cluster.rollout import node_problem, restart_problems, upgrade_order
+from cli.swarmctl.cluster.rollout import upgrade_order
 from cli.swarmctl.cluster.routes import warn_of_missing_haproxy
 from cli.swarmctl.cluster.ssh import HostError
-from cli.swarmctl.cluster.survey import Survey, ask_managers, survey
+from cli.swarmctl.cluster.survey import Survey, survey
 from common.system.stopwatch import now
 
 RETURN_SECONDS_MAX: Final = 180.0
 """For a node to be back in service after the installer has restarted it."""
-HEALTHY_SECONDS_MAX: Final = 30.0
-"""For the swarm to be healthy before a restart."""
 
 
 def upgrade_hosts(
@@ -83,21 +79,8 @@ def upgrade_hosts(
 
 def _checked(fleet: Fleet, release: Release, found: Survey, outdated: Collection[str]) -> Swarm:
     swarm = found.swarm
-    problems = [
-        *found.problems,
-        *found.unreached,
-        *upgrade_problems(found.targets, swarm, release.version, release.digest),
-    ]
-    if swarm:
-        problems += restart_problems(swarm, outdated)
-        problems += [
-            Problem(
-                node.hostname,
-                f"its ssh destination is unknown: add --member USER@{node.address or 'HOST'}",
-            )
-            for node in swarm.nodes.values()
-            if node.is_ready and node.id not in found.hosts.values()
-        ]
+    of_hosts = upgrade_problems(found.targets, swarm, release.version, release.digest)
+    problems = swarm_problems(found, of_hosts, outdated)
     for target in found.targets:
         state = (
             f"checked: runs {target.facts.version}" if target.node_id in outdated else "up to date"
@@ -127,7 +110,7 @@ class _Upgrade:
     def __init__(self, fleet: Fleet, release: Release, found: Survey) -> None:
         self._fleet, self._release = fleet, release
         self._managers = found.managers
-        self._names = {node_id: name for name, node_id in found.hosts.items()}
+        self._restarts = Restarts(fleet, found)
 
     def build(self, name: str) -> None:
         """Builds the release on a host; nothing is restarted."""
@@ -138,7 +121,7 @@ class _Upgrade:
 
     def save_snapshot(self, cluster: str, outdated: Collection[str]) -> Path:
         """Writes a new file: a resumed upgrade must not replace the snapshot from before the first restart."""
-        self._healthy_swarm(outdated)
+        self._restarts.healthy_swarm(outdated)
         path = (
             inventories.directory()
             / f"{cluster}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now()))}.snapshot"
@@ -156,7 +139,7 @@ class _Upgrade:
 
     def restart_next(self, outdated: dict[str, str]) -> Swarm:
         """Upgrades one node and removes it from ``outdated``. The leader may change, so the order is not fixed."""
-        swarm = self._healthy_swarm(outdated)
+        swarm = self._restarts.healthy_swarm(outdated)
         if removed := [name for node_id, name in outdated.items() if node_id not in swarm.nodes]:
             raise ProblemsError(
                 Problem(name, "it was removed from the swarm during the upgrade")
@@ -166,46 +149,17 @@ class _Upgrade:
         self._fleet.one(outdated.pop(node.id), lambda name: self._restart(name, node, swarm))
         return swarm
 
-    def _healthy_swarm(self, outdated: Collection[str]) -> Swarm:
-        problems: list[Problem] = []
-
-        def look() -> Swarm:
-            problems.clear()
-            swarm = ask_managers(self._fleet, self._managers)
-            problems.extend(restart_problems(swarm, outdated))
-            if problems:
-                raise HostError
-            # The list of nodes notices a lost one only after its heartbeats have timed out.
-            managers = [
-                self._names[node.id]
-                for node in swarm.nodes.values()
-                if node.manager_address and node.id in self._names
-            ]
-            for name in managers:
-                try:
-                    check_quorum(self._fleet.sessions[name])
-                except HostError as error:
-                    problems.append(Problem(name, f"the manager does not respond: {error}"))
-                    raise
-            return swarm
-
-        try:
-            return self._fleet.retry(look, HEALTHY_SECONDS_MAX)
-        except HostError as error:
-            raise ProblemsError(problems or [Problem("swarm", str(error))]) from error
-
     def _restart(self, name: str, node: Node, swarm: Swarm) -> None:
         fleet, session = self._fleet, self._fleet.sessions[name]
-        unlock_key = ""
-        if swarm.is_autolocked and node.manager_address:
-            with session.api() as client:
-                unlock_key = client.get("/swarm/unlockkey")["UnlockKey"]
+        unlock_key = self._restarts.unlock_key(name, node, swarm)
         fleet.show(name, "restarting swarmd")
         try:
             activate(session, self._release)
         except HostError as error:
             try:
-                self._unlock(name, unlock_key)  # the installer has restored the previous release
+                self._restarts.unlock(
+                    name, unlock_key
+                )  # the installer has restored the previous release
             except HostError as locked:
                 raise HostError(f"{error}\nIt may also be locked: {locked}") from error
             raise
@@ -219,23 +173,8 @@ class _Upgrade:
             ) from error
         fleet.show(name, "upgraded")
 
-    def _unlock(self, name: str, key: str) -> None:
-        session = self._fleet.sessions[name]
-        if key and fetch_membership(session).state == "locked":
-            with session.api() as client:
-                client.post("/swarm/unlock", {"UnlockKey": key})
-
     def _check_returned(self, name: str, node: Node, unlock_key: str) -> None:
-        """A node stays Ready through a short restart, so a request must also pass through its new session."""
-        self._unlock(name, unlock_key)
+        self._restarts.check_returned(name, node, unlock_key)
         session = self._fleet.sessions[name]
-        witness = self._fleet.sessions[
-            next((other for other in self._managers if other != name), name)
-        ]
-        listed = fetch_swarm(session if node.manager_address else witness).nodes.get(node.id)
-        if problem := node_problem(listed) if listed else "the swarm no longer lists it":
-            raise HostError(problem)
-        with witness.api() as client:
-            client.on_node(node.id).get("/version")
         if not inspect_host(session, self._release).runs(self._release.digest):
             raise HostError("the running swarmd is not the new release")

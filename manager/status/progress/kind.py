@@ -17,6 +17,7 @@ MODULES: Final = {
     "one-off": "one_offs",
     "release": "releases",
     "drain": "drains",
+    "reboot": "reboots",
     "volume-move": "volume_moves",
     "backup": "backups",
     "restore": "restores",

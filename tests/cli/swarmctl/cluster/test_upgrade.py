@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cli.swarmctl.cluster import inventory, survey, upgrade
+from cli.swarmctl.cluster import inventory, restarts, survey, upgrade
 from cli.swarmctl.cluster.facts import MANAGER, Membership
 from cli.swarmctl.cluster.fleet import Fleet, ProblemsError
 from cli.swarmctl.cluster.hosts import Host
@@ -65,8 +65,9 @@ class Hosts:
         self.seconds, self.has_restic, self.has_haproxy = 0.0, True, True
         for module in (survey, upgrade):
             monkeypatch.setattr(module, "inspect_host", self.inspect)
+        for module in (survey, restarts):
             monkeypatch.setattr(module, "fetch_swarm", self.fetch_swarm)
-        monkeypatch.setattr(upgrade, "check_quorum", self.fetch_swarm)
+        monkeypatch.setattr(restarts, "check_quorum", self.fetch_swarm)
         monkeypatch.setattr(upgrade, "prepare", lambda session, _: self.do(f"build {session.id}"))
         monkeypatch.setattr(upgrade, "activate", self.activate)
         monkeypatch.setattr(upgrade.snapshot_file, "save", lambda *_: self.do("snapshot"))

@@ -1,0 +1,122 @@
+"""What ``swarmctl cluster reboot`` waits for before and after the reboot of a node, and what it warns of."""
+
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import Final
+
+from common.errors import InvalidInputError
+from common.model.node import Node, node_name
+from common.model.policies import RestartCondition
+from common.model.service import Service
+from common.model.task import is_serving, keeps_running
+from common.operation import OperationState, Status
+from common.text.warning_lists import first_warnings
+from common.text.wording import named
+from manager.data.standbys.targets import why_no_target
+from manager.orchestrator.restart import policy_of
+from manager.status.problems.services import ServiceCheck
+from manager.status.problems.standbys import StandbyCheck
+from manager.status.progress.kind import Deployed, OperationKind, Query
+from manager.store.state import State
+from manager.volumes.anonymous import departure_warnings
+from manager.volumes.groups import groups_on
+from manager.volumes.standbys import is_available, standbys_of, wanted_interval
+
+STABLE_SECONDS: Final = 5.0
+"""How long a task must have run: one without a healthcheck also runs just before it crashes."""
+RECHECK_SECONDS: Final = 1.0
+EXPLAINED_MAX: Final = 20
+_STANDBY_KINDS: Final = ("standby-missing", "standby-late", "standby-unusable")
+
+
+def reboot_status(state: State, query: Query, now: float) -> Status:
+    """Of the node ``query.id``. It covers the whole swarm: a service may depend on one that was on the node."""
+    node = state.find_node(query.id)
+    done = Status("reboot", node.id, OperationState.SUCCEEDED)
+    match query.parameters.get("step", "ready"):
+        case "plan":
+            return done._replace(
+                warnings=tuple(first_warnings([*_risks(state, node)], EXPLAINED_MAX))
+            )
+        case "leave":
+            waits = chain(_services(state, now, may_be_pending=True), _new_standbys(state, node))
+        case "ready":
+            waits = chain(_services(state, now, may_be_pending=False), _standbys(state, now))
+        case step:
+            raise InvalidInputError(
+                f"invalid value {step[:100]!r} for parameter step", hint="use plan, leave or ready"
+            )
+    if not (waits_for := tuple(islice(waits, EXPLAINED_MAX))):
+        return done
+    return done._replace(
+        state=OperationState.RUNNING, waits_for=waits_for, look_again_at=now + RECHECK_SECONDS
+    )
+
+
+def _risks(state: State, node: Node) -> Iterator[str]:
+    tasks = list(filter(keeps_running, state.tasks_of_node(node.id)))
+    yield from departure_warnings(state, tasks)
+    for task in {task.service_id: task for task in tasks if task.slot}.values():
+        if policy_of(task).condition == RestartCondition.NONE:
+            yield f"service {task.service_name} has the restart condition none, so it may not start again"
+
+
+def _long_running(state: State) -> list[Service]:
+    return [service for service in state.services.values() if service.job_status is None]
+
+
+def _services(state: State, now: float, *, may_be_pending: bool) -> Iterator[str]:
+    """While the node takes no tasks, those that need it stay pending."""
+    for service in _long_running(state):
+        check, tasks = ServiceCheck(service, state, now), state.tasks_of_service(service.id)
+        list(check.steps())
+        serving = [task for task in tasks if is_serving(task, state.nodes)]
+        # With all replicas up, a problem is about the past, such as the crashes while a database was away.
+        for problem in check.problems() if len(serving) < check.desired else ():
+            if problem.kind == "starting":  # its reason changes every second
+                yield f"service {problem.name} to start"
+            elif not (may_be_pending and problem.kind == "pending"):
+                yield f"service {problem.name} ({problem.reasons[0]})"
+        if any(0 <= now - task.running_at < STABLE_SECONDS for task in serving):
+            yield f"service {service.spec.name} to keep running"
+
+
+def _standbys(state: State, now: float) -> Iterator[str]:
+    check = StandbyCheck(state, now)
+    for service in state.services.values():
+        for problem in check.service_problems(service):
+            if problem.kind in _STANDBY_KINDS:
+                yield f"the standby of volume {problem.name} ({problem.reasons[0]})"
+
+
+def _new_standbys(state: State, node: Node) -> Iterator[str]:
+    """Volumes stay protected during the reboot, unless no third node can keep their standby."""
+    for group in (
+        group for other in state.nodes if other != node.id for group in groups_on(state, other)
+    ):
+        is_kept = any(
+            standby.target_id not in (node.id, group.node_id) and is_available(state, standby)
+            for standby in standbys_of(state, group.copies[0])
+        )
+        if wanted_interval(group) and not is_kept and not why_no_target(state, group):
+            yield f"a standby of {named('volume', group.names)} on a node other than {node_name(node)}"
+
+
+def _checked_services(state: State, query: Query) -> tuple[str, ...]:
+    is_ready_step = query.parameters.get("step", "ready") == "ready"
+    return tuple(service.id for service in _long_running(state)) if is_ready_step else ()
+
+
+def _deployed(state: State, query: Query, status: Status) -> Deployed | None:
+    if status.state is not OperationState.SUCCEEDED or not (ids := _checked_services(state, query)):
+        return None
+    return Deployed(ids, state.find_node(query.id).spec_version, is_due=True)
+
+
+KIND: Final = OperationKind(
+    status=reboot_status,
+    reads=(Node,),
+    allows_deploy_role=False,
+    deployed=_deployed,
+    routed=_checked_services,
+)
