@@ -10,7 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 PORT = 8080
 PAUSE_SECONDS, ROWS_MAX = 0.5, 20_000
-_ADD = "#!/bin/sh -e\necho $QUERY_STRING >>/data/rows\nsync /data/rows\nprintf 'Content-Type: text/plain\\r\\n\\r\\nstored'"
+_ADD = r"""#!/bin/sh -e
+echo $QUERY_STRING >>/data/rows
+sync /data/rows
+printf 'Content-Type: text/plain\r\n\r\nstored'
+"""
 _SERVE = (
     f"mkdir /www/cgi-bin && cd /www && printf %s {shlex.quote(_ADD)} >cgi-bin/add && "
     "chmod +x cgi-bin/add && ln -s /data/rows && exec /serve"
