@@ -214,7 +214,7 @@ def test_every_waiting_command_has_a_row() -> None:
         for name, (function, *_) in COMMANDS.items()
         if f"{function.__module__}.{function.__qualname__.partition('.')[0]}" in users
     }
-    assert waiting == set(WAITING)
+    assert waiting == {*WAITING, "cluster reboot"}  # over ssh: see test_cluster_reboot.py
 
 
 def test_no_command_has_a_polling_loop_of_its_own() -> None:
