@@ -8,8 +8,9 @@ from dataclasses import replace
 
 from common.model.pair import RENEW_SECONDS, LatestSync, PairReport, PairStatus, SwarmMoment
 from worker.volumes.peers.messages import Renewal
-from worker.volumes.standbys.grants import Grants
+from worker.volumes.standbys.grants import FENCE_SECONDS, Grants
 from worker.volumes.standbys.pair_source import PairSource
+from worker.volumes.standbys.pair_target import LATE_SECONDS
 
 
 class FakePair:
@@ -20,7 +21,8 @@ class FakePair:
         self.assigned = assigned
         self.source = PairSource(assigned.id, lambda: None, bool, self._clock)
         self._report, self._is_failing = PairReport(), False
-        self._began_at = now
+        self._began_at = self._granted_at = now
+        self._synced_at = -math.inf
         self.restart(has_rebooted=False)
 
     def restart(self, *, has_rebooted):
@@ -41,7 +43,8 @@ class FakePair:
                 is_released=terms.is_revoked and not agents.has_grantees(assigned),
                 has_failed=agents.has_failed(assigned),
             )
-            self._grants.answer(terms, assigned.source_id, renewal, now)
+            if self._grants.answer(terms, assigned.source_id, renewal, now).pair_id:
+                self._granted_at = now
             self._has_rebooted = False
         self._grants.advance(terms, now, is_stored=True)
         has_data = assigned.id in agents.stored[assigned.target_id].keys() - agents.damaged
@@ -73,6 +76,7 @@ class FakePair:
         self._is_failing = rows is None or not is_connected or assigned.target_id in agents.full
         if not self._is_failing and sync.volumes == assigned.volumes:
             agents.stored[assigned.target_id][assigned.id] = rows
+            self._synced_at = self._began_at
             self._report = PairReport(sync=sync, sync_seconds=now - self._began_at)
         return self._due_at(now)
 
@@ -81,7 +85,10 @@ class FakePair:
         self._began_at, self._is_failing = began_at, False
 
     def report(self, now):
+        limit = self.assigned.pair.interval_seconds + LATE_SECONDS
+        is_limited = self.is_fenced and self._granted_at <= self._synced_at + limit
         status = PairStatus(
+            granted_within_seconds=limit + FENCE_SECONDS if is_limited else 0.0,
             fenced_id=self._grants.fenced_id,
             is_linked=self._grants.is_linked(now),
             has_rebooted=self._has_rebooted,
