@@ -30,6 +30,7 @@ from manager.status.problems.drill.simulation import Simulation, VirtualClock, W
 from manager.status.problems.drill.state_copy import StateCopy
 from manager.status.problems.problem import natural
 from manager.store.state import State
+from manager.volumes.uncovered import uncovered_data
 
 QUIET_SECONDS: Final = 60.0
 """The swarm has settled once no affected service has made progress for this long, after every lease has expired."""
@@ -52,6 +53,7 @@ class Drill:
         self._managers, self._now, self._catalog = managers, now, catalog
         self._images = LocalImages()
         self._at_rest: set[Work] = set()
+        self._uncovered: list[Reason] = []
         self.results: list[NodeResult] = []
 
     def steps(self, node_ids: Sequence[str]) -> Iterator[None]:
@@ -59,6 +61,9 @@ class Drill:
         yield from self._copy.load(self._loops(VirtualClock(self._now)))
         if self._catalog is not None:
             yield from self._images.read(self._state, self._catalog)
+        for stack in sorted(self._state.protected_stacks.keys()):
+            self._uncovered += uncovered_data(self._state, stack)
+            yield
         yield from self._find_rest()
         for node_id in node_ids:
             yield from self._lose(self._state.nodes[node_id])
@@ -115,6 +120,7 @@ class Drill:
                 id=node.id,
                 name=node_name(node),
                 keeps_quorum=no_quorum is None,
+                is_only_manager=self._managers.keys() == {node.id},
                 notes=tuple(self._notes(node, others, has_quorum=no_quorum is None)),
                 services=tuple(services),
             )
@@ -142,14 +148,29 @@ class Drill:
         if not is_down(node):
             silence = silence_until_down(state.cluster(), leader_died=leader_died)
             _write(simulation, node_state(node.id, NodeState.DOWN, MESSAGE_DOWN, silence))
+        yield from self._await_rest(simulation, node.id, effects, seen, fenced_at)
+
+    def _await_rest(
+        self, simulation: Simulation, node_id: str, effects: Effects, seen: int, fenced_at: float
+    ) -> Iterator[None]:
+        """From the moment at which the node is down; ``seen`` is the length of the log before that."""
+        clock, down_at = simulation.clock, simulation.clock.at
+        waits, down = effects.source_waits(), self._state.nodes[node_id]
+        silent_since = down.updated_at - down.status.silent_seconds
         while True:
             yield from simulation.settle()
             for changed in simulation.log[seen:]:
                 effects.note(clock.at, changed)
             seen, next_at = len(simulation.log), simulation.next_at
-            if effects.is_over or next_at > max(fenced_at, effects.progress_at) + QUIET_SECONDS:
+            if effects.is_over:
                 return
-            if next_at > down_at + SECONDS_MAX:
+            if next_at > max(fenced_at, effects.progress_at) + QUIET_SECONDS:
+                # A failover may wait for hours, in which the loops only repeat their checks.
+                ends = [silent_since + wait for wait in waits if silent_since + wait > clock.at]
+                if not ends:
+                    return
+                next_at = fenced_at = min(ends)
+            if next_at > down_at + max(waits, default=0.0) + SECONDS_MAX:
                 raise _UnsettledError
             clock.at = next_at
 
@@ -162,6 +183,11 @@ class Drill:
             yield "the swarm would lose its quorum"
         elif self._leads(node):
             yield "it is the leader, so the other managers first elect a new one"
+        state = self._state
+        here = {task.service_name for task in state.tasks_of_node(node.id) if is_wanted(task)}
+        reasons = [reason for reason in self._uncovered if here.intersection(reason.services)]
+        reasons += loss.pair_notes(state, state.standbys_by_source.of(node.id))
+        yield from (reason.text(state) for reason in reasons)
         if other_routers:
             yield f"requests to a lost router's address would fail; the swarm has {other_routers + 1} routers"
 
