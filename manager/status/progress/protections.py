@@ -10,7 +10,7 @@ from common.model.standby import Standby
 from common.model.task import Task, TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeMove
 from common.operation import DRILL, OperationState, Row, Status
-from common.services.disconnect import EXTENSION_SECONDS, is_leased
+from common.services.disconnect import EXTENSION_SECONDS, grantor_of, is_acknowledged, is_leased
 from common.services.standby_labels import lease_of
 from common.text.sizes import size
 from common.text.spans import exact_span
@@ -29,6 +29,7 @@ from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import active_move, is_node_lost, name_of_node, pinned_volumes
 from manager.volumes.groups import VolumeGroup
+from manager.volumes.host_needs import unconfirmed
 from manager.volumes.protected_services import protection_of
 from manager.volumes.standbys import copied_group, is_available, standby_volumes, standbys_of
 
@@ -55,6 +56,9 @@ def protection_status(state: State, query: Query, now: float) -> Status:
         return status._replace(state=_FAILED, reason=why)
     rows = [_of_group(preview, one, now, must_move=one.copies[0].id in moving) for one in groups]
     rows += (row for service in preview.covered for row in _of_service(preview, service))
+    rows += (
+        Row(f"hosts for {why.services[0]}", why.text(state)) for why in unconfirmed(state, query.id)
+    )
     status = status._replace(rows=tuple(rows))
     left = [row for row in rows if row.state is not _DONE]
     if not left:
@@ -169,10 +173,16 @@ def _of_service(preview: Preview, service: Service) -> Iterator[Row]:
         yield Row(name, "waiting for the leader")
     elif pending := _first_task(preview, service):
         yield Row(name, "waiting for its first task", error=pending.status.err)
-    elif lease_of(service) and any(not is_leased(one) for one in tasks):
+    elif lease_of(service) and any(map(_awaits_lease, tasks)):
         yield Row(name, "waiting for its lease")
     elif lease_of(service) and any(one.status.state is TaskState.RUNNING for one in tasks):
         yield Row(name, "has its lease", _DONE)
+
+
+def _awaits_lease(task: Task) -> bool:
+    """A running task neither pauses nor outlasts the quorum until its node knows of the grantor."""
+    is_paired = grantor_of(task) is not None and task.status.state is TaskState.RUNNING
+    return not is_leased(task) or (is_paired and not is_acknowledged(task))
 
 
 def _first_task(state: State, service: Service) -> Task | None:
