@@ -120,6 +120,8 @@ class Host(lab.Host):
     program: Sequence[str | Path] = ("-m", "cli.swarmd.main")
     is_forked = False
     """Whether ``launch`` and ``ctl`` fork programs whose modules are loaded, as in tests; benchmarks execute them."""
+    has_own_session = False
+    """As in ``swarmctl lab``: with autogroups, an executed swarmd then has a CPU share of its own."""
 
     def __init__(
         self,
@@ -208,6 +210,7 @@ class Host(lab.Host):
                 stderr=log,
                 cwd=self.release.source,
                 env=variables,
+                start_new_session=self.has_own_session,
             )
 
     @override

@@ -7,9 +7,12 @@ import signal
 import sys
 import tempfile
 import time
+import traceback
 from collections.abc import Sequence
 from pathlib import Path
+from subprocess import SubprocessError
 
+from common.engine_client.client import ApiError
 from integration.chaos.twin.events import EVENTS
 from integration.chaos.twin.rule import violations
 from integration.chaos.twin.swarm import TwinSwarm, take_outcome, twin_swarm
@@ -27,14 +30,23 @@ def run_twin(seed: int, _rounds: int = 1, names: Sequence[str] = tuple(EVENTS)) 
     order = rng.sample(names, len(names))
     results: dict[str, tuple[str, bool]] = {}
     try:
-        for hosts in dict.fromkeys(EVENTS[name].hosts for name in order):
-            with twin_swarm(hosts, logs / "-".join(hosts)) as swarm:
-                for name in (name for name in order if EVENTS[name].hosts == hosts):
-                    results[name] = _run_event(swarm, name, rng)
+        while left := [name for name in order if name not in results]:
+            hosts = EVENTS[left[0]].hosts
+            with twin_swarm(hosts, logs / f"from-{left[0]}") as swarm:
+                for name in (name for name in left if EVENTS[name].hosts == hosts):
+                    try:
+                        results[name] = _run_event(swarm, name, rng)
+                    except (AssertionError, ApiError, SubprocessError) as error:
+                        traceback.print_exc()
+                        reason = str(error).partition("\n")[0]
+                        results[name] = f"| {EVENTS[name].title} | | | | {reason} |", False
+                        break  # the others get a new lab
     finally:
         print(HEADER, *(results[name][0] for name in EVENTS if name in results), sep="\n")
     if failed := [name for name, (_, has_passed) in results.items() if not has_passed]:
         sys.exit(f"the twin rule does not hold for {', '.join(failed)}; logs in {logs}")
+    if any(b"Traceback" in log.read_bytes() for log in logs.glob("*/*.log")):
+        sys.exit(f"a daemon has logged a traceback; logs in {logs}")
     shutil.rmtree(logs)
 
 

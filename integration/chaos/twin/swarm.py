@@ -73,6 +73,7 @@ class TwinSwarm:
         systemctl.chmod(0o755)
         for host in cluster.hosts.values():
             host.release = _UnderSystemd(directory=cluster.directory)
+            host.has_own_session = True
         cluster.set_conditions(dict.fromkeys(cluster.hosts, RENTED))
         cluster.start()
         cluster.form(self.managers, self.workers)
