@@ -30,7 +30,9 @@ from manager.orchestrator.task_leases import awaited_extensions, decide
 from manager.orchestrator.tasks import new_task, with_revision_of
 from manager.store.changes import Create
 from manager.store.store import memory_store
+from tests.support.data_builders import data, standby
 from tests.support.fake_clock import FakeClock
+from tests.support.volume_builders import DB
 
 TEMPLATE = TaskSpec(container_spec=ContainerSpec(image="db"))
 PLAIN = Service(id="db", spec=ServiceSpec(name="db", task_template=TEMPLATE))
@@ -57,15 +59,16 @@ def running(service, **fields):
 
 
 async def stored(*objects):
+    """With a standby, since a task needs no lease without one."""
     store = memory_store(FakeClock(), random.Random(1))
-    await store.propose(
-        [Create(object=one) for one in (Cluster(id="c", features=SUPPORTED), *objects)]
-    )
+    await store.propose([Create(object=Cluster(id="c", features=SUPPORTED))])
+    everything = *objects, node("n2"), data("w1", DB), standby(source_id="w1")
+    await store.propose([Create(object=replace(item, version=0)) for item in everything])
     return store
 
 
 async def reconcile(store):
-    await store.propose(decide(store.state, store.state.services["db"]).changes)
+    await store.propose(decide(store.state, store.state.services["db"], 0.0).changes)
     return store.state.tasks["t"]
 
 

@@ -5,7 +5,10 @@ from dataclasses import replace
 import pytest
 
 from common.model.history import History
+from common.model.host_checks import CheckKind, CheckResult, HostCheck
+from common.model.protection import Protection
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
+from common.model.stack import STACK_LABEL, Stack
 from common.model.standby import FailoverOutlook, Stop, StopStage
 from common.model.swarm_time import Period, SwarmTime
 from common.model.task import TaskLease, TaskState
@@ -114,6 +117,14 @@ REPLICAS = (
 )
 FILES = standby("files", id="t", data_at=700, fenced_at=900)
 MANY = [f"v{number}" for number in range(64)]
+_TEMPLATE = DATABASE.spec.task_template
+_CONTAINER = replace(_TEMPLATE.container_spec, labels={"swarmd.run.device": "/dev/fuse"})
+_SPEC = replace(DATABASE.spec, task_template=replace(_TEMPLATE, container_spec=_CONTAINER))
+NEEDS_FUSE = labelled(replace(DATABASE, spec=_SPEC), {STACK_LABEL: "shop"})
+NO_FUSE = replace(
+    new_node("n2"),
+    check_results={HostCheck(CheckKind.DEVICE, "/dev/fuse").key: CheckResult.MISSING},
+)
 
 LOSSES = {  # the seconds of writes that the failover gives up, or why there is none
     "exactly the accepted loss": (accepting(100), 100),
@@ -132,6 +143,7 @@ LOSSES = {  # the seconds of writes that the failover gives up, or why there is 
     "never synced": (fenced(data_at=0), Code.NO_STANDBY),
     "a standby of other data": (fenced(history=History(id="other")), Code.NO_STANDBY),
     "the standby's node is down": (down("n2"), Code.STANDBY_DOWN),
+    "that node lacks a device": (Stack(id="shop", protection=Protection()), NEEDS_FUSE, NO_FUSE, Code.HOST_LACKS),
     "no node can run the service": (accepting(300, constraints=["node.hostname==n1"]), Code.RECOVERY_REFUSED),
     "the copy has been replaced": (data("n1", DB, lost_at=850, stale=STALE), Code.OTHER_VOLUMES),
     "one of two copies has been replaced": (*WAL, data("n1", DB, name="wal", stale=STALE), Code.OTHER_VOLUMES),
