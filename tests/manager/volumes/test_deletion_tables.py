@@ -10,7 +10,7 @@ from common.model.history import History, Origin
 from common.model.read_check import ReadCheck, ReadResult
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.restore import LocalSource, RestoreSource, VolumeRestore
-from common.model.volume import MovePhase, Staleness, StaleReason, VolumeMove
+from common.model.volume import Failover, MovePhase, Staleness, StaleReason, VolumeMove
 from manager.store.changes import Create
 from manager.volumes import deletion
 from manager.volumes.deletion import Confirmation, Outcome, Replacement
@@ -239,9 +239,15 @@ FAILBACKS = {
     "sealed, and the source has read its copy": (data("n2"), failback(), READ, CONFIRMED),
     "sealed, and the source has no copy": (data("n2"), failback("n3"), READ, LAST_COPY),
 }
+HANDED_OVER = stale(reason=StaleReason.RECOVERED, failover=Failover(data_at=700, fenced_at=700))
+LOSSLESS = {
+    "no loss, and only the newer copy is read": (HANDED_OVER, branch(700), READ, PENDING),
+    "no loss, and both are read": (HANDED_OVER, branch(700), READ, check("n2"), CONFIRMED),
+    "no loss, but the current copy is from earlier": (HANDED_OVER, branch(699), READ, check("n2"), LAST_COPY),
+}  # fmt: skip
 
 
-@TABLES.add(SOURCES | STANDBYS | UNWANTED | LEFTOVERS | FAILBACKS)
+@TABLES.add(SOURCES | STANDBYS | UNWANTED | LEFTOVERS | FAILBACKS | LOSSLESS)
 def judgement(subject, *objects):
     return deletion.judge(state_with(subject, *objects), subject)
 
