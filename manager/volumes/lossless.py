@@ -5,7 +5,7 @@ asks the copy's own node, which confirms that no file has changed since the last
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from common.features import PAIRS, is_enabled, supports
@@ -34,7 +34,7 @@ def can_expire(state: State, copy: VolumeCopy) -> bool:
     )
 
 
-def witnesses(state: State, copy: VolumeCopy) -> Mapping[str, Sequence[VolumeCopy]]:
+def witnesses(state: State, copy: VolumeCopy) -> Mapping[str, list[VolumeCopy]]:
     """The copies to read before its deletion: one of each entry."""
     current = current_copies(state, copy) if can_expire(state, copy) else []
     available = (other for other in current if not is_unavailable(state, other))
@@ -62,5 +62,6 @@ def _continues(state: State, current: VolumeCopy, old: VolumeCopy) -> bool:
     earlier = {history_id(copy): history_of(copy) for copy in stale}
     history, until = history_of(current), math.inf
     while history is not None and history.id != history_id(old):
-        history, until = earlier.pop(history.parent_id, None), min(until, history.branched_at)
+        until = min(until, history.branched_at)
+        history = earlier.pop(history.parent_id, None)
     return history is not None and until >= _synced_at(old)
