@@ -3,7 +3,10 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
+from common.model.service import Service
 from common.services.jobs import is_one_off
+from common.services.service_volumes import NamedVolume, follows_volumes
+from common.services.standby_labels import accepted_loss_of, lease_of
 from manager.cluster.reasons import Code, Reason
 from manager.store.state import State
 from manager.volumes.claims import live_users, tasks_mounting
@@ -51,3 +54,18 @@ def quoting(
             users.update(need.service.spec.name for need in needs_of_copy(state, copy))
             users.update(task.service_name for task in tasks_mounting(state, copy.node_id, (name,)))
     return Reason(code, quote=sentence, services=tuple(sorted(users)), volumes=names)
+
+
+def unprepared_writer(service: Service, volume: NamedVolume) -> Reason | None:
+    """Why the service prevents a failover of a volume that it mounts, if it does.
+
+    It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only
+    while it runs.
+    """
+    if follows_volumes(service) and volume.is_pinned:
+        code, value = Code.WRITER_WITHOUT_MAX_LOSS, accepted_loss_of(service)
+    else:
+        code, value = Code.WRITER_WITHOUT_LEASE, lease_of(service)
+    if value is not None or not volume.writes or service.job_status is not None:
+        return None
+    return Reason(code, services=(service.spec.name,), volumes=(volume.name,))

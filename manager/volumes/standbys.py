@@ -5,12 +5,9 @@ from dataclasses import replace
 from typing import Final
 
 from common.model.history import Origin
-from common.model.service import Service
 from common.model.standby import Standby, StandbyVolume
 from common.model.volume import VolumeCopy
-from common.services.service_volumes import NamedVolume, follows_volumes
-from common.services.standby_labels import accepted_loss_of, interval_of, lease_of
-from manager.cluster.reasons import Code, Reason
+from common.services.standby_labels import interval_of
 from manager.store.state import State
 from manager.volumes.claims import (
     LiveUser,
@@ -71,21 +68,6 @@ def needs_recovery(state: State, copy: VolumeCopy) -> bool:
     is_local = copy.is_created and not has_options(copy)
     is_protected = is_local and (copy.has_had_standby or wants_standby(state, copy))
     return is_protected or complete_standby(state, copy) is not None
-
-
-def unprepared_writer(service: Service, volume: NamedVolume) -> Reason | None:
-    """Why the service prevents a failover of a volume that it mounts, if it does.
-
-    It must have accepted the loss; or, if it does not follow the volume, be certain to stop. A job counts only
-    while it runs.
-    """
-    if follows_volumes(service) and volume.is_pinned:
-        code, value = Code.WRITER_WITHOUT_MAX_LOSS, accepted_loss_of(service)
-    else:
-        code, value = Code.WRITER_WITHOUT_LEASE, lease_of(service)
-    if value is not None or not volume.writes or service.job_status is not None:
-        return None
-    return Reason(code, services=(service.spec.name,), volumes=(volume.name,))
 
 
 def is_available(state: State, standby: Standby) -> bool:

@@ -46,13 +46,14 @@ from manager.volumes.claims import (
     why_over_limit,
 )
 from manager.volumes.empty_starts import empty_starts
+from manager.volumes.failovers import unprepared_writer
 from manager.volumes.groups import suits_all
 from manager.volumes.histories import records_histories
 from manager.volumes.inventory import Inventory
 from manager.volumes.locks import is_being_recovered
 from manager.volumes.losses import loss_of, recovery_advice, waiting_users
 from manager.volumes.standby_settings import inherited_standby_warnings
-from manager.volumes.standbys import has_lost_source, needs_recovery, unprepared_writer
+from manager.volumes.standbys import has_lost_source, needs_recovery
 
 WARNINGS_MAX = 20
 STACK_LABEL = "com.docker.stack.namespace"

@@ -23,7 +23,6 @@ from common.system.clock import Clock
 from common.system.lazy_import import LazyPackage
 from worker.api.interfaces import NodeNetworks
 from worker.api.policy import BuildHandlers, policy_of
-from worker.api.transfers import Transfers
 from worker.build.context.kept import KeptFiles
 from worker.build.interfaces import Builder
 from worker.containers.engine import LocalEngine
@@ -56,6 +55,7 @@ if TYPE_CHECKING:
     from worker.api.access.policies import RoleGuards
     from worker.api.build import Builds
     from worker.api.lifecycle import Lifecycle
+    from worker.api.transfers import Transfers
     from worker.build.context.contexts import Contexts
     from worker.images.confined import ImageSources
     from worker.images.registry.address_filter import AddressFilter
@@ -82,7 +82,7 @@ class NodeParts:
 
 
 def endpoint_table(
-    parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfers
+    parts: NodeParts, clock: Clock, events: EventLog, transfers: "Transfers"
 ) -> list[Endpoint]:
     """The endpoints, without a version, for ``common.engine_api.application``."""
     images, engine, network, volumes = parts.images, parts.engine, parts.network, parts.volumes

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
+from common.engine_api.endpoints import lazily
 from common.events import EventLog
 from common.ids import id_source
 from common.images.reference import Reference
@@ -17,7 +18,6 @@ from common.system.ages import Ages
 from common.system.clock import Clock
 from worker.agent.image_requests import ImageRequests
 from worker.agent.tag_reporter import TagReporter
-from worker.api.transfers import Transfers
 from worker.images.collector import CollectorDependencies, ImageCollector, disk_usage
 from worker.images.held import HeldContent
 from worker.images.kept import KeptImages
@@ -26,7 +26,6 @@ from worker.images.progress import size_text
 from worker.images.prune_guard import needed_ids
 from worker.images.pull import Puller
 from worker.images.pull_policy import ImageSupply
-from worker.images.push import Pusher
 from worker.images.registry.client import LOOKUP_LIMITED_SECONDS_MAX, Registries
 from worker.images.service_use import ServiceUse
 from worker.images.sharing.rate import ShareRate
@@ -36,6 +35,7 @@ from worker.kernel.fs.reserve import Reserve
 from worker.parts.options import WorkerOptions
 
 if TYPE_CHECKING:
+    from worker.api.transfers import Transfers
     from worker.images.confined import ImageSources
     from worker.images.registry.address_filter import AddressFilter
 
@@ -80,9 +80,14 @@ class ImageParts:
         self._share_rate = ShareRate(options.share_rate, clock)
         self.blob_server = BlobServer(puller.readable, self.requests, self._share_rate, clock)
         """Gives layers to other nodes."""
-        self.transfers = Transfers(
-            self.registries, Pusher(store, self.registries), self.named, clock
-        )
+
+        def transfers() -> "Transfers":
+            from worker.api.transfers import Transfers  # noqa: PLC0415 - only for clients' pulls and pushes
+            from worker.images.push import Pusher  # noqa: PLC0415 - likewise
+
+            return Transfers(self.registries, Pusher(store, self.registries), self.named, clock)
+
+        self.transfers = lazily(transfers)
         deps = CollectorDependencies(
             find_needed=self._needed_by_collector,
             is_in_use=lambda image: self.kept.is_kept(image) or users.has_task(image),

@@ -63,7 +63,7 @@ from manager.volumes.claims import (
     tasks_mounting,
     volumes_over_limit,
 )
-from manager.volumes.failovers import arriving_groups, essential, quoting
+from manager.volumes.failovers import arriving_groups, essential, quoting, unprepared_writer
 from manager.volumes.groups import VolumeGroup, groups_on
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.host_needs import why_host_unfit
@@ -73,7 +73,6 @@ from manager.volumes.standbys import (
     is_available,
     is_used_by_recovery,
     source_copies,
-    unprepared_writer,
 )
 
 RECHECK_SECONDS: Final = 2.0
