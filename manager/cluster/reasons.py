@@ -127,6 +127,9 @@ class Code(Enum):
     DOWN_ALREADY = Wording("{services} is down already, and has no node to run on")
     STANDBY_LACKS_IMAGE = Wording("the node of its standby lacks an image: {quote}")
     VOLUME_NOT_COVERED = Wording("{services} gets no standby of {volumes}")
+    LOST_WITH_SWARM = Wording(
+        "{node} has the data and is the only manager, so its loss ends the swarm; `swarmctl swarm leave` on the "
+        "standby's node then keeps the data as volumes, and a second manager avoids that")
     VOLUMES_UNUSED = Wording("no task uses its volumes")
     NO_DRILL = Wording("no drill has checked it in its present state")
     NO_DIRECT_LINK = Wording(

@@ -11,7 +11,6 @@ from common.model.service import Service
 from common.services.service_volumes import follows_volumes, volumes_of_service
 from common.text.wording import named
 from manager.cluster.quorum import can_be_lost, why_no_quorum
-from manager.cluster.reasons import Code
 from manager.data.moves.colocation import Colocation
 from manager.data.protection.preview import Preview
 from manager.data.standbys import targets
@@ -48,10 +47,8 @@ def check_swarm(state: State, stack: str, protection: Protection) -> None:
 def _check_quorum(
     state: State, stack: str, protection: Protection, holder_ids: Collection[str]
 ) -> None:
-    """An operator can continue with one of two managers, but has none to recover with if the only one is lost."""
+    """Only an automatic failover needs one."""
     why = why_no_quorum(state, holder_ids)
-    if why and why.code is not Code.TWO_MANAGERS:
-        raise _refusal(stack, why.text(state), why.advice)
     if why and protection.failover_after_seconds is not None:
         raise _refusal(stack, why.text(state), f"{why.advice}; or {_WITHOUT_FAILOVER}")
 

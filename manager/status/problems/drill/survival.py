@@ -10,6 +10,7 @@ from enum import StrEnum
 from common.model.protection import Protection
 from common.model.standby import Standby
 from common.services.service_volumes import node_volumes_of_service, volumes_of_service
+from manager.cluster.quorum import why_no_quorum
 from manager.cluster.reasons import Code, Reason
 from manager.data.protection.checks import placed_groups
 from manager.data.protection.preview import Preview
@@ -82,6 +83,9 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
             has_data = any(group.node_id == node.id for group in groups)
             (gaps if node.is_only_manager and not has_data else obstacles).append(reason)
     wait = preview.protection.failover_after_seconds
+    why = why_no_quorum(state, [group.node_id for group in groups])
+    if wait is None and why and why.code is Code.DATA_ON_ONLY_MANAGER:
+        gaps.append(Reason(Code.LOST_WITH_SWARM, node=why.node))
     if obstacles:
         result = Survives.NO
     elif preview.covered and not groups:

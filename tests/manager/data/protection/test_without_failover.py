@@ -9,6 +9,8 @@ from common.features import PAIRS
 from common.model.protection import Protection
 from common.services.disconnect import is_leased
 from manager.api.protections import wanted_protection
+from manager.cluster.reasons import Code
+from manager.status.problems.drill.survival import survival
 from manager.store.changes import Update
 from tests.manager.data.protection.test_protect import planned, promote
 from tests.manager.status.problems.test_incidents import shown
@@ -53,3 +55,16 @@ async def test_a_label_for_a_failover_and_an_older_manager_are_refused():
         await found.world.store.propose([Update(object=replace(cluster, features=older))])
         with pytest.raises(ConflictError, match="needs the feature pairs"):
             wanted_protection(found.state, "shop", {"failover-after": "never"})
+
+
+async def test_the_only_manager_may_have_the_data_and_the_answer_says_what_its_loss_costs():
+    async with site(SHOP) as found:
+        await promote(found, "w1")
+        assert planned(found, NEVER)["FailoverAfter"] == "never"
+        await protect(found.world, protection=NEVER)
+        await found.advance(40)
+        answer = survival(found.state, "shop", (), found.made.clock.now())
+        assert (answer.result, [why.code for why in answer.reasons]) == (
+            "partly",
+            [Code.LOST_WITH_SWARM],
+        )
