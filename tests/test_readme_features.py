@@ -39,6 +39,8 @@ FEATURES = [
     ("at the working routers", "routes/test_dns", "a_dead_worker_and_a_dead_leader"),
     ("A drain", "test_main_jobs", "a_drain_takes_the_volume_along"),
     ("volume move", "volumes/test_volume_moves", "a_volume_moves_with_its_metadata"),
+    ("without a quorum", "volumes/test_pairs", "without_a_manager_it_runs"),
+    ("cluster reboot", "hosts/test_cluster_over_ssh", "a_cluster_is_checked_created"),
     ("stack protect", "volumes/test_protect", "a_protected_stack"),
     ("a lost host costs", "upgrades/test_from_0_4_0", "an_upgrade_fails_no_request"),
     ("node drill", "upgrades/test_from_0_4_0", "an_upgrade_fails_no_request"),
