@@ -736,11 +736,13 @@ async def test_sigterm_stops_containers_in_their_own_way_and_ends_the_supervisor
     await world.client.start(world.bundle("frozen", "sleep", "100", init=True))
     await world.client.pause("frozen")
     wait_for("both", lambda: world.lines("polite") == world.lines("deaf") == ["ready"])
-    held = world.bundle("held", *polite, stop_signal=signal.SIGUSR1, stop_grace_seconds=60)
-    await world.client.start(held)
-    wait_for("the trap", lambda: world.lines("held"))
-    await world.client.pause("held")
-    (mark := world.root / "exec" / wire.HELD.format("held")).parent.mkdir(parents=True)
+    suspended = world.bundle(
+        "suspended", *polite, stop_signal=signal.SIGUSR1, stop_grace_seconds=60
+    )
+    await world.client.start(suspended)
+    wait_for("the trap", lambda: world.lines("suspended"))
+    await world.client.pause("suspended")
+    (mark := world.root / "exec" / wire.SUSPENDED.format("suspended")).parent.mkdir(parents=True)
     mark.touch()
     supervisor = world.supervisor()
     await world.client.close()
@@ -751,7 +753,7 @@ async def test_sigterm_stops_containers_in_their_own_way_and_ends_the_supervisor
     # tests/worker/runtime/supervisor/test_shutdown.py.
     assert 1 <= time.monotonic() - began < bound(10)
     assert world.lines("polite") == ["ready", "bye"]
-    assert world.lines("held") == ["ready"]
+    assert world.lines("suspended") == ["ready"]
     assert await world.client.running() == frozenset()
     with pytest.raises(NotFoundError):  # it ended with the host, and of itself it did not
         await world.client.wait("polite")

@@ -41,7 +41,7 @@ class FakeContainers:
         self.log_error: Exception | None = None
         self.files: dict[str, tuple[ContainerFile, ...]] = {}
         """What containers were started with."""
-        self._before_hold: dict[str, ContainerState] = {}
+        self._before_suspend: dict[str, ContainerState] = {}
         self._by_id: dict[str, Container] = {}
         self._readers: set[asyncio.Queue[Container]] = set()
 
@@ -85,7 +85,7 @@ class FakeContainers:
         await self.stop_gate.wait()
         self._maybe_raise("stop")
         container = self._by_id[container_id]
-        if self.is_held(container_id):
+        if self.is_suspended(container_id):
             self.exit(task_id, KILLED)
         elif container.state is ContainerState.RUNNING:
             self.exit(task_id, STOPPED)
@@ -94,24 +94,26 @@ class FakeContainers:
     async def let_run_until(self, moments: Mapping[str, tuple[float, float]]) -> None:
         self.limits |= moments
 
-    async def hold(self, container_id: str) -> None:
+    async def suspend(self, container_id: str) -> None:
         container = self._by_id[container_id]
-        if container.has_process and not self.is_held(container_id):
-            self.calls.append(f"hold {container.config.task_id}")
-            self._maybe_raise("hold")
-            self._before_hold[container_id] = container.state
+        if container.has_process and not self.is_suspended(container_id):
+            self.calls.append(f"suspend {container.config.task_id}")
+            self._maybe_raise("suspend")
+            self._before_suspend[container_id] = container.state
             self.set(replace(container, state=ContainerState.PAUSED))
 
     async def release(self, container_id: str) -> None:
-        if self.is_held(container_id):
+        if self.is_suspended(container_id):
             container = self._by_id[container_id]
             self.calls.append(f"release {container.config.task_id}")
             self._maybe_raise("release")
-            self.set(replace(container, state=self._before_hold.pop(container_id)))
+            self.set(replace(container, state=self._before_suspend.pop(container_id)))
 
-    def is_held(self, container_id: str) -> bool:
+    def is_suspended(self, container_id: str) -> bool:
         container = self.get(container_id)
-        return container is not None and container.has_process and container_id in self._before_hold
+        return (
+            container is not None and container.has_process and container_id in self._before_suspend
+        )
 
     async def remove(self, container_id: str) -> None:
         self.calls.append(f"remove {self._by_id[container_id].config.task_id}")

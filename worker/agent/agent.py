@@ -296,11 +296,15 @@ class Agent:
         if not (is_protected and self._sessions and (paired := self.paired_tasks())):
             await self._send_run_limits()
             return
-        resumed = await paired.pause()
+        resumed = await paired.pause(self._is_restarting)
         if await self._send_run_limits(resumed):
             await paired.resume(resumed)
         if paired.must_hurry():
             self._sessions.hurry.ring()
+
+    def _is_restarting(self) -> bool:
+        description = self._deps.describe()
+        return description.is_exiting and not description.is_shutting_down
 
     def paired_tasks(self) -> "PairedTasks | None":
         """None until the tasks of the state file are restored."""
@@ -329,7 +333,7 @@ class Agent:
             if task is None or not runner.is_leased or not (limit := self._lease.limits(task)):
                 continue
             if (container := runner.container()) is not None:  # otherwise its start sets them
-                stays_paused = runner.is_held and runner not in resumed
+                stays_paused = runner.is_suspended and runner not in resumed
                 limits[container.id] = (NEVER, NEVER) if stays_paused else limit
             if task.lease is not None and self._state_file.is_saved(task.id):
                 enforced.append((runner, task.lease.number))

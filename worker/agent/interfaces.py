@@ -58,22 +58,22 @@ class Containers(Protocol):
         """
         ...
 
-    async def hold(self, container_id: str) -> None:
+    async def suspend(self, container_id: str) -> None:
         """Pauses a container until ``release``, also across restarts of swarmd; returns once nothing runs. Idempotent.
 
-        A stop kills a held container without letting it run.
+        A stop kills a suspended container without letting it run.
 
         Raises:
-            SystemFailureError: it cannot be frozen, and is not held.
+            SystemFailureError: it cannot be frozen, and is not suspended.
         """
         ...
 
     async def release(self, container_id: str) -> None:
-        """Ends a hold, but not a user's pause. Idempotent."""
+        """Ends a suspension, but not a user's pause. Idempotent."""
         ...
 
-    def is_held(self, container_id: str) -> bool:
-        """Whether a hold has frozen all of its processes."""
+    def is_suspended(self, container_id: str) -> bool:
+        """Whether a suspension has frozen all of its processes."""
         ...
 
     async def remove(self, container_id: str) -> None:

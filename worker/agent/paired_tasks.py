@@ -49,26 +49,29 @@ class PairedTasks:
         self._hurried_at = lease.now()
         return True
 
-    async def pause(self) -> list[TaskRunner]:
+    async def pause(self, is_restarting: Callable[[], bool]) -> list[TaskRunner]:
         """Pauses the tasks without contact, and returns those that may resume once the supervisor has their limits."""
         leased = [runner for runner in self._runners.values() if runner.is_leased]
         grantors = filter(None, (grantor_of(runner.task) for runner in leased))
         self._paired_at = {key: self._paired_at.get(key, self.now()) for key in grantors}
-        running = (runner for runner in leased if grantor_of(runner.task) and not runner.is_held)
-        if due := list(filter(self._must_pause, running)):
-            await gather_all([self._change(runner, hold=True) for runner in due])
-        return [runner for runner in leased if runner.is_held and not self._must_pause(runner)]
+        running = (
+            runner for runner in leased if grantor_of(runner.task) and not runner.is_suspended
+        )
+        # A swarmd that is about to exit could not resume them. The lease still holds.
+        if (due := list(filter(self._must_pause, running))) and not is_restarting():
+            await gather_all([self._change(runner, suspend=True) for runner in due])
+        return [runner for runner in leased if runner.is_suspended and not self._must_pause(runner)]
 
     async def resume(self, runners: Collection[TaskRunner]) -> None:
         """Resumes the result of ``pause``."""
         for runner in runners:
             if not self._must_pause(runner):
-                await self._change(runner, hold=False)
+                await self._change(runner, suspend=False)
 
     def _must_pause(self, runner: TaskRunner) -> bool:
         task, lease = runner.task, self._lease
         if task is None or task.lease is None or is_final(task.status):
-            return runner.is_held  # it is killed as it is: another copy may have taken over
+            return runner.is_suspended  # it is killed as it is: another copy may have taken over
         grantor = task.lease.grantor
         contacts = Contacts(
             leader=lease.leader_silence(),
@@ -77,18 +80,18 @@ class PairedTasks:
             extension_seconds=EXTENSION_SECONDS * task.lease.is_extended,
             has_assignments=self._has_assignments(),
         )
-        return must_pause(contacts, is_paused=runner.is_held)
+        return must_pause(contacts, is_paused=runner.is_suspended)
 
-    async def _change(self, runner: TaskRunner, *, hold: bool) -> None:
+    async def _change(self, runner: TaskRunner, *, suspend: bool) -> None:
         """A failure is retried. Meanwhile the lease ends as it would without a pause."""
         if (container := runner.container()) is None or not container.has_process:
             return
         try:
-            await (self._containers.hold if hold else self._containers.release)(container.id)
+            await (self._containers.suspend if suspend else self._containers.release)(container.id)
         except (SwarmdError, OSError) as error:
             _log.warning("cannot pause or resume task %s: %s", runner.task_id, error)
             return
-        if hold:
+        if suspend:
             _log.warning("paused task %s: neither a leader nor its standby answers", runner.task_id)
         else:
             _log.info("resumed task %s", runner.task_id)

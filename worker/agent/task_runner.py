@@ -169,14 +169,14 @@ class TaskRunner:
         return has_lease and not is_final(self.status)
 
     @property
-    def is_held(self) -> bool:
+    def is_suspended(self) -> bool:
         """Whether its container is paused until it has a new lease."""
-        return bool(self._container_id) and self._deps.containers.is_held(self._container_id)
+        return bool(self._container_id) and self._deps.containers.is_suspended(self._container_id)
 
     @property
     def has_expired(self) -> bool:
         """Whether its lease is over, and it was not paused in time."""
-        return self._deps.lease.is_over(self.task) and not self.is_held
+        return self._deps.lease.is_over(self.task) and not self.is_suspended
 
     @property
     def reported_status(self) -> TaskStatus:
@@ -447,7 +447,7 @@ class TaskRunner:
                     await self._start(container_id)
             case Stop(container_id=container_id, grace_seconds=grace_seconds):
                 lease = self._deps.lease
-                if self.is_held:
+                if self.is_suspended:
                     grace_seconds = 0.0
                 elif self._is_cut_off and grantor_of(self.task):  # a handover waits for it
                     grace_seconds = min(grace_seconds, PROTECTED_GRACE_SECONDS_MAX)
@@ -495,7 +495,7 @@ class TaskRunner:
         task, connections = self.task, self._deps.connections
         if task is None or connections is None or not container.pid or self.status.err:
             return
-        if not routed_ports(task.service_labels) or self.is_held:
+        if not routed_ports(task.service_labels) or self.is_suspended:
             return
         wanted = self._drain_seconds(default=math.inf)
         longest = self._deps.lease.grace_seconds(task, max(grace_seconds, REQUEST_SECONDS))

@@ -98,7 +98,7 @@ class LocalEngine:
         try:
             containers = await asyncio.to_thread(self._assembler.records.open)
             await self._restorer.recover(containers)
-            await self._stopper.recover_holds()
+            await self._stopper.recover_suspensions()
             await self._registry.save_unsaved()
             await self.files.recover()
             self._background.spawn(self._assembler.port_publisher.go_on(self._clock))
@@ -343,28 +343,28 @@ class LocalEngine:
         """Thaws a paused container.
 
         Raises:
-            ConflictError: it is not paused, or is held.
+            ConflictError: it is not paused, or is suspended.
         """
         await self._background.finish(self._stopper.unpause(self._known(container_id)))
 
-    async def hold(self, container_id: str) -> None:
+    async def suspend(self, container_id: str) -> None:
         """Pauses a container until ``release``, also across restarts of swarmd; returns once nothing runs. Idempotent.
 
-        A stop kills a held container without letting it run.
+        A stop kills a suspended container without letting it run.
 
         Raises:
-            SystemFailureError: it cannot be frozen, and is not held.
+            SystemFailureError: it cannot be frozen, and is not suspended.
         """
-        await self._background.finish(self._stopper.hold(self._known(container_id)))
+        await self._background.finish(self._stopper.suspend(self._known(container_id)))
 
     async def release(self, container_id: str) -> None:
-        """Ends a hold, but not a user's pause. Idempotent."""
+        """Ends a suspension, but not a user's pause. Idempotent."""
         await self._background.finish(self._stopper.release(self._known(container_id)))
 
-    def is_held(self, container_id: str) -> bool:
-        """Whether a hold has frozen all of its processes."""
+    def is_suspended(self, container_id: str) -> bool:
+        """Whether a suspension has frozen all of its processes."""
         live = self._registry.get(container_id)
-        return live is not None and live.is_held
+        return live is not None and live.is_suspended
 
     async def rename(self, container_id: str, name: str) -> None:
         """Renames a container.

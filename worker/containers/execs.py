@@ -19,7 +19,7 @@ from worker.containers.interfaces import Images, Runtime, Spawned, Streams
 from worker.containers.lifecycle import exit_code_of_failed_start
 from worker.containers.record import Container, ContainerState
 from worker.containers.registry import ContainerRegistry, LiveContainer
-from worker.containers.stop import check_not_held, not_running
+from worker.containers.stop import check_not_suspended, not_running
 from worker.runtime.bundle import FurtherProcess
 
 log = logging.getLogger("swarmd.containers")
@@ -288,7 +288,7 @@ def check_takes_exec(live: LiveContainer) -> Container:
     Raises:
         ConflictError: it does not run, is frozen, or is between two runs.
     """
-    check_not_held(live)
+    check_not_suspended(live)
     container = live.container
     match container.state:
         case ContainerState.RUNNING:

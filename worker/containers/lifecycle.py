@@ -284,7 +284,7 @@ class Lifecycle:
             after = ended
         else:
             after = with_restart(ended, now=now)
-        live.monitor, live.is_held = None, False
+        live.monitor, live.is_suspended = None, False
         self._registry.observe(live, after)
         live.is_auto_removing = after.state is ContainerState.EXITED and _is_auto_removed(after)
         if ended.oom_killed:

@@ -90,7 +90,7 @@ class LiveContainer:
     """The total of the freezes that have ended."""
     stop_began_at: float = 0.0
     """Of the latest stop, by the monotonic clock."""
-    is_held: bool = False
+    is_suspended: bool = False
     """All of its processes are frozen, and only ``Stopper.release`` may thaw them."""
     watcher: asyncio.Task[None] | None = None
     health: asyncio.Task[None] | None = None

@@ -1,4 +1,4 @@
-"""Stops, kills, pauses and holds containers on request."""
+"""Stops, kills, pauses and suspends containers on request."""
 
 import asyncio
 import logging
@@ -119,7 +119,7 @@ class Stopper:
     async def _signal(self, live: LiveContainer, number: int) -> None:
         container_id = live.container.id
         if container_id in self._stopping:  # also with another signal than its stop signal
-            number = SIGKILL if live.is_held else number
+            number = SIGKILL if live.is_suspended else number
             await self._end_freeze(live)
         if number == SIGKILL:
             await self._runtime.kill(container_id)
@@ -136,7 +136,7 @@ class Stopper:
 
     async def _thaw_locked(self, live: LiveContainer) -> None:
         await self._end_freeze(live)
-        if live.is_held:  # it must not run again, not even to handle a signal
+        if live.is_suspended:  # it must not run again, not even to handle a signal
             await self._runtime.kill(live.container.id)
         elif live.container.state is ContainerState.PAUSED:
             with suppress(NotFoundError):  # it was quicker
@@ -206,17 +206,17 @@ class Stopper:
             self._registry.log_event(live.container, "pause")
 
     async def unpause(self, live: LiveContainer, *, may_defer: bool = False) -> None:
-        """Thaws the container; with ``may_defer``, a held one at its release.
+        """Thaws the container; with ``may_defer``, a suspended one at its release.
 
         Raises:
-            ConflictError: it is not frozen, or is held.
+            ConflictError: it is not frozen, or is suspended.
         """
         async with self._registry.locked(live):
-            if live.is_held and may_defer:
+            if live.is_suspended and may_defer:
                 with disk_errors():
                     self._resume_mark(live).touch()
                 return
-            check_not_held(live)
+            check_not_suspended(live)
             if live.container.state is not ContainerState.PAUSED:
                 raise ConflictError(f"Container {live.container.id} is not paused")
             await self._resume(live)
@@ -251,18 +251,18 @@ class Stopper:
         self._lifecycle.start_healthcheck(live)
         self._registry.log_event(live.container, "unpause")
 
-    # -------------------------------------------------------------------------------- holding
+    # ------------------------------------------------------------------------------ suspension
 
-    async def hold(self, live: LiveContainer) -> None:
+    async def suspend(self, live: LiveContainer) -> None:
         """Pauses the container until ``release``. Its marks are in the exec root, so a full disk is no obstacle."""
         async with self._registry.locked(live):
-            if live.is_held or not live.has_process:
+            if live.is_suspended or not live.has_process:
                 return
             is_running = live.container.state is ContainerState.RUNNING
             with disk_errors():
                 if is_running:
                     self._resume_mark(live).touch()
-                self._hold_mark(live).touch()
+                self._suspension_mark(live).touch()
             if is_running:
                 # From here on, a new freeze will not thaw it. One that has begun would.
                 self._registry.observe(live, replace(live.container, state=ContainerState.PAUSED))
@@ -274,57 +274,57 @@ class Stopper:
             except NotFoundError:  # it has exited
                 return
             except SwarmdError:
-                await self._end_hold(live)
+                await self._end_suspension(live)
                 raise
-            live.is_held = live.has_process
+            live.is_suspended = live.has_process
 
     async def release(self, live: LiveContainer) -> None:
-        """Ends a hold. The container stays paused if it was before."""
+        """Ends a suspension. The container stays paused if it was before."""
         async with self._registry.locked(live):
-            if not live.is_held:
+            if not live.is_suspended:
                 return
-            live.is_held = False
+            live.is_suspended = False
             try:
-                await self._end_hold(live)
+                await self._end_suspension(live)
             except SwarmdError:
-                live.is_held = live.container.state is ContainerState.PAUSED
+                live.is_suspended = live.container.state is ContainerState.PAUSED
                 raise
 
-    async def recover_holds(self) -> None:
-        """Adopts the holds of the previous swarmd, which may have ended before the processes were frozen."""
+    async def recover_suspensions(self) -> None:
+        """Adopts the suspensions of the previous swarmd, which may have ended before the processes were frozen."""
         for live in self._registry.all():
-            if live.has_process and self._hold_mark(live).exists():
+            if live.has_process and self._suspension_mark(live).exists():
                 try:
-                    await self.hold(live)
+                    await self.suspend(live)
                 except SwarmdError:
                     _log.exception(
-                        "cannot hold a container", extra={"container": live.container.id}
+                        "cannot suspend a container", extra={"container": live.container.id}
                     )
                     await self._runtime.kill(live.container.id)
 
-    async def _end_hold(self, live: LiveContainer) -> None:
+    async def _end_suspension(self, live: LiveContainer) -> None:
         if self._resume_mark(live).exists():
             with suppress(NotFoundError):  # it has exited
                 await self._resume(live)
         with disk_errors():
             self._resume_mark(live).unlink(missing_ok=True)
-            self._hold_mark(live).unlink(missing_ok=True)
+            self._suspension_mark(live).unlink(missing_ok=True)
 
-    def _hold_mark(self, live: LiveContainer) -> Path:
-        return Path(self._exec_root, wire.HELD.format(live.container.id))
+    def _suspension_mark(self, live: LiveContainer) -> Path:
+        return Path(self._exec_root, wire.SUSPENDED.format(live.container.id))
 
     def _resume_mark(self, live: LiveContainer) -> Path:
-        """Exists if the hold is the only reason for the pause."""
-        return self._hold_mark(live).with_name("resume")
+        """Exists if the suspension is the only reason for the pause."""
+        return self._suspension_mark(live).with_name("resume")
 
 
-def check_not_held(live: LiveContainer) -> None:
-    """Refuses a request that would run something in a held container.
+def check_not_suspended(live: LiveContainer) -> None:
+    """Refuses a request that would run something in a suspended container.
 
     Raises:
-        ConflictError: it is held.
+        ConflictError: it is suspended.
     """
-    if live.is_held:
+    if live.is_suspended:
         raise ConflictError(
             f"Container {live.container.id} is paused because its node reaches neither a leader nor its standby",
             hint="it resumes when one of them answers; check the node's network",

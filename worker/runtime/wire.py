@@ -21,7 +21,7 @@ NAME = "supervisor"
 GROUPS = "groups"
 """A directory below the exec root: which control groups are not right below the daemon's (``GroupNames``)."""
 
-HELD = "etc/{}/held"
+SUSPENDED = "etc/{}/suspended"
 """A file below the exec root, by container id. While it exists, the container is killed rather than thawed."""
 
 START = "start"

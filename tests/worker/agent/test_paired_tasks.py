@@ -1,9 +1,11 @@
 """A task whose lease a standby renews: it runs without a leader, is paused without both, and obeys its fence."""
 
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import pytest
 
+from common.model.node import NodeDescription
 from common.model.pair import GRANT_SECONDS, PAUSE_SECONDS, Grantor
 from common.model.task import TaskLease, TaskState
 from manager.orchestrator.node_loss import orphaned
@@ -35,7 +37,7 @@ class Site(World):
         container = self.containers.of("db")
         if container is None or not container.has_process:
             return "ended"
-        return "paused" if self.containers.is_held(container.id) else "running"
+        return "paused" if self.containers.is_suspended(container.id) else "running"
 
     def stop_limit(self):
         return self.containers.limits[self.containers.of("db").id][0]
@@ -107,6 +109,15 @@ async def test_a_restart_of_swarmd_changes_nothing(tmp_path, condition):
             assert await site.passes(3) == {condition}
             await site.passes(1, agent)
             assert await site.passes(25, agent) == {"running"}
+
+
+async def test_swarmd_pauses_nothing_on_its_way_out(tmp_path):
+    site = Site(tmp_path)
+    site.machine = replace(site.machine, describe=lambda: NodeDescription(is_exiting=True))
+    async with site.running(), site.agent():
+        await site.assign("db", lease=LEASE)
+        site.cut()
+        assert await site.passes(GRANT_SECONDS + 2) == {"running", "ended"}
 
 
 async def test_a_standby_can_stop_it_only_without_a_leader(tmp_path):

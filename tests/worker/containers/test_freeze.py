@@ -133,7 +133,7 @@ async def test_a_container_is_in_one_freeze_at_a_time(engine: LocalEngine, one: 
         )
 
 
-@pytest.mark.parametrize("request_name", ["stop", "pause", "unpause", "remove", "hold"])
+@pytest.mark.parametrize("request_name", ["stop", "pause", "unpause", "remove", "suspend"])
 async def test_a_request_ends_the_freeze_and_fails_it(
     engine: LocalEngine, one: str, request_name: str
 ) -> None:

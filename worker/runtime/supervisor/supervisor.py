@@ -443,8 +443,8 @@ class Supervisor:
             self.end_if_idle()
 
     def _stop(self, container_id: str, number: int) -> None:
-        """Sends a stop signal, and thaws a paused container, which would not handle it. Kills a held one."""
-        if os.path.exists(f"{self._exec_root}/{wire.HELD.format(container_id)}"):
+        """Sends a stop signal, and thaws a paused container, which would not handle it. Kills a suspended one."""
+        if os.path.exists(f"{self._exec_root}/{wire.SUSPENDED.format(container_id)}"):
             self._kill_all(container_id)
             return
         self._send_signal(container_id, number)

@@ -61,7 +61,7 @@ class PairTarget:
         self._began_at = self._allowed_at = self._synced_at = -math.inf
         self._loaded: SwarmMoment | None = None
         """The time of the data that was on the disk at first."""
-        self._is_activated = False
+        self._is_activated = self._has_link = False
 
     @property
     def _terms(self) -> PairTerms:
@@ -109,7 +109,7 @@ class PairTarget:
                 if self.assigned.source_address and self._loaded and not self._is_activated:
                     await self._link(self.assigned)
             except (SwarmdError, OSError) as error:
-                level = logging.INFO if self._grants.is_linked(self._now()) else logging.DEBUG
+                level, self._has_link = logging.INFO if self._has_link else logging.DEBUG, False
                 _log.log(
                     level,
                     "standby %s cannot reach its source: %s",
@@ -126,6 +126,7 @@ class PairTarget:
             await send(stream, Request(move_id=dialed.id, is_link=True))
             while self.assigned.source_id == dialed.source_id and not self._is_activated:
                 renewal = await receive(stream, Renewal, SILENCE_SECONDS_MAX)
+                self._has_link = True
                 self._file.note_contact(dialed.id)
                 await self._lift_limit()
                 await send(
