@@ -659,6 +659,14 @@ VOLUME_KEEP_ANONYMOUS: Final = Label(
     default="false; true under `compose up`",
     manual="guides/stacks.md#on-one-host",
 )
+MOUNTS: Final = Label(
+    "swarmd.mounts",
+    _SERVICE,
+    values.MOUNT_DECLARATIONS,
+    Allowed.ANY_VALUE,
+    "the binds and anonymous volumes that need no copy, by their paths in the container",
+    manual="reference/binds.md#shared-and-disposable-mounts",
+)
 BACKUP: Final = Label(
     "swarmd.backup",
     (Target.SERVICE, Target.MOUNT),
@@ -709,6 +717,22 @@ DRAIN_VOLUMES: Final = Label(
     flag="volumes",
     commands=("node drain",),
     manual="guides/volumes.md",
+)
+REBOOT_AVAILABILITY: Final = Label(
+    "swarmd.reboot.availability",
+    (Target.NODE,),
+    one_of("active", "pause", "drain"),
+    Allowed.NO_VALUE,
+    "set by `cluster reboot`: the availability that it restores",
+    manual="guides/cluster.md#reboot",
+)
+REBOOT_BOOT_ID: Final = Label(
+    "swarmd.reboot.boot-id",
+    (Target.NODE,),
+    values.TEXT,
+    Allowed.NO_VALUE,
+    "set by `cluster reboot` until all hosts are done: the boot ID before the reboot",
+    manual="guides/cluster.md#reboot",
 )
 
 # ---------------------------------------------------------------------------------------- containers

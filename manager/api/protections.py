@@ -11,7 +11,7 @@ from aiohttp import web
 from common.access.caller import Caller, needs_admin
 from common.engine_api.http import flag, json_response
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.features import PAIRS, PROTECTION
+from common.features import PAIRS, PROTECTION, is_enabled
 from common.ids import id_source
 from common.labels.table import VOLUME_FAILOVER_MAX_LOSS
 from common.labels.values import duration_between
@@ -54,12 +54,15 @@ class Protections:
         self._node, self._clock, self._new_id = node, clock, id_source(rng)
 
     async def list(self, request: web.Request) -> web.Response:
-        """``GET /swarmd/protections``."""
+        """``GET /swarmd/protections``; with ``survival``, also whether each stack would survive."""
         state = state_of(self._node, request)
         names = sorted(state.protected_stacks.keys())
-        return json_response(
-            [{"Stack": name, **_settings(protection_of(state, name))} for name in names]
-        )
+        rows = [{"Stack": name, **_settings(protection_of(state, name))} for name in names]
+        if flag(request, "survival") and rows:
+            from manager.api.drills import add_survival  # noqa: PLC0415 - only with protection
+
+            await add_survival(self._node, state, rows, self._clock)
+        return json_response(rows)
 
     async def protect(self, request: web.Request) -> web.Response:
         """``POST /swarmd/stacks/{name}/protect``. It can be repeated.
@@ -132,7 +135,9 @@ def wanted_protection(state: State, stack: str, query: Mapping[str, str]) -> Pro
             raise InvalidInputError("failover-after cannot be combined with max-loss=off")
         return None
     require_feature(state, "the protection of a stack", PROTECTION)
-    present = protection_of(state, stack) or Protection()
+    present = protection_of(state, stack) or Protection(
+        guards_binds=is_enabled(state.cluster(), PAIRS)
+    )
     wait_seconds = _wait_seconds(wait) if wait else present.failover_after_seconds
     if wait_seconds != 0:
         require_feature(state, "--failover-after", PAIRS)

@@ -8,6 +8,7 @@ from common.model.backup import Backup, VolumeBackup
 from common.model.clone import Clone, ClonePhase
 from common.model.history import History, Origin
 from common.model.read_check import ReadCheck, ReadResult
+from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.restore import LocalSource, RestoreSource, VolumeRestore
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeMove
 from manager.store.changes import Create
@@ -16,12 +17,15 @@ from manager.volumes.deletion import Confirmation, Outcome, Replacement
 from manager.volumes.inventory import InBackup
 from tests.support.builders import NOW, numbered_ids
 from tests.support.data_builders import (
+    FENCED,
     HISTORY,
     OLD_MANAGERS,
+    REVOKED,
     data,
     disconnected,
     down,
     old_node,
+    pair,
     reported,
     rollback,
     standby,
@@ -167,6 +171,10 @@ STANDBYS = {
     "a branch before the last sync": (deleting(), READ, branch(799), LAST_COPY),
     "a branch, synced after a rollback": (deleting(), READ, branch(900), rollback(799), CONFIRMED),
     "a branch, synced at a rollback": (deleting(), READ, branch(900), rollback(800), LAST_COPY),
+    "a branch at the last sync of a pair": (standby(pair=pair()), READ, branch(800), CONFIRMED),
+    "the pair may have synced since": (deleting(pair=REVOKED), READ, branch(900), LAST_COPY),
+    "it may have synced, but only from the holder": (deleting(pair=REVOKED), READ, CONFIRMED),
+    "the pair is fenced": (deleting(pair=FENCED), READ, branch(800), CONFIRMED),
     "the standby of a refreshed clone": (deleting(), READ, REFRESHED, CONFIRMED),
 }  # fmt: skip
 
@@ -219,7 +227,21 @@ LEFTOVERS = {
 }  # fmt: skip
 
 
-@TABLES.add(SOURCES | STANDBYS | UNWANTED | LEFTOVERS)
+def failback(source_id="n1"):
+    """It has sealed the copy on n2."""
+    volume = RecoveredVolume(name="data", users=(DB,), source=SourceKind.STANDBY)
+    group = RecoveredGroup(volumes=(volume,), target_id="n2", switched_at=890, sealed_at=900)
+    return Recovery(id="r", version=1, node_id=source_id, node_name=source_id, groups=(group,))
+
+
+FAILBACKS = {
+    "sealed": (data("n2"), failback(), PENDING),
+    "sealed, and the source has read its copy": (data("n2"), failback(), READ, CONFIRMED),
+    "sealed, and the source has no copy": (data("n2"), failback("n3"), READ, LAST_COPY),
+}
+
+
+@TABLES.add(SOURCES | STANDBYS | UNWANTED | LEFTOVERS | FAILBACKS)
 def judgement(subject, *objects):
     return deletion.judge(state_with(subject, *objects), subject)
 
@@ -245,6 +267,8 @@ CHECKS = {
     "a source that is still kept": (MOVED, NOTHING),
     "a copy that was given up": (GIVEN_UP, ASKS),
     "a copy that is current again": (data("n2"), READ, CANCELS),
+    "a standby during a failback": (deleting(), failback(), ASKS),
+    "a sealed copy": (data("n2"), failback(), READ, ([], NOW + 60)),
     "a failed move with leftovers": (MOVE, ASKS),
     "a failed move without any": (replace(MOVE, has_leftovers=False), NOTHING),
     "a completed move": (replace(MOVE, phase=MovePhase.DONE), NOTHING),
