@@ -239,15 +239,9 @@ FAILBACKS = {
     "sealed, and the source has read its copy": (data("n2"), failback(), READ, CONFIRMED),
     "sealed, and the source has no copy": (data("n2"), failback("n3"), READ, LAST_COPY),
 }
-HANDED_OVER = stale(reason=StaleReason.RECOVERED, failover=Failover(data_at=700, fenced_at=700))
-LOSSLESS = {
-    "no loss, and only the newer copy is read": (HANDED_OVER, branch(700), READ, PENDING),
-    "no loss, and both are read": (HANDED_OVER, branch(700), READ, check("n2"), CONFIRMED),
-    "no loss, but the current copy is from earlier": (HANDED_OVER, branch(699), READ, check("n2"), LAST_COPY),
-}  # fmt: skip
 
 
-@TABLES.add(SOURCES | STANDBYS | UNWANTED | LEFTOVERS | FAILBACKS | LOSSLESS)
+@TABLES.add(SOURCES | STANDBYS | UNWANTED | LEFTOVERS | FAILBACKS)
 def judgement(subject, *objects):
     return deletion.judge(state_with(subject, *objects), subject)
 
@@ -310,6 +304,22 @@ def checks(subject, *objects):
         for change in decision.changes
     ]
     return changes, decision.look_again_at
+
+
+LOSSLESS = stale(reason=StaleReason.RECOVERED, failover=Failover(data_at=700, fenced_at=700))
+AFTER_FAILOVER = {
+    "both copies were read": (branch(700), READ, check("n2"), Outcome.CONFIRMED),
+    "only the newer data was read": (branch(700), READ, Outcome.PENDING),
+    "only the old copy was read": (branch(700), check("n2"), Outcome.PENDING),
+    "the old copy has changed": (branch(700), READ, check("n2", error="changed"), Outcome.UNCONFIRMED),
+    "the current data is older": (branch(699), READ, check("n2"), Outcome.LAST_COPY),
+    "the swarm was rolled back since": (branch(700), READ, check("n2"), rollback(700), Outcome.LAST_COPY),
+}  # fmt: skip
+
+
+@TABLES.add(AFTER_FAILOVER)
+def after_failover(*objects):
+    return deletion.judge(state_with(LOSSLESS, *objects), LOSSLESS).outcome
 
 
 @pytest.mark.parametrize("row", TABLES.rows, ids=str)

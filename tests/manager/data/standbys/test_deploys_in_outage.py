@@ -7,6 +7,7 @@ from common.model.service import Replicated
 from manager.store.changes import Delete
 from tests.manager.data.standbys.test_failed_disks import set_lost
 from tests.manager.data.standbys.test_one_instant import DB, deploy, hosts, lose, mount, shop, until
+from tests.support.protected import protect
 
 
 async def remove(one, *names):
@@ -84,12 +85,22 @@ async def test_a_volume_that_its_host_has_not_reported_yet_starts_empty():
         assert one.rows() == {"1@w2": DB}
 
 
+async def spread(swarm):
+    """Gives app a second replica with its own copy. One that is added under protection would share the first."""
+    await protect(swarm.world, protection=None)
+    await swarm.world.change_spec("app", mode=Replicated(replicas=2))
+    await swarm.advance(10)
+    await protect(swarm.world)
+    await swarm.made.write("of 2")
+    assert sorted(swarm.rows("app")) == ["1@w1", "2@w2"]
+
+
 async def test_the_copy_of_a_replica_that_is_gone_gives_way_to_the_standby():
     async with shop() as one:
-        for replicas in (2, 1):
-            await one.world.change_spec("app", mode=Replicated(replicas=replicas))
-            await one.advance(10)
-            await one.made.write(f"of {replicas}")
+        await spread(one)
+        await one.world.change_spec("app", mode=Replicated(replicas=1))
+        await one.advance(10)
+        await one.made.write("of 1")
         await one.advance(30)
         rows, left = one.rows("app")["1@w1"], one.on_disk("w2")["files"]
         await lose(one)
@@ -99,9 +110,7 @@ async def test_the_copy_of_a_replica_that_is_gone_gives_way_to_the_standby():
 
 async def test_a_new_user_of_a_spread_volume_takes_the_copy_of_its_group():
     async with shop() as one:
-        await one.world.change_spec("app", mode=Replicated(replicas=2))
-        await one.advance(10)
-        await one.made.write("b")
+        await spread(one)
         await deploy(one, thumbnails="files")
         assert [*one.rows("thumbnails")] == ["1@w1"]
 
