@@ -27,6 +27,7 @@ Two leaders may have written the times of steps 4 and 6. Both are in swarm time,
 loss. Containers that are not tasks are not fenced.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
@@ -113,14 +114,17 @@ def _revocations(
     state: State, node_id: str, groups: Iterable[VolumeGroup], now: float
 ) -> Iterator[Change]:
     """A failover that is due also ends the other pairs that renew the leases of its writers."""
-    due = set[str]()
+    due, left = set[str](), defaultdict[str, float](float)
     for cover in (cover for group in groups for cover in covers(state, group)):
+        writers = running_writers(state, node_id, cover.group.names)
+        fences = (silence_seconds_until_stopped(task, state.nodes[node_id]) for task in writers)
+        if known := list(filter(None, fences)):
+            left[cover.standby.id] = max(known) - _silent_seconds(state, cover.group, now)
         if _is_due(state, cover, now):
-            writers = running_writers(state, node_id, cover.group.names)
             due.update((cover.standby.id,), *map(granting_standbys, writers))
     for standby in state.standbys_by_source.of(node_id):
         if standby.pair and revocation.must_revoke(
-            state, standby, now, is_failover_due=standby.id in due
+            state, standby, now, is_failover_due=standby.id in due, lease_seconds=left[standby.id]
         ):
             yield Update(object=replace(standby, pair=standby.pair.revoked()))
 

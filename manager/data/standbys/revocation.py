@@ -17,10 +17,17 @@ from manager.volumes.standbys import source_copies
 
 RETURN_SECONDS: Final = 10.0
 """A source that was cut off together with its standby gets this long to follow it back."""
+CONFIRMATION_SECONDS: Final = 4.0
+"""A pair without a link is revoked this long before the leader's leases end, so that no failover waits for it."""
 
 
-def must_revoke(state: State, standby: Standby, now: float, *, is_failover_due: bool) -> bool:
-    """A source that reaches its standby keeps serving until something can take its place."""
+def must_revoke(
+    state: State, standby: Standby, now: float, *, is_failover_due: bool, lease_seconds: float
+) -> bool:
+    """A source that reaches its standby keeps serving until something can take its place.
+
+    ``lease_seconds`` is what remains of the leader's leases. Until then, one without a link may regain it and resume.
+    """
     pair = standby.pair
     if pair is None or pair.terms.is_revoked or not is_node_lost(state, standby.source_id):
         return False
@@ -29,8 +36,10 @@ def must_revoke(state: State, standby: Standby, now: float, *, is_failover_due: 
         group.is_open and not group.failover for item in own for group in item.groups
     )
     is_recovered |= any(copy.stale for copy in source_copies(state, standby))  # by `volume use`
-    if is_recovered or standby.source_id not in state.nodes or not pair.status.is_linked:
+    if is_recovered or standby.source_id not in state.nodes:
         return True
+    if not pair.status.is_linked:
+        return lease_seconds <= CONFIRMATION_SECONDS
     target = state.nodes.get(standby.target_id)
     has_just_returned = target is not None and now < target.updated_at + RETURN_SECONDS
     return is_failover_due and not has_just_returned

@@ -9,7 +9,12 @@ from itertools import combinations, product
 from tests.simulation.twin.oracle import Exit
 
 THREE_MANAGERS = ("m1", "m2", "m3")
-SWARMS = (*[THREE_MANAGERS] * 3, ("m1", "w1", "w2"), ("m1", "a1", "a2"), (*THREE_MANAGERS, "a1", "a2"))
+SWARMS = (
+    *[THREE_MANAGERS] * 3,
+    ("m1", "w1", "w2"),
+    ("m1", "a1", "a2"),
+    (*THREE_MANAGERS, "a1", "a2"),
+)
 """The names of managers begin with m. The data starts on the first host by name, and its standby on the second."""
 SECONDS = ((1, 8), (8, 22), (14, 36), (22, 45), (45, 90))
 """Around the pause, the heartbeats' grace, the fence and an extended lease."""

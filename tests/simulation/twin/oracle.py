@@ -16,13 +16,15 @@ PAUSE_SECONDS = (3.0, 6.0)
 """About five seconds, counted from a contact that may precede the cut."""
 RECONNECT_SECONDS = 8.0
 HANDOVER_SECONDS = 15.0
+GRACE_SECONDS, LEASE_SECONDS = 9.0, 17.0
+"""From the loss of the leader until it may order a handover, or give up a source that is alone."""
 COPY_AGE_SECONDS = 12.0
 DEAD_HOST_SECONDS = 40.0
 SHUTDOWN_SECONDS = 25.0
 """The waits for longer leases and for a sync, and the stop of the database."""
 REBOOT_WAIT_SECONDS = 120.0
 EXTENSION_SECONDS = 40.0
-"""What the manual adds to the lease if swarmd is stopped, and stays so."""
+"""What the manual adds to the lease for an announced exit of swarmd on the source, or of the quorum."""
 
 
 class Rule(Enum):
@@ -91,6 +93,14 @@ class Oracle:
 
     def exiting(self, host, how):
         self.note(f"{host} {how.value}")
+        managers = self._swarm.managers
+        left = [
+            name
+            for name in managers
+            if name != host and name not in self._absences and self._swarm.path_to_leader(name)
+        ]
+        is_announced = host in managers and how not in (Exit.KILL, Exit.POWER_CUT)
+        self._mark(quorum_restarts=is_announced and 2 * len(left) <= len(managers))
         silence = "no_standby" if how is Exit.SHUTDOWN else "no_leader"
         self._absences[host] = Absence(how, self._now(), self._since(silence) > RECONNECT_SECONDS)
 
@@ -126,7 +136,11 @@ class Oracle:
             self._rows[row] = self._now()
             if writer != self._writer:
                 self.violated(Rule.ONE_WRITER, f"on {host}")
-            if self._since("contact_or_no_swarmd") > PAUSE_SECONDS[1]:
+            alone = self._since("contact_or_no_swarmd")
+            is_extended = (
+                self._since("quorum_restarts") < self._since("steady_leader") + RECONNECT_SECONDS
+            )
+            if alone > PAUSE_SECONDS[1] + EXTENSION_SECONDS * is_extended:
                 self._rows_alone.add(row)
         return row
 
@@ -237,6 +251,14 @@ class Oracle:
             long_alone=self._since("contact") >= tolerated,
             steady_leader=self._since("no_leader") > RECONNECT_SECONDS,
         )
+        has_expired = absence and self._since("contact") >= tolerated
+        grace = GRACE_SECONDS if has_standby else max(tolerated, LEASE_SECONDS)
+        may_revoke = (
+            self.standby
+            and self._swarm.path_to_leader(self.standby)
+            and self._since("steady_leader") > grace
+        )
+        self._mark(given_up=has_expired or may_revoke)
 
     def _judge_outage(self, *, has_twin):
         """It needs a cause, and ends soon after that has passed."""
@@ -247,13 +269,18 @@ class Oracle:
         can_take_over = bool(
             may_fail_over and self.standby and self._swarm.path_to_leader(self.standby)
         )
-        hands_over = can_take_over and self._since("steady_leader") > HANDOVER_SECONDS
+        hands_over = may_fail_over and self._since("given_up") < HANDOVER_SECONDS
         is_going_down = self._since("going_down") < TICK_SECONDS
         self._is_excused |= is_alone or hands_over or is_going_down or not has_twin
         self.own_outage_seconds += TICK_SECONDS * has_twin
         if not self._is_excused:
             self.violated(Rule.OUTAGE, "without a cause")
-        can_serve = self._has_leader() or self._has_standby()
+        is_due = (
+            can_take_over and self._since("steady_leader") > self._failover_after + HANDOVER_SECONDS
+        )
+        # Only a leader starts a task, or takes a revocation back.
+        needs_leader = self._since("given_up") < self._since("served") + HANDOVER_SECONDS
+        can_serve = self._has_leader() or (self._has_standby() and (is_due or not needs_leader))
         self._waited = (
             self._waited + TICK_SECONDS if has_twin and can_serve and not is_going_down else 0.0
         )

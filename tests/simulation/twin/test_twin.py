@@ -26,6 +26,9 @@ NEEDS_PAIRS = {
     "a power cut of all hosts": (Setup((Fault("cut_all_power", 110),)), Rule.LOSS),
 }
 HARMLESS = {
+    "the quorum is lost during a slow restart": Setup(
+        (Fault("restart", 40), Fault("lose_quorum", 35, after=25)), ONE_MANAGER
+    ),
     "swarmd restarts on all hosts at once": Setup((Fault("restart_all", 30),), FIVE_HOSTS, seed=5),
 }
 
