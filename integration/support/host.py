@@ -120,6 +120,8 @@ class Host(lab.Host):
     program: Sequence[str | Path] = ("-m", "cli.swarmd.main")
     is_forked = False
     """Whether ``launch`` and ``ctl`` fork programs whose modules are loaded, as in tests; benchmarks execute them."""
+    has_own_session = False
+    """As in ``swarmctl lab``: with autogroups, an executed swarmd then has a CPU share of its own."""
 
     def __init__(
         self,
@@ -179,6 +181,9 @@ class Host(lab.Host):
     def launch(self) -> None:
         """Starts swarmd and waits for nothing."""
         self.make()
+        if self.release.source != REPOSITORY:
+            self._boot_file.unlink(missing_ok=True)  # or its upgrade would look like a reboot
+        variables = self.release.environment | self.boot_environment()
         with self.log.open("ab") as log:
             script = str(self.program[0]) if len(self.program) == 1 else ""
             if (
@@ -192,7 +197,7 @@ class Host(lab.Host):
                 self.process = fork_server.start_swarmd(
                     self.release.python,
                     command[command.index(script or fork_server.SWARMD) + 1 :],
-                    self.release.environment,
+                    variables,
                     namespace=self.namespace,
                     hostname=self.hostname,
                     log=log,
@@ -204,7 +209,8 @@ class Host(lab.Host):
                 stdout=log,
                 stderr=log,
                 cwd=self.release.source,
-                env=self.release.environment,
+                env=variables,
+                start_new_session=self.has_own_session,
             )
 
     @override

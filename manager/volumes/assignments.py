@@ -42,9 +42,10 @@ from manager.volumes.claims import (
 )
 from manager.volumes.deletion import is_due, judge
 from manager.volumes.history_notes import assigned_history_note
-from manager.volumes.locks import is_being_deleted, running_users, seal_of
+from manager.volumes.locks import is_being_deleted, running_users
 from manager.volumes.needs import copies_with_changed_needs, needs_of
 from manager.volumes.readers import belongs_to_readers, unpinned_services
+from manager.volumes.seals import seal_of
 from manager.volumes.set_aside import name_after_move, set_aside_name
 from manager.volumes.sleeping_services import (
     nodes_of_changed_sleeping_service,
@@ -75,7 +76,16 @@ def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
 def _read_checks(state: State, node_id: str) -> tuple[AssignedReadCheck, ...]:
     unanswered = (one for one in state.read_checks_by_node.of(node_id) if one.result is None)
     oldest = sorted(unanswered, key=lambda one: one.version)[:MOVE_REPORTS_MAX]
-    return tuple(AssignedReadCheck(id=one.id, volumes=one.volumes) for one in oldest)
+    if not oldest:
+        return ()
+    from manager.volumes.lossless import unchanged_since  # noqa: PLC0415 - only with read checks
+
+    return tuple(
+        AssignedReadCheck(
+            id=check.id, volumes=check.volumes, unchanged_since=unchanged_since(state, check)
+        )
+        for check in oldest
+    )
 
 
 def stale_text(stale: Staleness) -> str:  # noqa: C901, PLR0911 - one for each reason
