@@ -58,6 +58,7 @@ LONG = (
     "tests/simulation/test_recovery.py::test_the_model_notices_a_retention",
     "tests/simulation/test_schedules.py::test_no_run_is_doubled_or_lost",
     "tests/simulation/test_standby.py::test_the_model_notices_a_failover",
+    "tests/simulation/twin/test_twin.py::test_a_swarm_without_pairs",
     "tests/stories/test_stories.py::test_story[migration_cases]",
     "tests/test_error_text.py::test_only_the_listed_functions",
     "tests/test_examples_repeat.py::test_a_seed_gives_its_own_examples",

@@ -70,5 +70,11 @@ def test_the_stack_loses_nothing_and_keeps_serving(case, tmp_path, caplog):
     assert (oracle.lost_rows, oracle.own_outage_seconds) == (0, 0)
 
 
+def test_a_source_that_regains_its_standby_after_the_fence_loses_nothing(tmp_path, caplog):
+    faults = Fault("isolate", 35), Fault("cut_from_leader", 70)
+    check(oracle := run(Setup(faults, ONE_MANAGER, failover_after=60.0), tmp_path), caplog)
+    assert (oracle.failovers, oracle.lost_rows) == (1, 0)
+
+
 def test_an_idle_protected_stack_writes_no_raft_entry(tmp_path, caplog):
     check(run(Setup(()), tmp_path, quiet_seconds=120), caplog)

@@ -302,6 +302,7 @@ def fence_and_interrupted_services(*objects):
 
 LINKED, UNLINKED = fenced(pair=pair()), fenced(pair=pair(is_linked=False))
 SERVING = replace(INTERRUPTED, fenced_at=0, pair=replace(pair(), leases_end_at=880))
+PAUSED = replace(SERVING, pair=replace(pair(is_linked=False), leases_end_at=880))
 SECOND = standby("files", id="t", target_id="n3", fenced_at=900, pair=pair())
 REFUSING = accepting(99)
 REVOCATIONS = {
@@ -312,6 +313,9 @@ REVOCATIONS = {
     "it is not due yet": (LINKED, waiting(151), []),
     "no last sync is possible": (fenced(pair=FAILING), []),
     "no link": (UNLINKED, REFUSING, ["s"]),
+    "no link, and over 4 s of the lease are left": (PAUSED, RUNS, *silent(FENCE - 4.001), []),
+    "no link, and 4 s are left": (PAUSED, RUNS, *silent(FENCE - 4), ["s"]),
+    "no link, and the longer of two leases counts": (PAUSED, RUNS, replace(granted_by("s"), id="2"), *silent(30), []),
     "no link to a source that is up": (replace(UNLINKED, fenced_at=0), new_node("n1"), []),
     "revoked already": (fenced(pair=REVOKED, outlook=FailoverOutlook.IMMINENT), []),
     "the target has returned 9 s ago": (LINKED, replace(new_node("n2"), updated_at=NOW - 9), []),
