@@ -112,7 +112,7 @@ class Databases(FakeContainers):
     async def adopt(self, volumes):
         self._volumes, volumes.remove_container = volumes, self.remove
         for container in self.all():
-            volumes.suspend(self._volume(container.id), container.id, is_task=True)
+            volumes.hold(self._volume(container.id), container.id, is_task=True)
         await volumes.sweep([container.id for container in self.all() if container.has_process])
 
     async def unmount_after_exits(self):

@@ -72,7 +72,7 @@ class Oracle:
         self._numbers, self._rows, self._copied = itertools.count(1), {}, set()
         self._served, self._absences, self._last = set(), {}, {}
         self._waited, self._is_excused = 0.0, False
-        self._rows_alone, self._printed = set(), {}
+        self._rows_alone, self._printed, self._paths = set(), {}, {}
 
     def note(self, text):
         self.log.append(f"{self._now():8.2f} {text}")
@@ -229,6 +229,12 @@ class Oracle:
 
     def _observe(self):
         has_leader, has_standby = self._has_leader(), self._has_standby()
+        paths = self._swarm.path_to_leader(self.source), has_standby and self.standby
+        self._paths = {path: self._paths.get(path, self._now()) for path in paths if path}
+        # A path that has closed again within seconds may never have had a connection.
+        self._mark(
+            used_contact=any(self._now() > at + RECONNECT_SECONDS for at in self._paths.values())
+        )
         absence, has_contact = self._absences.get(self.source), has_leader or has_standby
         tolerated = PAUSE_SECONDS[0]
         if (
@@ -248,7 +254,7 @@ class Oracle:
             going_down=absence and absence.how not in TOLERATED_SECONDS,
         )
         self._mark(
-            long_alone=self._since("contact") >= tolerated,
+            long_alone=self._since("contact" if has_contact else "used_contact") >= tolerated,
             steady_leader=self._since("no_leader") > RECONNECT_SECONDS,
         )
         has_expired = absence and self._since("contact") >= tolerated
