@@ -26,6 +26,9 @@ NEEDS_PAIRS = {
     "a power cut of all hosts": (Setup((Fault("cut_all_power", 110),)), Rule.LOSS),
 }
 HARMLESS = {
+    "the quorum is lost during a slow restart": Setup(
+        (Fault("restart", 40), Fault("lose_quorum", 35, after=25)), ONE_MANAGER
+    ),
     "swarmd restarts on all hosts at once": Setup((Fault("restart_all", 30),), FIVE_HOSTS, seed=5),
 }
 
@@ -65,6 +68,12 @@ def test_the_oracle_rejects_a_source_that_resumes_without_a_lease(tmp_path, monk
 def test_the_stack_loses_nothing_and_keeps_serving(case, tmp_path, caplog):
     check(oracle := run(HARMLESS[case], tmp_path), caplog)
     assert (oracle.lost_rows, oracle.own_outage_seconds) == (0, 0)
+
+
+def test_a_source_that_regains_its_standby_after_the_fence_loses_nothing(tmp_path, caplog):
+    faults = Fault("isolate", 35), Fault("cut_from_leader", 70)
+    check(oracle := run(Setup(faults, ONE_MANAGER, failover_after=60.0), tmp_path), caplog)
+    assert (oracle.failovers, oracle.lost_rows) == (1, 0)
 
 
 def test_an_idle_protected_stack_writes_no_raft_entry(tmp_path, caplog):
