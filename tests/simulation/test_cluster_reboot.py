@@ -2,6 +2,7 @@
 
 import contextlib
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from cli.swarmctl.cluster.release import REMOTE, Release
 from cli.swarmctl.cluster.ssh import HostError
 from common.services.disconnect import is_leased
 from common.version import VERSION
+from manager.status.progress import reboots
 from tests.simulation import virtual_swarmctl
 from tests.simulation.operated_swarm import DATABASE, Hosts, operated_swarm
 from tests.support.careless_operator import MANAGER
@@ -213,3 +215,23 @@ def test_with_two_hosts_the_database_keeps_running_and_ends_on_the_worker(cluste
     for name, tasks in cluster.tasks_at_reboot.items():
         [database] = (task for task in tasks if task.service_name == "db")
         assert not (name == MANAGER and is_leased(database)), "no node could renew its lease"
+
+
+def test_tasks_that_no_other_node_can_run_do_not_hold_the_drain_until_its_deadline(cluster):
+    cluster.run(
+        "service create --name files --replicas 2 --constraint node.id==w2 --update-order start-first "
+        "--mount type=bind,src=/srv/files,dst=/files ok:1"
+    )
+    before, cluster.required = cluster.specs(), {"w2"}
+    assert "service files writes to the bind mount at /files" in cluster.reboot("--if-required")
+    assert (cluster.rebooted, cluster.specs()) == (["w2"], before)
+
+
+def test_a_protected_volume_stays_if_the_standbys_host_lacks_a_bind(cluster, monkeypatch):
+    reason = SimpleNamespace(text=lambda _: "it lacks /srv/uploads")
+    monkeypatch.setattr(reboots, "why_host_unfit", lambda *_: reason)
+    cluster.required = {"w1"}
+    text = cluster.reboot("--if-required")
+    assert "keeps volume data, and stops service db" in text
+    assert "volume data cannot be handed over: it lacks /srv/uploads" in text
+    assert not cluster.state.moves

@@ -33,7 +33,7 @@ from cli.swarmctl.cluster.ssh import HostError, Session
 from cli.swarmctl.cluster.survey import Survey, survey
 from cli.swarmctl.follow import Operation, follow
 from cli.swarmctl.output.status_screen import StatusScreen
-from common.labels.table import DRAIN_VOLUMES, REBOOT_AVAILABILITY, REBOOT_BOOT_ID
+from common.labels.table import DRAIN_DEADLINE, DRAIN_VOLUMES, REBOOT_AVAILABILITY, REBOOT_BOOT_ID
 from common.operation import OperationState, Status
 
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
@@ -139,8 +139,8 @@ class _Reboot:
                 yield f"  {name}: restore the availability of {node.hostname}"
                 continue
             yield f"  {name}: reboot {'leader' if node.is_leader else node.role} {node.hostname}"
-            yield from (f"    {line}" for line in volume_plan(swarm, node, volumes))
-            warnings = self._get(f"/swarmd/operations/reboot/{node.id}", step="plan")["Warnings"]
+            targets, warnings = self._preview(node, volumes)
+            yield from (f"    {line}" for line in volume_plan(node, volumes, targets))
             if is_needed_for_quorum(swarm, node):
                 warnings.append(
                     "until it is back there is no quorum: the API is unavailable, and no task is replaced"
@@ -203,7 +203,8 @@ class _Reboot:
             marks = {REBOOT_BOOT_ID.name: boot_id, REBOOT_AVAILABILITY.name: former}
             self._update(name, "pause" if node.is_active else "", labels=marks)
             if node.availability != "drain":
-                self._hand_over(name, handovers(self._swarm, node, self._get("/swarmd/volumes")))
+                targets, _ = self._preview(node, self._get("/swarmd/volumes"))
+                self._hand_over(name, targets)
                 self._await(name, Operation("reboot", node.id, {"step": "leave"}))
             try:
                 unlock_key = self._drain_and_reboot(name, boot_id)
@@ -216,6 +217,14 @@ class _Reboot:
         self._fleet.left_behind = ""
         self._await(name, Operation("reboot", node.id))
         self._fleet.show(name, "rebooted" if boot_id else "ready")
+
+    def _preview(self, node: Node, volumes: Json) -> tuple[dict[str, str], list[str]]:
+        """The handovers that are possible, and the managers' warnings."""
+        plan = self._get(f"/swarmd/operations/reboot/{node.id}", step="plan")
+        targets = handovers(self._swarm, node, volumes)
+        for row in plan["Rows"]:
+            targets.pop(row["Name"], None)
+        return targets, plan["Warnings"]
 
     def _hand_over(self, name: str, targets: Mapping[str, str]) -> None:
         node = self._node(name)
@@ -259,6 +268,9 @@ class _Reboot:
         self._fleet.show(name, "draining")
         if node.availability != "drain":
             self._update(name, "drain", labels={DRAIN_VOLUMES.name: "wait"})
+            # Services with volumes are already down, so tasks that cannot move must not use up the deadline.
+            self._await(name, Operation("reboot", node.id, {"step": "drain"}))
+            self._update(name, labels={DRAIN_DEADLINE.name: "0s"})
         for warning in self._await(name, Operation("drain", node.id)).warnings:
             self._fleet.say(f"WARNING: {warning}")
         if is_needed_for_quorum(self._swarm, node):

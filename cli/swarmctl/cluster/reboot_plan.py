@@ -62,9 +62,9 @@ def reboot_order(swarm: Swarm, pending: Collection[str], volumes: Json) -> list[
     )
 
 
-def volume_plan(swarm: Swarm, node: Node, volumes: Json) -> Iterator[str]:
+def volume_plan(node: Node, volumes: Json, moving: Collection[str]) -> Iterator[str]:
     """What the reboot of a node does to the volumes that it has now."""
-    if moving := handovers(swarm, node, volumes):
+    if moving:
         yield f"hands over {named('volume', sorted(moving))} to the standby"
     for copy in volumes["Volumes"]:
         is_used = copy["NodeID"] == node.id and copy["State"] == "current" and copy["Services"]

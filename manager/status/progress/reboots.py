@@ -8,19 +8,22 @@ from common.errors import InvalidInputError
 from common.model.node import Node, node_name
 from common.model.policies import RestartCondition
 from common.model.service import Service
-from common.model.task import is_serving, keeps_running
-from common.operation import OperationState, Status
+from common.model.task import is_serving, keeps_running, may_run
+from common.operation import OperationState, Row, Status
 from common.text.warning_lists import first_warnings
 from common.text.wording import named
 from manager.data.standbys.targets import why_no_target
 from manager.orchestrator.restart import policy_of
+from manager.orchestrator.slots import is_wanted
 from manager.status.problems.services import ServiceCheck
 from manager.status.problems.standbys import StandbyCheck
 from manager.status.progress.kind import Deployed, OperationKind, Query
 from manager.store.state import State
-from manager.volumes.anonymous import departure_warnings
+from manager.volumes.anonymous import shown_path
 from manager.volumes.groups import groups_on
+from manager.volumes.host_needs import why_host_unfit
 from manager.volumes.standbys import is_available, standbys_of, wanted_interval
+from manager.volumes.uncovered import uncovered_mounts
 
 STABLE_SECONDS: Final = 5.0
 """How long a task must have run: one without a healthcheck also runs just before it crashes."""
@@ -35,16 +38,24 @@ def reboot_status(state: State, query: Query, now: float) -> Status:
     done = Status("reboot", node.id, OperationState.SUCCEEDED)
     match query.parameters.get("step", "ready"):
         case "plan":
-            return done._replace(
-                warnings=tuple(first_warnings([*_risks(state, node)], EXPLAINED_MAX))
-            )
+            rows = tuple(_bound_volumes(state, node))
+            warnings = [*(row.text for row in rows), *_risks(state, node)]
+            return done._replace(rows=rows, warnings=tuple(first_warnings(warnings, EXPLAINED_MAX)))
         case "leave":
-            waits = chain(_services(state, now, may_be_pending=True), _new_standbys(state, node))
+            moving = (copy.name for copy in state.volumes.on_node(node.id) if copy.move_id)
+            waits = chain(
+                (f"the move of volume {name}" for name in moving),
+                _services(state, now, may_be_pending=True),
+                _new_standbys(state, node),
+            )
+        case "drain":
+            waits = chain(_movable_tasks(state, node))
         case "ready":
             waits = chain(_services(state, now, may_be_pending=False), _standbys(state, now))
         case step:
             raise InvalidInputError(
-                f"invalid value {step[:100]!r} for parameter step", hint="use plan, leave or ready"
+                f"invalid value {step[:100]!r} for parameter step",
+                hint="use plan, leave, drain or ready",
             )
     if not (waits_for := tuple(islice(waits, EXPLAINED_MAX))):
         return done
@@ -53,12 +64,41 @@ def reboot_status(state: State, query: Query, now: float) -> Status:
     )
 
 
+def _bound_volumes(state: State, node: Node) -> Iterator[Row]:
+    """Those whose services need a bind, a device or a port that the standby's host lacks."""
+    for group in groups_on(state, node.id):
+        for standby in standbys_of(state, group.copies[0])[:1]:
+            target = state.nodes.get(standby.target_id)
+            if target and (why := why_host_unfit(state, group, target)):
+                for name in group.names:
+                    yield Row(name, f"volume {name} cannot be handed over: {why.text(state)}")
+
+
 def _risks(state: State, node: Node) -> Iterator[str]:
-    tasks = list(filter(keeps_running, state.tasks_of_node(node.id)))
-    yield from departure_warnings(state, tasks)
-    for task in {task.service_id: task for task in tasks if task.slot}.values():
-        if policy_of(task).condition == RestartCondition.NONE:
-            yield f"service {task.service_name} has the restart condition none, so it may not start again"
+    tasks = {
+        task.service_id: task
+        for task in state.tasks_of_node(node.id)
+        if task.slot and keeps_running(task)
+    }
+    for service in (service for service in _long_running(state) if service.id in tasks):
+        name = f"service {service.spec.name}"
+        for mount in uncovered_mounts(state, service):
+            if mount.is_data:
+                yield f"{name} writes to the {mount.kind} at {shown_path(mount.target)}, whose data does not move"
+        if policy_of(tasks[service.id]).condition == RestartCondition.NONE:
+            yield f"{name} has the restart condition none, so it may not start again"
+
+
+def _movable_tasks(state: State, node: Node) -> Iterator[str]:
+    """A task whose replacement finds no node would stay until the drain's deadline. A job may use that time."""
+    staying = {task.service_id for task in state.tasks_of_node(node.id) if may_run(task)}
+    for service in filter(None, map(state.services.get, sorted(staying))):
+        is_stuck = any(
+            is_wanted(task) and not task.node_id and task.status.err
+            for task in state.tasks_of_service(service.id)
+        )
+        if service.job_status is not None or not is_stuck:
+            yield f"service {service.spec.name} to leave node {node_name(node)}"
 
 
 def _long_running(state: State) -> list[Service]:
