@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
+from typing_extensions import override
+
 from cli.swarmctl.client import Client
 from cli.swarmctl.cluster import inventory as inventories
 from cli.swarmctl.cluster.checks import Problem, reboot_problems
@@ -93,6 +95,7 @@ class _HostLine(StatusScreen):
         super().__init__(is_quiet=True)
         self._fleet, self._name = fleet, name
 
+    @override
     def show(self, status: Status) -> None:
         if status.waits_for:
             self._fleet.show(self._name, f"waiting for {status.waits_for[0]}")
