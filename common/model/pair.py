@@ -48,7 +48,7 @@ class PairStatus:
     """What the target reports. It does not change while all is well."""
 
     fenced_id: str = ""
-    """The revoked pair whose last grant has ended. The target then makes no routine sync until it restarts."""
+    """The revoked pair whose last grant has ended."""
     is_linked: bool = False
     """It reaches the source directly, and so can renew its leases."""
     has_rebooted: bool = False

@@ -94,7 +94,7 @@ class Code(Enum):
 
     # The quorum
     TWO_MANAGERS = Wording(
-        "two managers lose their quorum with either of them, and then the lease stops the service",
+        "two managers lose their quorum with either of them, and then nothing fails over",
         advice="add a third manager, with `swarmctl node promote` or a new host")
     DATA_ON_ONLY_MANAGER = Wording(
         "node {node} is the only manager, so no quorum is left if it is lost with the data",

@@ -148,8 +148,9 @@ class PairTarget:
 
     @property
     def may_sync(self) -> bool:
-        """Whether routine syncs are made at all."""
-        return bool(self._terms.interval_seconds) and not self.is_fenced
+        """Whether routine syncs are made at all. A source that returns after the fence still gets its last one."""
+        is_wanted = not self.is_fenced or self._grants.is_sync_wished(self._now())
+        return bool(self._terms.interval_seconds) and is_wanted
 
     @property
     def due_sync(self) -> str:
