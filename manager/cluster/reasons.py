@@ -64,7 +64,7 @@ class Code(Enum):
         "an earlier standby cannot be reached, and may still renew the lease of the old task; "
         "if node {node} is off, run `{command}`", _RECOVER)
     CANNOT_HAND_OVER = Wording(
-        "node {node} still runs it, and syncs fail, so a failover would lose writes; "
+        "node {node} still runs it, and cannot sync, so a failover would lose writes; "
         "`{command}` gives them up", _RECOVER)
     AWAITS_SOURCE = Wording(
         "it waits {seconds} for node {node}, {detail}; `{command}` does not wait", _RECOVER)
@@ -131,6 +131,7 @@ class Code(Enum):
         "{node} has the data and is the only manager, so its loss ends the swarm; `swarmctl swarm leave` on the "
         "standby's node then keeps the data as volumes, and a second manager avoids that")
     VOLUMES_UNUSED = Wording("no task uses its volumes")
+    NO_LEADER = Wording("this manager has no leader, and nothing fails over without one")
     NO_DRILL = Wording("no drill has checked it in its present state")
     NO_DIRECT_LINK = Wording(
         "{node} and its standby on {target} have no direct link (TCP 7946), so the writers pause without a leader")

@@ -50,7 +50,7 @@ def conflict_of(state: State, service: Service) -> InvalidInputError | None:
         return InvalidInputError(
             f"{subject}: {VOLUME_FAILOVER_MAX_LOSS.name if is_own else '--max-loss'} must be at least "
             f"{exact_span(least)}",
-            hint="a node that is only cut off accepts writes until its lease and the stop grace period have expired",
+            hint="the managers must assume that a silent node accepts writes until its lease has expired",
         )
     return None
 

@@ -293,7 +293,7 @@ def is_lossless(copy: VolumeCopy) -> bool:
 
 
 def is_left_by_move(copy: VolumeCopy) -> bool:
-    """Whether it is the source of a move: the only stale copy that is known to be an earlier state of another."""
+    """Whether it is the source of a move, and so is known to be an earlier state of another."""
     return copy.stale is not None and copy.stale.reason is StaleReason.MOVED
 
 

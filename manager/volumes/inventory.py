@@ -23,6 +23,7 @@ from manager.volumes.claims import (
     has_options,
     is_decided_against,
     is_left_by_move,
+    is_lossless,
     is_missing,
     is_node_lost,
 )
@@ -132,7 +133,11 @@ class VolumeData:
         found: list[Source] = [one for one in own_standbys if one.is_available]
         until, left = math.inf, dict(self.histories)
         while until and (data := left.pop(key, None)):
-            moved = (one for one in data.copies if one.is_available and is_left_by_move(one.copy))
+            moved = (
+                one
+                for one in data.copies
+                if one.is_available and (is_left_by_move(one.copy) or is_lossless(one.copy))
+            )
             own: list[Source] = [*moved, *data.backups]
             found += (one for one in own if one.data_at <= until)
             key, until = data.history.parent_id, min(until, data.history.branched_at)

@@ -148,9 +148,11 @@ def unavailable_standby(state: State, loss: Loss) -> str:
     newest = max((one.data_at for one in loss.sources), default=0.0)
     for standby in standbys_of(state, loss.copy):
         if standby.is_complete and not is_available(state, standby) and standby.data_at > newest:
+            is_open = standby.pair is not None and not standby.pair.is_fenced
+            serving = "; if the two are only cut off together, they still serve" if is_open else ""
             return (
                 f"the standby of volume {loss.copy.name} has the newest data, but its node "
-                f"{name_of_node(state, standby.target_id)} is down too: start that first if you can"
+                f"{name_of_node(state, standby.target_id)} is down too: start that first if you can{serving}"
             )
     return ""
 

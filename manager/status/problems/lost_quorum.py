@@ -17,7 +17,9 @@ def lost_quorum_reasons(state: State, managers: Mapping[str, ManagerStatus]) -> 
     lost = {
         key for key, status in managers.items() if status.reachability is not Reachability.REACHABLE
     }
-    yield "tasks and routes keep running on the hosts that are up, but nothing is restarted or fails over"
+    if 2 * len(lost) > len(managers):
+        yield "if the other managers are only cut off from this one, they have a quorum: run `swarmctl status` there"
+    yield "without a quorum, tasks and routes keep running on the hosts that are up, but nothing restarts or fails over"
     yield from _exceptions(state, lost)
     if lost:
         yield f"start or reconnect {named('manager', sorted(name_of_node(state, key) for key in lost))}"

@@ -48,8 +48,8 @@ SLOW_FACTOR: Final = 1.25
 class StandbyCheck:
     """Checks each group of volumes once, however many services use it."""
 
-    def __init__(self, state: State, now: float) -> None:
-        self._state, self._now = state, now
+    def __init__(self, state: State, now: float, *, has_quorum: bool = True) -> None:
+        self._state, self._now, self._has_quorum = state, now, has_quorum
         self._seen: set[str] = set()
         self._failures: dict[str, list[tuple[NodeResult, str, Reason]]] = {}
         """By service id, the losses that it would not survive, with its name and the reason."""
@@ -134,7 +134,8 @@ class StandbyCheck:
             yield _problem(group, "standby-missing", "no standby", *reasons)
             return
         host, age = name_of_node(state, best.target_id), self._now - best.data_at
-        if age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
+        is_known = self._has_quorum or best.pair is None  # a pair syncs on, and tells only a leader
+        if is_known and age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
             reason = f"its standby on {host} is {exact_span(age)} old"
             outdated = targets.outdated_source(state, group.node_id)
             others = [outdated] if outdated else map(self._progress, standbys)

@@ -236,7 +236,7 @@ class Survey:
             return
         from manager.status.problems.standbys import StandbyCheck  # noqa: PLC0415 - only with standbys
 
-        check = StandbyCheck(self._state, self._now)
+        check = StandbyCheck(self._state, self._now, has_quorum=self._has_quorum)
         if self._has_quorum:
             yield from check.drill(asking, self._managers, self._drill_steps_max)
             self.rest_of_drill, self._outcome = check.rest_of_drill, check.outcome
@@ -255,6 +255,8 @@ class Survey:
         from manager.status.problems.drill import forecast, survival_text  # noqa: PLC0415 - only with protection
 
         found = forecast.survival_by(self._outcome, unfiltered(self._state), stack, self._now)
+        if not self._has_quorum:
+            found = found.without_quorum()
         self.survival[stack] = survival_text.render_survival(self._state, found)
         yield from repeat(None, forecast.SURVEY_STEPS_PER_STEP)
 

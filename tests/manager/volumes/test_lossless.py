@@ -5,6 +5,8 @@ import pytest
 from common.model.node import NodeState
 from manager.status.problems.volumes import failover_problems
 from manager.volumes import upkeep
+from manager.volumes.histories import history_id
+from manager.volumes.inventory import Inventory, OnNode
 from tests.manager.data.protection.test_protect import downgrade
 from tests.manager.data.standbys.test_planned_stops import scale
 from tests.manager.status.problems.test_incidents import shown, survey_of
@@ -68,3 +70,13 @@ async def test_later_failovers_neither_hide_nor_delete_an_earlier_loss():
         ]
         reports = [problem.reasons[0][:18] for problem in failover_problems(found.state, {"db"})]
         assert reports == ["it gave up at most"] * 2
+
+
+@pytest.mark.parametrize("loses", [False, True])
+async def test_only_a_copy_without_lost_writes_is_a_source_for_a_recovery(loses):
+    async with site(FAILOVER) as found:
+        await fail_over(found, "w1", loses=loses)
+        current = found.state.volumes.copy("data", found.ids["w2"])
+        sources = Inventory(found.state).of("data").sources(history_id(current))
+        hosts = [source.copy.node_name for source in sources if isinstance(source, OnNode)]
+        assert hosts == ([] if loses else ["w1"])

@@ -62,6 +62,12 @@ class Survival:
         """Whether the times apply."""
         return self.result not in (Survives.NO, Survives.UNKNOWN)
 
+    def without_quorum(self) -> "Survival":
+        """The answer of a manager that has no leader, and whose state may be old."""
+        return Survival(
+            stack=self.stack, result=Survives.UNKNOWN, reasons=(Reason(Code.NO_LEADER),)
+        )
+
 
 def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: float) -> Survival:
     """By the results of a drill; None if none is complete. ``state`` is unfiltered."""

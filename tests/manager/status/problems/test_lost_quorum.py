@@ -2,6 +2,7 @@
 
 from common.model.node import ManagerStatus, Reachability
 from manager.status.problems.nodes import quorum_problems
+from manager.status.problems.survey import Survey
 from manager.store.filtered import FilteredState
 from tests.support.protected import SHOP, protect
 from tests.support.standby_site import LEASE, site
@@ -33,3 +34,14 @@ async def test_it_says_what_still_runs_and_the_way_out():
         assert "unreachable manager: db and queue\n" in text(state, "w1", target)
         assert "--force-new-cluster" not in text(state, "w1"), "an election needs none"
         assert "--force-new-cluster" not in text(FilteredState(state, lambda _: True), *others)
+
+
+async def test_it_claims_nothing_that_only_a_leader_knows():
+    async with site(SHOP) as found:
+        await protect(found.world)
+        await found.advance(30)
+        for has_quorum in (True, False):
+            survey = Survey(found.state, {}, found.made.clock.now() + 200, has_quorum=has_quorum)
+            list(survey.steps())
+            assert ("standby-late" in {problem.kind for problem in survey.problems()}) is has_quorum
+        assert "has no leader" in survey.survival["shop"]["Text"]
