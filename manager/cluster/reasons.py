@@ -33,7 +33,7 @@ class Wording(NamedTuple):
 
 _BIND_ADVICE: Final = (
     "copy the files into a named volume with `swarmctl volume import`, "
-    "or add the service label swarmd.mounts=TARGET:shared or TARGET:disposable"
+    "or add the service label swarmd.mounts=CONTAINER_PATH:shared or CONTAINER_PATH:disposable"
 )
 _COPIES: Final = "volume ls --all-nodes"
 _INSPECT: Final = "service inspect --pretty …"
@@ -53,7 +53,10 @@ class Code(Enum):
     WRITER_WITHOUT_LEASE = Wording("{services} also writes to {volumes}, and has no --disconnect-stop-after")
     TASK_WITHOUT_LEASE = Wording("a task of {services} has no --disconnect-stop-after, so it is not certain to stop")
     LEASE_SUSPENDED = Wording(
-        "{services} may still run: it has no lease while its manager restarts with autolock, or without a standby")
+        "{services} may still run: it had no lease, because no failover was possible when its node was lost")
+    SOURCE_LOCKED = Wording(
+        "swarmd has exited on {node} with autolock, and {services} probably still runs there: start swarmd, "
+        "and run `{command}` on {node}", "swarm unlock")
     UNSYNCED_STOP = Wording(
         "its standby lacks the last writes before the planned stop of {services}, so it waits for node {node}; "
         "`{command}` gives them up", _RECOVER)
@@ -67,7 +70,7 @@ class Code(Enum):
         "node {node} still runs it, and cannot sync, so a failover would lose writes; "
         "`{command}` gives them up", _RECOVER)
     AWAITS_SOURCE = Wording(
-        "it waits {seconds} for node {node}, {detail}; `{command}` does not wait", _RECOVER)
+        "it waits {seconds} for node {node}, {detail}; `{command}` gives up its latest writes at once", _RECOVER)
     ROLLED_BACK = Wording("the swarm's state was rolled back, so the node may run tasks that it does not show")
     CLOCK_SET_BACK = Wording("the managers' clocks have been set back, so the age of the standby is unknown")
     STANDBY_DOWN = Wording("its standby is on node {node}, which is down too")
@@ -82,15 +85,15 @@ class Code(Enum):
     HOST_LACKS = Wording("{services} cannot start on node {target}, where {detail}")
     HOST_UNCONFIRMED = Wording("node {target} has not confirmed {detail} for {services}")
     BIND_WITHOUT_FILES = Wording(
-        "{services} stays with its bind mount on node {node}: {detail} on {target}; provide the files there, "
-        "or give them up with the label swarmd.mounts=TARGET:disposable", advice=_BIND_ADVICE)
+        "{services} stays with its bind mount on node {node}: {detail} on {target}; mount the same files there, "
+        "or give them up with the label swarmd.mounts=CONTAINER_PATH:disposable", advice=_BIND_ADVICE)
     UNCOVERED_BIND = Wording("{services} gets no standby of the bind mount of {detail}", advice=_BIND_ADVICE)
     UNGUARDED_BIND = Wording(
         "{services} gets no standby of the bind mount of {detail}, and fails over without its files",
         advice=_BIND_ADVICE)
     UNCOVERED_ANONYMOUS = Wording(
         "{services} gets no standby of the anonymous volume at {detail}, and fails over with an empty one",
-        advice="mount a named volume there, or add the service label swarmd.mounts=TARGET:disposable")
+        advice="mount a named volume there, or add the service label swarmd.mounts=CONTAINER_PATH:disposable")
 
     # The quorum
     TWO_MANAGERS = Wording(

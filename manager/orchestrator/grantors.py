@@ -38,7 +38,7 @@ def needed_until(
     state: State, service: Service, node: Node, standbys: Collection[Standby]
 ) -> float:
     """Until when a failover from the node could happen. Without one, a lease would only cause outages."""
-    if not can_be_lost(state, node) or _will_be_locked(state, node):
+    if not can_be_lost(state, node) or will_be_locked(state, node):
         return 0.0
     loss = accepted_loss_of(service) or 0.0
     return max(
@@ -58,7 +58,7 @@ def _takes_quorum_away(state: State, target: Node | None) -> bool:
     return target.spec.availability is not Availability.ACTIVE or is_shutting_down(target)
 
 
-def _will_be_locked(state: State, node: Node) -> bool:
+def will_be_locked(state: State, node: Node) -> bool:
     """It can neither renew a lease nor hand over until someone unlocks it, so a failover would lose its writes."""
     cluster = state.cluster()
     has_autolock = cluster is not None and cluster.spec.encryption_config.auto_lock_managers

@@ -93,7 +93,9 @@ def _is_set_aside(state: State, copy: VolumeCopy, target: Node) -> bool:
     """Whether the target keeps the copy under another name when the move installs its volume."""
     name = name_after_move(copy)
     can_rename = is_enabled(state.cluster(), PROTECTION) and supports(target, PROTECTION)
-    return bool(name) and can_rename and state.volumes.copy(name, target.id) is None
+    # From the installation until the switch, the copy has a record under each name.
+    kept = state.volumes.copy(name, target.id)
+    return bool(name) and can_rename and (kept is None or kept.stale == copy.stale)
 
 
 def occupied_text(state: State, copy: VolumeCopy) -> str:

@@ -98,4 +98,6 @@ def _is_left_with(state: State, copy: VolumeCopy, lost: VolumeCopy) -> bool:
     if copy.stale.reason is StaleReason.STANDBY:
         history = history_of(lost)
         return history is not None and copy.stale.since >= int(history.began_at)
-    return lost.stale.successor == host_of(state, copy)
+    host = host_of(state, copy)
+    is_of_later_loss = copy.stale.successor != host and copy.stale.since > lost.stale.since
+    return lost.stale.successor == host and not is_of_later_loss

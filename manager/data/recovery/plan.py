@@ -10,6 +10,7 @@ from common.model.node import Node, is_down, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
 from common.model.volume import VolumeCopy
+from common.services.disconnect import is_leased
 from common.services.jobs import pending_run
 from common.text.wording import and_more, named
 from manager.cluster.clock.display import shown_date_seconds
@@ -24,6 +25,7 @@ from manager.data.recovery.sources import (
     standby_among,
 )
 from manager.data.recovery.targets import Targets
+from manager.orchestrator.grantors import will_be_locked
 from manager.store.state import State
 from manager.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
@@ -43,7 +45,7 @@ from manager.volumes.histories import derived_id, history_id, stale_data_at
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.volumes.later_secrets import later_secret_warnings
 from manager.volumes.location import missing_text
-from manager.volumes.locks import refuse_during_recovery
+from manager.volumes.locks import refuse_during_recovery, running_writers
 from manager.volumes.losses import Loss, disk_failure_of, loss_of, unavailable_standby, unrecovered
 from manager.volumes.migrations import lacks_migration, migrations_of
 from manager.volumes.needs import needs_of_copy
@@ -346,9 +348,10 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
     if group.switched_at:
         yield f"the data of {names} is already recovered, and stays as it is"
         return
-    if group.is_source_off:
+    why = why_may_still_serve(state, node_id, group.names) if group.is_source_off else ""
+    if why := why or _why_nothing_stops(state, node_id, group.names):
         yield (
-            f"{why_may_still_serve(state, node_id, group.names)}. By starting this recovery you "
+            f"{why}. By starting this recovery you "
             f"confirm that {_name(state, node_id)} is off; otherwise two copies will accept writes"
         )
     if not group.target_id:
@@ -379,6 +382,20 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
         yield from _other_histories(state, node_id, volume)
         if not (standby and volume.source_id and is_installed(state, standby, volume.name)):
             yield from _set_aside(state, volume, group.target_id)
+
+
+def _why_nothing_stops(state: State, node_id: str, names: Sequence[str]) -> str:
+    """About protected writers without a lease, as with ``--failover-after never``."""
+    writers = running_writers(state, node_id, names) if is_down(state.nodes.get(node_id)) else ()
+    found = (state.services.get(task.service_id) for task in writers if not is_leased(task))
+    if not (services := sorted({item.spec.name for item in found if item and item.protection})):
+        return ""
+    text = f"node {name_of_node(state, node_id)} may still run {named('service', services)} and accept writes"
+    if will_be_locked(state, state.nodes[node_id]):
+        return (
+            f"{text}: it is probably only locked, and `swarmctl swarm unlock` there loses nothing"
+        )
+    return f"{text}, because no lease stops them"
 
 
 def _set_aside(state: State, volume: RecoveredVolume, target_id: str) -> Iterator[str]:

@@ -38,6 +38,8 @@ from manager.volumes.problems import services_of
 
 REASONS_MAX: Final = 20
 """Without the advice."""
+_NEED_THE_NODE: Final = {Code.AWAITS_SOURCE, Code.CANNOT_HAND_OVER, Code.BIND_WITHOUT_FILES}
+"""A recovery would lose the writes for which the failover waits, or would be refused."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,6 +125,11 @@ def _state_text(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> str:
 def _command(state: State, facts: Facts) -> str:
     kinds, is_confined = {one.kind for one in facts.problems}, isinstance(state, FilteredState)
     is_recoverable = any(problem.recovery for problem in facts.problems)
+    obstacles = {problem.obstacle.code for problem in facts.problems if problem.obstacle}
+    if Code.SOURCE_LOCKED in obstacles and not is_confined:
+        return swarmctl("swarm unlock")
+    if obstacles and obstacles <= _NEED_THE_NODE:
+        return swarmctl("node ps", facts.reference)
     if not is_confined and (is_recoverable or "failover-waiting" in kinds):
         return swarmctl("node recover", facts.reference)
     can_forget = not is_confined and is_enabled(state.cluster(), PROTECTION)

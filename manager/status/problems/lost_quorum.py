@@ -46,7 +46,7 @@ def _exceptions(state: State, lost: set[str]) -> Iterator[str]:
         elif standby.target_id in lost:
             fate = "probably paused, since their standby is on an unreachable manager"
         else:
-            fate = "running while they reach their standby"
+            fate = "that run if they reach their standby, and are paused otherwise"
         fates.setdefault(fate, set()).add(task.service_name)
     for fate, names in sorted(fates.items()):
         yield f"services {fate}: {and_more(sorted(names))}"

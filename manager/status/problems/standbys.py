@@ -13,6 +13,7 @@ from common.text.wording import and_more, named
 from manager.cluster.quorum import keeps_quorum
 from manager.cluster.reasons import Code, Reason, swarmctl
 from manager.data.standbys import failover, idle, placement, syncs, targets
+from manager.orchestrator.grantors import will_be_locked
 from manager.status.problems.drill import loss
 from manager.status.problems.drill.report import NodeResult
 from manager.status.problems.nodes import Managers
@@ -219,7 +220,12 @@ class StandbyCheck:
         whole = unfiltered(state)  # as the leader decides it: a hidden writer may be the obstacle
         why = failover.failover_plan(whole, group_of(whole, group.copies[0]), self._now)
         if isinstance(why, Reason):
-            yield _problem(group, "failover-waiting", "not failed over", why.text(state))
+            if why.code is Code.LEASE_SUSPENDED and will_be_locked(
+                whole, whole.nodes[group.node_id]
+            ):
+                why = replace(why, code=Code.SOURCE_LOCKED, node=name_of_node(whole, group.node_id))
+            problem = _problem(group, "failover-waiting", "not failed over", why.text(state))
+            yield replace(problem, obstacle=why)
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:

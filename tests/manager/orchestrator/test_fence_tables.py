@@ -512,7 +512,7 @@ EQUIVALENT = {
     ],
     grantors: [
         # These only narrow the type.
-        "_will_be_locked: without cluster is not None",
+        "will_be_locked: without cluster is not None",
         "needed_until: without 0.0",
         *["standbys_of_stack: always stack"] * 2,  # unused for a service without protection
     ],

@@ -1,4 +1,4 @@
-"""``--failover-after never``, with all control loops in virtual time."""
+"""Protected stacks that wait for their node, with all control loops in virtual time."""
 
 from dataclasses import replace
 
@@ -33,6 +33,7 @@ async def test_the_lease_ends_and_only_a_recovery_switches_to_the_standby():
         incident, others = shown(found)
         assert (found.rows(), others, incident.command) == ({}, [], "swarmctl node recover w1")
         assert "standby" in " ".join(incident.reasons)
+        assert "you confirm that w1 is off" in found.plan().warnings[0]
         assert (await found.recover(), found.rows()) == ("", {"1@w2": rows})
 
 
@@ -68,3 +69,29 @@ async def test_the_only_manager_may_have_the_data_and_the_answer_says_what_its_l
             "partly",
             [Code.LOST_WITH_SWARM],
         )
+
+
+async def test_a_locked_source_is_to_be_unlocked_and_not_recovered():
+    async with site(SHOP, ("w2", "w3")) as found:
+        await promote(found, "w1", "w2", "w3")
+        await protect(found.world)
+        await found.advance(30)
+        cluster, node = found.state.cluster(), found.state.find_node("w1")
+        locked = replace(cluster.spec.encryption_config, auto_lock_managers=True)
+        cluster = replace(cluster, spec=replace(cluster.spec, encryption_config=locked))
+        node = replace(node, description=replace(node.description, is_exiting=True))
+        await found.world.store.propose([Update(object=cluster), Update(object=node)])
+        await found.advance(2)
+        await found.lose()
+        await found.advance(90)
+        assert shown(found)[0].command == "swarmctl swarm unlock"
+        assert "probably only locked" in found.plan().warnings[0]
+
+
+async def test_status_suggests_no_recovery_while_the_failover_waits_for_the_writes():
+    async with site(SHOP) as found:
+        await protect(found.world, protection=Protection(failover_after_seconds=600))
+        await found.advance(30)
+        await found.lose()
+        await found.advance(60)
+        assert shown(found)[0].command == "swarmctl node ps w1"

@@ -7,9 +7,15 @@ import pytest
 from common.errors import ConflictError
 from common.model.node import NodeState
 from common.model.service import Global
+from common.model.volume import copy_id
 from manager.data.recovery import forgetting
 from manager.status.problems.survey import Survey
 from manager.store.changes import Delete, Update
+from manager.store.state import State
+from manager.store.watch import Changed
+from manager.volumes.groups import group_of
+from manager.volumes.move_checks import why_cannot_take_volumes
+from manager.volumes.set_aside import name_after_move
 from tests.manager.data.recovery.test_node_recovery import NEW, OLD
 from tests.manager.data.recovery.test_node_recovery import site as site_with_backups
 from tests.support.standby_site import FAILOVER, site
@@ -176,3 +182,20 @@ async def test_a_recovery_after_an_empty_start_is_given_up_with_its_backups():
             {"1@w2": OLD},
             {},
         )
+
+
+async def test_a_move_keeps_the_copy_of_a_later_failover_and_another_node_does_not_cover_it():
+    async with site(FAILOVER, others=("w2", "w3")) as found:
+        await fail_over(found, returns=False)
+        await found.advance(30)
+        await fail_over(found, "w2")
+        old, new = (found.state.volumes.copy("data", found.ids[name]) for name in ("w2", "w3"))
+        group, state = group_of(found.state, new), State()
+        renamed = replace(
+            old, name=name_after_move(old), id=copy_id(name_after_move(old), old.node_id)
+        )
+        objects = [item for table in found.state.objects().values() for item in table]
+        state.put(1, [Changed(None, item) for item in (*objects, renamed)])
+        assert why_cannot_take_volumes(state, group, state.find_node("w2")) == ""
+        planned = forgetting.plan(state, found.ids["w1"])
+        assert {item.copy.node_name for item in planned.copies} == {"w1"}

@@ -26,7 +26,9 @@ async def test_it_says_what_still_runs_and_the_way_out():
         state, [target] = found.state, found.standbys()
         others = sorted({"w2", "w3", "w4"} - {target})
         shown = text(state, *others)
-        assert "services running while they reach their standby: db\n" in shown
+        assert (
+            "services that run if they reach their standby, and are paused otherwise: db\n" in shown
+        )
         assert "services stopped at the end of their lease: queue\n" in shown
         assert f"start or reconnect managers {others[0]} and {others[1]}\n" in shown
         assert "--force-new-cluster" in shown
