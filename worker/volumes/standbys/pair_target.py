@@ -32,8 +32,8 @@ from worker.volumes.standbys.pair_source import Writers
 
 LOOK_SECONDS: Final = 0.25
 """How often a revoked pair checks whether its grants have ended."""
-SILENCE_SECONDS_MAX: Final = 3.0
-"""Before the link is opened again: TCP would take longer to notice that a path is back."""
+SILENCE_SECONDS_MAX: Final = PAUSE_SECONDS
+"""Before the link is opened again, which notices a restored path sooner than TCP. Less would burden slow hosts."""
 WAIT_SECONDS_MAX: Final = 300.0
 """The longest that a source can put a routine sync off."""
 LATE_SECONDS: Final = 30.0
