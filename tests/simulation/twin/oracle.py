@@ -22,6 +22,8 @@ COPY_AGE_SECONDS = 12.0
 DEAD_HOST_SECONDS = 40.0
 SHUTDOWN_SECONDS = 25.0
 """The waits for longer leases and for a sync, and the stop of the database."""
+STALL_SECONDS = 30.0
+"""A sync whose link is cut counts as running until its connection times out."""
 REBOOT_WAIT_SECONDS = 120.0
 EXTENSION_SECONDS = 40.0
 """What the manual adds to the lease for an announced exit of swarmd on the source, or of the quorum."""
@@ -106,7 +108,9 @@ class Oracle:
 
     def exited(self, host):
         absence = self._absences[host]
-        if (seconds := self._now() - absence.since) > SHUTDOWN_SECONDS:
+        seconds = self._now() - absence.since
+        may_stall = self._since("standby_lost") < seconds + STALL_SECONDS
+        if seconds > SHUTDOWN_SECONDS + STALL_SECONDS * may_stall:
             self.violated(Rule.SHUTDOWN, f"{seconds:.1f} s")
         self.note(f"swarmd has ended on {host}")
         has_listener = self._has_standby() if absence.how is Exit.SHUTDOWN else self._has_leader()
@@ -122,6 +126,9 @@ class Oracle:
 
     def _has_standby(self):
         return bool(self.standby) and self._swarm.reaches(self.source, self.standby)
+
+    def _is_cut(self):
+        return not self._swarm.network.is_open(self.source, self.standby)
 
     def _is_off(self, host):
         absence = self._absences.get(host)
@@ -246,6 +253,7 @@ class Oracle:
         self._mark(
             no_leader=not has_leader,
             no_standby=not has_standby,
+            standby_lost=self._since("no_standby") > 1.5 * TICK_SECONDS and self._is_cut(),
             contact=has_contact,
             unattended=absence and absence.how in TOLERATED_SECONDS,
             announced=absence and absence.how is Exit.RESTART,
