@@ -84,8 +84,10 @@ def _kill_swarmd(swarm: TwinSwarm, seconds: float, allowed: Allowance) -> Allowa
 
 
 def _kill_swarmd_for_long(swarm: TwinSwarm) -> Allowance:
-    """The lease ends while swarmd starts, so the database is restarted or handed over."""
-    return _kill_swarmd(swarm, 20, Allowance(extra_seconds=HANDOVER_SECONDS))
+    """Without swarmd, the source reaches nobody and cannot pause. A late start finds the stack failed over."""
+    return _kill_swarmd(
+        swarm, 20, Allowance(extra_seconds=HANDOVER_SECONDS, lost_seconds=swarm.lease_loss)
+    )
 
 
 def _restart_locked(swarm: TwinSwarm) -> Allowance:

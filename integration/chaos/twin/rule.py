@@ -37,11 +37,12 @@ class Allowance:
     lost_seconds: float = 0.0
 
 
-def printed_losses(output: str) -> tuple[float, float]:
-    """The seconds of writes that ``stack protect`` has named for a dead host, and for one that is cut off."""
-    found = re.search(r"up to (\w+) of writes \((\w+) if the host is cut off\)", output)
-    assert found, f"stack protect did not print both losses:\n{output}"
-    return seconds(found[1]), seconds(found[2])
+def printed_losses(output: str) -> list[float]:
+    """The seconds of writes that ``stack protect`` names for a dead host, one that is cut off, and a dead swarmd."""
+    hosts = r"up to (\w+) of writes \((\w+) if the host is cut off\)"
+    found = re.search(hosts + r".*If swarmd itself dies.*?up to (\w+)", output, re.DOTALL)
+    assert found, f"stack protect did not print the losses:\n{output}"
+    return list(map(seconds, found.groups()))
 
 
 def outcome_of(acknowledged: Mapping[int, float], found: set[int], since: float) -> Outcome:

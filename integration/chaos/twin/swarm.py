@@ -105,7 +105,7 @@ class TwinSwarm:
             self.twin = self._deploy(self._twin_stack, f"node.hostname=={host}")
         with self.protected.writing(), self.twin.writing():
             printed = wait_for("the protection", self._protect, seconds=WAIT_SECONDS_MAX)
-            self.dead_loss, self.cut_off_loss = printed_losses(printed)
+            self.dead_loss, self.cut_off_loss, self.lease_loss = printed_losses(printed)
             self.settle()
             yield
 
