@@ -38,7 +38,6 @@ SLOW = (
     "tests/manager/status/webhook/test_notifier.py",
     "tests/manager/store/test_kinds.py",
     "tests/manager/volumes/test_cloned_standbys.py",
-    "tests/simulation/test_cluster_reboot.py",
     "tests/simulation/",
     "tests/stories/",
     "tests/worker/api/test_volume_archives.py",
