@@ -13,6 +13,7 @@ from common.text.wording import and_more, named
 from manager.cluster.quorum import keeps_quorum
 from manager.cluster.reasons import Code, Reason, swarmctl
 from manager.data.standbys import failover, idle, placement, syncs, targets
+from manager.orchestrator.grantors import will_be_locked
 from manager.status.problems.drill import loss
 from manager.status.problems.drill.report import NodeResult
 from manager.status.problems.nodes import Managers
@@ -48,8 +49,8 @@ SLOW_FACTOR: Final = 1.25
 class StandbyCheck:
     """Checks each group of volumes once, however many services use it."""
 
-    def __init__(self, state: State, now: float) -> None:
-        self._state, self._now = state, now
+    def __init__(self, state: State, now: float, *, has_quorum: bool = True) -> None:
+        self._state, self._now, self._has_quorum = state, now, has_quorum
         self._seen: set[str] = set()
         self._failures: dict[str, list[tuple[NodeResult, str, Reason]]] = {}
         """By service id, the losses that it would not survive, with its name and the reason."""
@@ -134,7 +135,8 @@ class StandbyCheck:
             yield _problem(group, "standby-missing", "no standby", *reasons)
             return
         host, age = name_of_node(state, best.target_id), self._now - best.data_at
-        if age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
+        is_known = self._has_quorum or best.pair is None  # a pair syncs on, and tells only a leader
+        if is_known and age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
             reason = f"its standby on {host} is {exact_span(age)} old"
             outdated = targets.outdated_source(state, group.node_id)
             others = [outdated] if outdated else map(self._progress, standbys)
@@ -218,7 +220,12 @@ class StandbyCheck:
         whole = unfiltered(state)  # as the leader decides it: a hidden writer may be the obstacle
         why = failover.failover_plan(whole, group_of(whole, group.copies[0]), self._now)
         if isinstance(why, Reason):
-            yield _problem(group, "failover-waiting", "not failed over", why.text(state))
+            if why.code is Code.LEASE_SUSPENDED and will_be_locked(
+                whole, whole.nodes[group.node_id]
+            ):
+                why = replace(why, code=Code.SOURCE_LOCKED, node=name_of_node(whole, group.node_id))
+            problem = _problem(group, "failover-waiting", "not failed over", why.text(state))
+            yield replace(problem, obstacle=why)
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:

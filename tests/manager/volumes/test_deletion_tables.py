@@ -10,7 +10,7 @@ from common.model.history import History, Origin
 from common.model.read_check import ReadCheck, ReadResult
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.restore import LocalSource, RestoreSource, VolumeRestore
-from common.model.volume import MovePhase, Staleness, StaleReason, VolumeMove
+from common.model.volume import Failover, MovePhase, Staleness, StaleReason, VolumeMove
 from manager.store.changes import Create
 from manager.volumes import deletion
 from manager.volumes.deletion import Confirmation, Outcome, Replacement
@@ -304,6 +304,22 @@ def checks(subject, *objects):
         for change in decision.changes
     ]
     return changes, decision.look_again_at
+
+
+LOSSLESS = stale(reason=StaleReason.RECOVERED, failover=Failover(data_at=700, fenced_at=700))
+AFTER_FAILOVER = {
+    "both copies were read": (branch(700), READ, check("n2"), Outcome.CONFIRMED),
+    "only the newer data was read": (branch(700), READ, Outcome.PENDING),
+    "only the old copy was read": (branch(700), check("n2"), Outcome.PENDING),
+    "the old copy has changed": (branch(700), READ, check("n2", error="changed"), Outcome.UNCONFIRMED),
+    "the current data is older": (branch(699), READ, check("n2"), Outcome.LAST_COPY),
+    "the swarm was rolled back since": (branch(700), READ, check("n2"), rollback(700), Outcome.LAST_COPY),
+}  # fmt: skip
+
+
+@TABLES.add(AFTER_FAILOVER)
+def after_failover(*objects):
+    return deletion.judge(state_with(LOSSLESS, *objects), LOSSLESS).outcome
 
 
 @pytest.mark.parametrize("row", TABLES.rows, ids=str)
