@@ -235,3 +235,16 @@ def test_a_protected_volume_stays_if_the_standbys_host_lacks_a_bind(cluster, mon
     assert "keeps volume data, and stops service db" in text
     assert "volume data cannot be handed over: it lacks /srv/uploads" in text
     assert not cluster.state.moves
+
+
+def test_a_request_that_times_out_is_repeated(cluster, monkeypatch):
+    errors, follow = [HostError("no response from swarmd: timed out")], reboot.follow
+
+    def late_once(*arguments, **keywords):
+        if errors:
+            raise errors.pop()
+        return follow(*arguments, **keywords)
+
+    monkeypatch.setattr(reboot, "follow", late_once)
+    assert "All checks passed" in cluster.reboot("--dry-run")
+    assert not errors

@@ -327,8 +327,16 @@ class _Reboot:
         return status
 
     def _follow(self, name: str, operation: Operation, seconds: float) -> Status:
-        with self._api() as client:
-            return follow(client, operation, _HostLine(self._fleet, name), timeout_seconds=seconds)
+        """A manager that answers late, as while a standby is copied, does not end the run."""
+        screen, stopwatch = _HostLine(self._fleet, name), self._fleet.stopwatch
+        deadline = stopwatch.read() + seconds
+
+        def attempt() -> Status:
+            with self._api() as client:
+                left = max(deadline - stopwatch.read(), 1.0)
+                return follow(client, operation, screen, timeout_seconds=left)
+
+        return self._fleet.retry(attempt, seconds)
 
     def _update(self, name: str, availability: str = "", *, labels: Mapping[str, str]) -> None:
         """An empty value removes a label. The node's own reports change its version, so a conflict is retried."""
