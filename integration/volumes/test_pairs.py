@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+from contextlib import suppress
 
 import pytest
 
@@ -38,11 +39,17 @@ class Shop:
         )
 
     def await_copy_of_later_rows(self, count):
-        [file] = (self.cluster[self.target].data_root / "volumes" / STANDBYS).glob(
-            "*/trees/*/_data/rows"
+        root, wanted = (
+            self.cluster[self.target].data_root / "volumes" / STANDBYS,
+            self.rows(self.source) + count,
         )
-        wanted = self.rows(self.source) + count
-        wait_for("a sync", lambda: file.read_text().count("\n") >= wanted, seconds=120)
+
+        def has_them():
+            with suppress(FileNotFoundError):  # a sync is replacing it
+                files = root.glob("*/trees/*/_data/rows")
+                return any(len(file.read_text().splitlines()) >= wanted for file in files)
+
+        wait_for("a sync", has_them, seconds=120)
 
     def data_at(self):
         return self.manager.engine.get("/swarmd/volumes")["Standbys"][0]["DataAt"]

@@ -126,8 +126,8 @@ class Code(Enum):
     # Whether a stack would survive
     WOULD_FAIL = Wording("{services} might not survive the loss of {node}: {cause}")
     ONLY_COPY = Wording("no standby of {volumes} on {node} is complete and on a node that is up")
-    SOURCE_LOST = Wording("the data of {volumes} on {node} is unavailable already")
-    DOWN_ALREADY = Wording("{services} is down already, and has no node to run on")
+    SOURCE_LOST = Wording("the data of {volumes} on {node} is already unavailable")
+    DOWN_ALREADY = Wording("{services} is already down, and has no node to run on")
     STANDBY_LACKS_IMAGE = Wording("the node of its standby lacks an image: {quote}")
     VOLUME_NOT_COVERED = Wording("{services} gets no standby of {volumes}")
     LOST_WITH_SWARM = Wording(
@@ -140,7 +140,7 @@ class Code(Enum):
         "{node} and its standby on {target} have no direct link (TCP 7946), so the writers pause without a leader")
     LOCKED_SOURCE = Wording(
         "with autolock, {node} can neither renew a lease nor hand over until it is unlocked: after a crash of swarmd "
-        "it fails over and loses the writes of a whole lease; after a planned restart it has no sync or failover")
+        "it fails over and loses up to 30s more of writes; after a planned restart it has no sync or failover")
     LOCKED_STANDBY = Wording(
         "with autolock, the standby on {node} can neither renew a lease nor take over while it is locked")
 

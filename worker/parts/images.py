@@ -29,7 +29,6 @@ from worker.images.pull_policy import ImageSupply
 from worker.images.registry.client import LOOKUP_LIMITED_SECONDS_MAX, Registries
 from worker.images.service_use import ServiceUse
 from worker.images.sharing.rate import ShareRate
-from worker.images.sharing.server import BlobServer
 from worker.images.store import Image, ImageStore
 from worker.kernel.fs.reserve import Reserve
 from worker.parts.options import WorkerOptions
@@ -38,6 +37,7 @@ if TYPE_CHECKING:
     from worker.api.transfers import Transfers
     from worker.images.confined import ImageSources
     from worker.images.registry.address_filter import AddressFilter
+    from worker.images.sharing.server import BlobServer
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +78,13 @@ class ImageParts:
         self.requests = ImageRequests(held, clock, id_source(rng), self._tags)
         """Asks the managers about images, and tells them what is here."""
         self._share_rate = ShareRate(options.share_rate, clock)
-        self.blob_server = BlobServer(puller.readable, self.requests, self._share_rate, clock)
+
+        def blob_server() -> "BlobServer":
+            from worker.images.sharing.server import BlobServer  # noqa: PLC0415 - only once a node asks
+
+            return BlobServer(puller.readable, self.requests, self._share_rate, clock)
+
+        self.blob_server = lazily(blob_server)
         """Gives layers to other nodes."""
 
         def transfers() -> "Transfers":

@@ -125,10 +125,10 @@ def _state_text(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> str:
 def _command(state: State, facts: Facts) -> str:
     kinds, is_confined = {one.kind for one in facts.problems}, isinstance(state, FilteredState)
     is_recoverable = any(problem.recovery for problem in facts.problems)
-    obstacles = {problem.obstacle.code for problem in facts.problems if problem.obstacle}
-    if Code.SOURCE_LOCKED in obstacles and not is_confined:
+    codes = {problem.why_waiting.code for problem in facts.problems if problem.why_waiting}
+    if Code.SOURCE_LOCKED in codes and not is_confined:
         return swarmctl("swarm unlock")
-    if obstacles and obstacles <= _NEED_THE_NODE:
+    if codes and codes <= _NEED_THE_NODE:
         return swarmctl("node ps", facts.reference)
     if not is_confined and (is_recoverable or "failover-waiting" in kinds):
         return swarmctl("node recover", facts.reference)

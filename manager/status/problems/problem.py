@@ -59,7 +59,7 @@ class Problem:
     """Of a service: the lost node on which its affected slots ran, if that holds for all of them."""
     recovery: Reason | None = None
     """Of a volume for which ``node recover`` is the next step: the value of its first reason."""
-    obstacle: Reason | None = None
+    why_waiting: Reason | None = None
     """Why its failover waits."""
 
     @property

@@ -52,7 +52,8 @@ COMMANDS = {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.stack", "cli.swarmctl.failover",
         "cli.swarmctl.commands.service", "cli.swarmctl.compose", "cli.swarmctl.compose.labels",
         "cli.swarmctl.flags.log_flags", "cli.swarmctl.output.job_text", "cli.swarmctl.output.sleeping",
-        "cli.swarmctl.output.tasks", "cli.swarmctl.protection", "common.system.stopwatch", "common.text.wording",
+        "cli.swarmctl.output.tasks", "cli.swarmctl.protection", "cli.swarmctl.survival",
+        "common.system.stopwatch", "common.text.wording",
     },
     "node ls": {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.node", "cli.swarmctl.flags.arguments",

@@ -97,6 +97,7 @@ def without_kept_back(value: Any) -> Any:
                 was_manager=False,
                 losses=(),
                 ended_drains=(),
+                check_results={},
             )
         case Task():
             ports = value.status.port_status and replace(value.status.port_status, at_addresses=())

@@ -56,6 +56,7 @@ def options(**given):
 KEPT_LABELS = """
 pull drain balance.sticky disconnect.stop-after disconnect.replace update.deadline update.message update.action
 rebalance job.timeout migration schedule schedule.timezone schedule.overlap rehearse.check volume.pin
+mounts
 volume.keep-anonymous health.http health.tcp run.cpu-shares run.cpuset-cpus run.domainname archive checksum-offload
 """
 CHANGED_LABELS = {table.DEPENDS_ON.name, table.SCHEDULE_SUSPEND.name}

@@ -80,30 +80,30 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
     # The drill would repeat a missing standby for each service.
     faults = [*filter(None, (_why_no_copy(state, group) for group in groups))]
     faults = faults or [reason for node, reason in failed if node.keeps_quorum]
-    obstacles, gaps = (
+    reasons, gaps = (
         [*(faults or _stranded_services(state, stack))],
         [*data_without_standby(preview)],
     )
     for node, reason in failed:
         if not node.keeps_quorum:
             has_data = any(group.node_id == node.id for group in groups)
-            (gaps if node.is_only_manager and not has_data else obstacles).append(reason)
+            (gaps if node.is_only_manager and not has_data else reasons).append(reason)
     wait = preview.protection.failover_after_seconds
     why = why_no_quorum(state, [group.node_id for group in groups])
     if wait is None and why and why.code is Code.DATA_ON_ONLY_MANAGER:
         gaps.append(Reason(Code.LOST_WITH_SWARM, node=why.node))
-    if obstacles:
+    if reasons:
         result = Survives.NO
     elif preview.covered and not groups:
-        result, obstacles = Survives.UNKNOWN, [Reason(Code.VOLUMES_UNUSED)]
+        result, reasons = Survives.UNKNOWN, [Reason(Code.VOLUMES_UNUSED)]
     elif nodes is None and wait is not None:
-        result, obstacles = Survives.UNKNOWN, [Reason(Code.NO_DRILL)]
+        result, reasons = Survives.UNKNOWN, [Reason(Code.NO_DRILL)]
     else:
         result = Survives.PARTLY if gaps else Survives.MANUAL if wait is None else Survives.YES
     found = Survival(
         stack=stack,
         result=result,
-        reasons=(*obstacles, *gaps),
+        reasons=(*reasons, *gaps),
         faults=tuple(faults),
         notes=tuple(loss.pair_notes(state, standbys)),
         failover_after_seconds=wait,

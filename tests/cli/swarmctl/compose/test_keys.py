@@ -25,7 +25,12 @@ DESCRIPTIVE = {
     "services.x.ports[0].name",
 }
 """They do nothing in Docker either; a model that a service uses is refused."""
-TESTED_ELSEWHERE = {"services.x.attach", "x-swarmd.protect.max-loss", "x-swarmd.ship-files"}
+TESTED_ELSEWHERE = {
+    "services.x.attach",
+    "x-swarmd.protect.max-loss",
+    "x-swarmd.protect.failover-after",
+    "x-swarmd.ship-files",
+}
 BASE = {
     "services": {
         "x": {"image": "a", "networks": {"x": {}}, "volumes": ["x:/v"], "secrets": ["x"], "configs": ["x"]},
@@ -63,6 +68,7 @@ SIBLINGS = {
 }
 """What an object needs beside the key, by the end of its path."""
 VALUES = {
+    "protect.failover-after": "never",
     "include[0].path": "empty.yaml",
     "include[0].env_file": "b",
     "additional_contexts.x": "docker-image://a",

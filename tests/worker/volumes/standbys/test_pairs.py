@@ -43,19 +43,26 @@ def report(leader):
     return leader.b.sync.standbys.pair_reports().pairs.get("s1", PairReport())
 
 
+async def copied(leader):
+    """A sync replaces the files, so they are read between two."""
+    async with leader.b.volumes.standbys.lock("s1"):
+        return leader.copied()
+
+
 async def test_syncs_and_grants_continue_after_restarts_without_a_leader(tmp_path):
     async with swarm(tmp_path, rate=RATE) as leader:
         tasks, progress = Tasks(leader.a, leader.b), leader.a.standby("s1")
         leader.write("two")
         leader.assign(sync_id="", pair=TERMS)
         await eventually(lambda: report(leader).sync)
-        assert (leader.copied(), leader.a.standby("s1")) == ({"two"}, progress)
+        assert (await copied(leader), leader.a.standby("s1")) == ({"two"}, progress)
         assert report(leader).sync.volumes == leader.standby.volumes
         await leader.a.restart()
         await leader.b.restart()
         count = len(tasks.grants)
         leader.write("new")
-        await eventually(lambda: leader.copied() == {"new"} and tasks.grants[count:])
+        await eventually(lambda: (sync := report(leader).sync) and sync.began.at > 1000 + count)
+        assert await copied(leader) == {"new"}
         assert set(tasks.grants) == {Grantor(standby_id="s1", pair_id="p")}
 
 
@@ -73,7 +80,7 @@ async def test_a_revocation_outlasts_a_restart_and_ends_with_a_last_sync(tmp_pat
         leader.write("last")
         tasks.has_stopped = True
         await eventually(lambda: report(leader).status.fenced_id == "p")
-        assert (leader.copied(), report(leader).sync.ended_tasks) == ({"last"}, ("task",))
+        assert (await copied(leader), report(leader).sync.ended_tasks) == ({"last"}, ("task",))
         assert len(tasks.grants) == count
 
 
