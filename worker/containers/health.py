@@ -201,7 +201,7 @@ class HealthMonitor:
     def suspend(self) -> None:
         """Until ``resume``, no probe starts and the start period stands still.
 
-        A probe in progress goes on: regular freezes would otherwise keep a slow one from ever ending.
+        A probe in progress continues: regular freezes would otherwise keep a slow one from ever ending.
         """
         if self._thawed.is_set():
             self._thawed.clear()

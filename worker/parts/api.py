@@ -16,7 +16,6 @@ from common.events import EventLog
 from common.system.clock import Clock
 from worker.api import NodeParts, endpoint_table
 from worker.api.interfaces import ApiDependencies
-from worker.api.networks import OwnNetworks
 from worker.containers.record import ContainerState
 from worker.facts import machine_facts
 from worker.kernel.fs.reserve import Reserve
@@ -26,6 +25,7 @@ from worker.parts.networks import NetworkParts
 
 if TYPE_CHECKING:
     from common.metrics.reports import NodeMonitor
+    from worker.api.networks import OwnNetworks
 
 
 class WorkerApi:
@@ -41,13 +41,18 @@ class WorkerApi:
     ) -> None:
         self._engine, self._networks, self._description = engine, networks, description
         self._images, self._events, self._clock = engine.images, events, clock
-        deps = ApiDependencies(clock=clock, events=events, new_id=engine.new_id)
-        self.own_networks = OwnNetworks(networks.local, engine.containers, deps)
-        """The networks of this node alone."""
         self.find_container = engine.containers.find
         self.cluster_networks = networks.cluster.known
         self.resolve_image = engine.images.named.resolve_image
         self.image_manifest = engine.images.manifest
+
+    @cached_property
+    def own_networks(self) -> "OwnNetworks":
+        """The networks of this node alone."""
+        from worker.api.networks import OwnNetworks  # noqa: PLC0415 - only for clients
+
+        deps = ApiDependencies(clock=self._clock, events=self._events, new_id=self._engine.new_id)
+        return OwnNetworks(self._networks.local, self._engine.containers, deps)
 
     def endpoints(self) -> list[Endpoint]:
         """The endpoints of the Engine API that concern this node alone."""

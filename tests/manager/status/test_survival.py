@@ -90,7 +90,7 @@ async def test_a_stack_does_not_survive_a_second_loss_without_a_new_standby():
     async with shop(("w2",)) as swarm:
         swarm.kill()
         await swarm.set_state("w1", NodeState.DOWN)
-        assert "on w1 is unavailable already" in answer(swarm)["Text"]
+        assert "on w1 is already unavailable" in answer(swarm)["Text"]
         await swarm.advance(70)
         found = answer(swarm)
         assert (found["Result"], "LossSeconds" in found) == ("no", False)
@@ -112,7 +112,10 @@ async def test_a_service_without_volumes_counts_if_it_is_tied_to_a_node():
         assert answer(swarm, view=view)["Reasons"] == [HIDDEN]
         await swarm.set_state("w3", NodeState.DOWN)
         await swarm.advance(20)
-        assert "not survive the loss of a host now: service web is down" in answer(swarm)["Text"]
+        assert (
+            "not survive the loss of a host now: service web is already down"
+            in answer(swarm)["Text"]
+        )
 
 
 async def test_without_a_quorum_a_task_runs_for_as_long_as_its_standby_renews_it():
