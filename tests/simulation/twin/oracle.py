@@ -143,7 +143,8 @@ class Oracle:
             self._rows[row] = self._now()
             if writer != self._writer:
                 self.violated(Rule.ONE_WRITER, f"on {host}")
-            alone = self._since("contact_or_no_swarmd")
+            has_contact = self._has_standby() or self._has_leader()  # perhaps since the last tick
+            alone = 0.0 if has_contact else self._since("contact_or_no_swarmd")
             is_extended = (
                 self._since("quorum_restarts") < self._since("steady_leader") + RECONNECT_SECONDS
             )
