@@ -44,7 +44,7 @@ def uncovered_mounts(state: State, service: Service) -> Iterator[UncoveredMount]
 
 def uncovered_data(state: State, stack: str) -> list[Reason]:
     """Names each mount of a protected stack whose data a failover leaves behind."""
-    found = []
+    found: list[Reason] = []
     for service in services_under(state, stack):
         of_bind = Code.UNCOVERED_BIND if guards_binds(state, service) else Code.UNGUARDED_BIND
         found += (

@@ -41,7 +41,10 @@ class HostChecker:
                     results = {
                         check.key: await self._find(check, group) for check in assigned.checks
                     }
-                    if self._assigned and (report := HostResults(results=results)) != self._report:
+                    if (
+                        self._assigned is not None
+                        and (report := HostResults(results=results)) != self._report
+                    ):
                         self._report = report
                         self._found.ring()
                 await self._changed.wait(INTERVAL_SECONDS if assigned and assigned.checks else None)
