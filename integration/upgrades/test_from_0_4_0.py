@@ -68,11 +68,18 @@ def configuration(manager, stack):
     ).stdout
 
 
+def released_columns(table):
+    """Without the last one, which 0.4.0 lacks."""
+    lines = table.splitlines()
+    end = lines[0].index("SURVIVES") if "SURVIVES" in lines[0] else None
+    return [line[:end].rstrip() for line in lines]
+
+
 def snapshot(manager):
     return [
         (configuration(manager, stack), [task["ID"] for task in manager.running(f"{stack}_web")])
         for stack in ("shop", "staging")
-    ], manager.ctl("stack", "ls").stdout
+    ], released_columns(manager.ctl("stack", "ls").stdout)
 
 
 def order(swarm, node, orders):

@@ -41,13 +41,14 @@ class HostChecker:
                     results = {
                         check.key: await self._find(check, group) for check in assigned.checks
                     }
-                    if (
-                        self._assigned is not None
-                        and (report := HostResults(results=results)) != self._report
-                    ):
-                        self._report = report
-                        self._found.ring()
+                    self._note(HostResults(results=results))
                 await self._changed.wait(INTERVAL_SECONDS if assigned and assigned.checks else None)
+
+    def _note(self, report: HostResults) -> None:
+        """The session may have ended during the checks."""
+        if self._assigned is not None and report != self._report:
+            self._report = report
+            self._found.ring()
 
     async def report(self, channel: Channel) -> Never:
         """Sends the results after each assignment and each change."""
