@@ -125,7 +125,7 @@ def _state_text(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> str:
 def _command(state: State, facts: Facts) -> str:
     kinds, is_confined = {one.kind for one in facts.problems}, isinstance(state, FilteredState)
     is_recoverable = any(problem.recovery for problem in facts.problems)
-    codes = {problem.why_waiting.code for problem in facts.problems if problem.why_waiting}
+    codes = {problem.why_waiting for problem in facts.problems if problem.why_waiting}
     if Code.SOURCE_LOCKED in codes and not is_confined:
         return swarmctl("swarm unlock")
     if codes and codes <= _NEED_THE_NODE:

@@ -8,7 +8,7 @@ from typing import Final
 
 from common.model.node import Node, node_name
 from common.text.wording import abridged
-from manager.cluster.reasons import Reason, swarmctl
+from manager.cluster.reasons import Code, Reason, swarmctl
 
 NAMED_MAX: Final = 3
 """The most tasks that a reason names."""
@@ -59,8 +59,8 @@ class Problem:
     """Of a service: the lost node on which its affected slots ran, if that holds for all of them."""
     recovery: Reason | None = None
     """Of a volume for which ``node recover`` is the next step: the value of its first reason."""
-    why_waiting: Reason | None = None
-    """Why its failover waits."""
+    why_waiting: Code | None = None
+    """Why its failover waits. A ``Reason`` could name a service of another stack."""
 
     @property
     def key(self) -> tuple[str, str, str]:

@@ -225,7 +225,7 @@ class StandbyCheck:
             ):
                 why = replace(why, code=Code.SOURCE_LOCKED, node=name_of_node(whole, group.node_id))
             problem = _problem(group, "failover-waiting", "not failed over", why.text(state))
-            yield replace(problem, why_waiting=why)
+            yield replace(problem, why_waiting=why.code)
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:
