@@ -282,10 +282,9 @@ class Agent:
             await self._leased.wait()
             if not self._lease.is_saved:
                 self._has_unsaved_contact.set()
-            leased = [runner for runner in self._runners.values() if runner.is_leased]
             self._stop_expired_tasks()
             await self._enforce_leases()
-            if leased:
+            if any(runner.is_leased for runner in self._runners.values()):
                 await self._deps.clock.sleep(LOOK_SECONDS)
             else:
                 self._leased.clear()
