@@ -88,7 +88,7 @@ async def _await_syncs(
         now, found = clock.monotonic(), standbys()
         synced = {name for source in filter(is_done, found) for name in source.assigned.volumes}
         waiting = [source for source in found if not synced.issuperset(source.assigned.volumes)]
-        if any(source.is_syncing for source in found):
+        if any(source.is_syncing for source in waiting):
             active_at = now
         for source in waiting if now >= began + LEADER_SECONDS else ():
             if source.assigned.pair and source.assigned.id not in asked:

@@ -78,6 +78,10 @@ SHUTDOWNS = {
     "for the writers, whatever is assigned": ({0: [SYNCED]}, 5),
     "for one standby of a group": ({0: [SYNCED, replace(SYNCING, id="new")]}, 5),
     "for each group": ({0: [SYNCED, replace(SYNCING, id="t", volumes={"b": 1.0})], 9: []}, 9),
+    "not for the routine syncs of another group": (
+        {0: [STANDBY, replace(SYNCED, id="t", volumes={"b": 1.0}, sync_id="1")]},
+        5 + last_sync.IDLE_SECONDS_MAX,
+    ),
     "briefly without a request": ({0: [STANDBY]}, 5 + last_sync.IDLE_SECONDS_MAX),
     "briefly for a request that nobody serves": (
         {0: [replace(STANDBY, sync_id="stale")]},
