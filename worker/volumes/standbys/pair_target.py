@@ -25,6 +25,7 @@ from common.services.disconnect import CLOCK_DRIFT
 from common.text.connection_errors import reason_of
 from worker.volumes.peers.dialing import TargetDependencies
 from worker.volumes.peers.messages import Renewal, Request, SourceStatus, receive, send
+from worker.volumes.records import on_disk
 from worker.volumes.standby_directory import Generation
 from worker.volumes.standbys.grants import FENCE_SECONDS, Grants
 from worker.volumes.standbys.pair_file import PairFile
@@ -76,7 +77,7 @@ class PairTarget:
         """None until it has read its disk, and has had the time to reach the source."""
         is_linked = self._grants.is_linked(self._now())
         is_early = not is_linked and self._now() < self._created_at + PAUSE_SECONDS
-        if is_early or (self._loaded is None and self.assigned.volumes):
+        if is_early or self._loaded is None:
             return None
         limit = self._file.limit(self.assigned.id) if self.is_fenced else 0.0
         status = PairStatus(
@@ -93,6 +94,8 @@ class PairTarget:
         seen: object = None
         async with run_alongside(self._keep_link()):
             while True:
+                if self._loaded is None and not self.assigned.volumes:
+                    await self._load_deleting()
                 self._grants.advance(self._terms, self._now(), is_stored=self._file.is_stored)
                 if seen != (seen := (self.report(), self.is_fenced, self.due_sync)):
                     self._deps.volumes.changed.notify()
@@ -102,6 +105,16 @@ class PairTarget:
                     LOOK_SECONDS if is_ending else RENEW_SECONDS,
                 )
                 await self._deps.clock.sleep(left if 0 < left < longest else longest)
+
+    async def _load_deleting(self) -> None:
+        """The fence must come with the latest sync: the managers may withdraw the order, and judge the data by it."""
+        directory = self._deps.volumes.standbys.directory(self.assigned.id)
+        try:
+            generation = await on_disk(directory.generation)
+        except SwarmdError as error:
+            _log.warning("the time of standby %s is unknown: %s", self.assigned.id, error)
+            generation = None
+        self.note_disk(generation, is_activated=self._is_activated)
 
     async def _keep_link(self) -> Never:
         while True:

@@ -131,3 +131,18 @@ async def test_a_restarted_target_knows_how_long_after_its_sync_it_has_granted(
         leader.assign(pair=PairTerms(id="p", is_revoked=True))
         await eventually(lambda: report(leader).status and report(leader).status.fenced_id)
         assert int(report(leader).status.granted_within_seconds) == (0 if grants_again else 3657)
+
+
+async def test_a_restarted_target_reports_the_latest_sync_of_a_standby_in_deletion(tmp_path):
+    async with swarm(tmp_path, rate=RATE) as leader:
+        Tasks(leader.a, leader.b)
+        leader.assign(sync_id="", pair=replace(TERMS, interval_seconds=3600))
+        await eventually(lambda: report(leader).sync)
+        latest, terms = report(leader).sync, PairTerms(id="p", is_revoked=True)
+        await leader.b.stop()
+        leader.b.sync.standbys._file_path.unlink()
+        await leader.b.start()
+        async with leader.b.volumes.standbys.lock("s1"):  # delays the deletion
+            leader.b.assign(replace(leader.standby, volumes={}, source_id="", pair=terms))
+            await eventually(lambda: report(leader).status)
+            assert report(leader).sync == latest
