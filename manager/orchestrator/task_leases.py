@@ -88,16 +88,30 @@ def decide(state: State, service: Service, now: float) -> Decision:
             if seconds and grantors.follows_pairs(state, task, node):
                 if not is_node_ready(state, node.id):
                     continue  # It may be dead, and a new leader may not know of the latest syncs.
-                if now < (until := grantors.needed_until(state, service, node, standbys)):
-                    grantor, due = grantors.grantor_for(state, task, standbys), min(due, until)
+                until = grantors.needed_until(state, service, node, standbys)
+                grantor = grantors.grantor_for(state, task, standbys)
+                if now >= until or (extend and is_leaderless and _cannot_renew(state, grantor)):
+                    seconds, grantor = 0.0, None
                 else:
-                    seconds = 0.0
+                    due = min(due, until)
             lease = _next_lease(task, seconds, grantor, extend=extend)
         else:  # A change would not reach the node, and would take away what the managers rely on.
             continue
         if lease != task.lease:
             updates.append(Update(object=changed(task, lease=lease)))
     return Decision(changes=tuple(updates), look_again_at=None if due == math.inf else due)
+
+
+def _cannot_renew(state: State, grantor: Grantor | None) -> bool:
+    """While the quorum restarts. The source could not tell that from a cut, so it would have to pause."""
+    if grantor is None:
+        return False
+    standby = state.standbys[grantor.standby_id]
+    if not is_node_ready(state, standby.target_id):
+        return True
+    target = state.nodes[standby.target_id]
+    is_linked = standby.pair is not None and standby.pair.status.is_linked
+    return not is_shutting_down(target) and (target.description.is_exiting or not is_linked)
 
 
 def _next_lease(

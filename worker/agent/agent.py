@@ -352,12 +352,10 @@ class Agent:
         return True
 
     def awaits_extension(self) -> bool:
-        """Whether a protected task has yet to get the longer lease for a restart of swarmd."""
+        """Whether a protected task has yet to get the longer lease for a restart of swarmd, or to lose its lease."""
         return any(
-            lease.seconds
-            and not (
-                lease.is_extended and runner.reported_status.acknowledged_lease == lease.number
-            )
+            (lease.seconds and not lease.is_extended)
+            or runner.reported_status.acknowledged_lease != lease.number
             for runner in self._runners.values()
             if runner.is_leased and runner.task is not None and (lease := runner.task.lease)
         )

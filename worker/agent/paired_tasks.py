@@ -10,7 +10,7 @@ from common.errors import SwarmdError
 from common.model.copy import changed
 from common.model.pair import ENDED_TASKS_MAX, PAUSE_SECONDS, RENEW_SECONDS, Grantor
 from common.model.task import Task
-from common.services.disconnect import EXTENSION_SECONDS, granting_standbys, grantor_of
+from common.services.disconnect import granting_standbys, grantor_of
 from common.services.service_volumes import volumes_of_task
 from worker.agent.interfaces import Containers
 from worker.agent.lease import Lease
@@ -77,7 +77,6 @@ class PairedTasks:
             leader=lease.leader_silence(),
             grantor=lease.grantor_silence(grantor) if grantor else math.inf,
             pairing=self.now() - self._paired_at.get(grantor, self.now()) if grantor else 0.0,
-            extension_seconds=EXTENSION_SECONDS * task.lease.is_extended,
             has_assignments=self._has_assignments(),
         )
         return must_pause(contacts, is_paused=runner.is_suspended)

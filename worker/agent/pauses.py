@@ -13,8 +13,6 @@ class Contacts:
     grantor: float
     pairing: float
     """This agent has learned of the grantor. After a restart of swarmd, both need time to connect."""
-    extension_seconds: float = 0.0
-    """Of the lease, for an announced restart."""
     has_assignments: bool = True
     """Those of the session with that leader. It may have given the task up."""
 
@@ -24,5 +22,4 @@ def must_pause(contacts: Contacts, *, is_paused: bool) -> bool:
     if is_paused:
         has_leader = contacts.has_assignments and contacts.leader < PAUSE_SECONDS
         return not (has_leader or contacts.grantor < PAUSE_SECONDS)
-    leader = contacts.leader - contacts.extension_seconds
-    return min(leader, contacts.grantor, contacts.pairing) >= PAUSE_SECONDS
+    return min(contacts.leader, contacts.grantor, contacts.pairing) >= PAUSE_SECONDS

@@ -375,6 +375,8 @@ NO_STANDBY, SUSPENDED = standby("unrelated"), changed(0, 0)
 _ENCRYPTION = replace(TRACKING.spec.encryption_config, auto_lock_managers=True)
 AUTOLOCK = replace(TRACKING, spec=replace(TRACKING.spec, encryption_config=_ENCRYPTION))
 PAUSED = new_node("n2", availability=Availability.PAUSE)
+UNLINKED = standby(pair=pair(is_linked=False))
+RENEWED = replace(EXTENDED, grantor=GRANTED.grantor)
 NEEDS = {
     "a pair": (task(FIRST), PAIR, GRANTED),
     "it has its grantor": (PAIRED, PAIR, UNCHANGED),
@@ -400,6 +402,17 @@ NEEDS = {
     "it does not need the paused target": (task(FIRST), as_manager(PAUSED), M2, M3, UNCHANGED),
     "the target was just removed": (task(FIRST), standby(target_id="gone"), UNCHANGED),
     "a manager restarts": (task(FIRST), as_manager(EXITS), M2, M3, EXTENDED),
+    "the quorum restarts": (task(FIRST), PAIR, M1_EXITS, RENEWED),
+    "so does the target": (task(FIRST), PAIR, M1_EXITS, new_node("n2", is_exiting=True), SUSPENDED),
+    "the quorum restarts, and the target is down": (task(FIRST), PAIR, M1_EXITS, down("n2"), SUSPENDED),
+    "the quorum restarts, and there is no link": (task(FIRST), UNLINKED, M1_EXITS, SUSPENDED),
+    "the quorum exits, and the target shuts down": (
+        task(FIRST), PAIR, M1_EXITS, new_node("n2", is_exiting=True, is_shutting_down=True), RENEWED,
+    ),
+    "the quorum exits, and the source shuts down": (
+        task(FIRST), UNLINKED, M1_EXITS, new_node("n1", is_exiting=True, is_shutting_down=True), GRANTED,
+    ),
+    "only the source restarts, without a link": (task(FIRST), UNLINKED, EXITS, RENEWED),
     "it restarts with autolock": (task(FIRST), AUTOLOCK, as_manager(EXITS), M2, M3, SUSPENDED),
     "it runs with autolock": (task(FIRST), AUTOLOCK, as_manager(NEW), M2, M3, UNCHANGED),
     "its host shuts down with autolock": (
@@ -518,6 +531,7 @@ EQUIVALENT = {
     ],
     lease_expiry: ["note: without node is None"],  # a removed node is not down
     task_leases: [
+        "_cannot_renew: without standby.pair is not None",  # a grantor has a pair
         "_wanted_seconds: without own",  # ``lease_of`` is never None there
         # This only saves the loop.
         "decide: never service.protection is None and (not any((task.lease for task in tasks)))",

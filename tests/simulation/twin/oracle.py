@@ -26,7 +26,7 @@ STALL_SECONDS = 30.0
 """A sync whose link is cut counts as running until its connection times out."""
 REBOOT_WAIT_SECONDS = 120.0
 EXTENSION_SECONDS = 40.0
-"""What the manual adds to the lease for an announced exit of swarmd on the source, or of the quorum."""
+"""What the manual adds to the lease for an announced exit of swarmd on the source."""
 
 
 class Rule(Enum):
@@ -95,14 +95,6 @@ class Oracle:
 
     def exiting(self, host, how):
         self.note(f"{host} {how.value}")
-        managers = self._swarm.managers
-        left = [
-            name
-            for name in managers
-            if name != host and name not in self._absences and self._swarm.path_to_leader(name)
-        ]
-        is_announced = host in managers and how not in (Exit.KILL, Exit.POWER_CUT)
-        self._mark(quorum_restarts=is_announced and 2 * len(left) <= len(managers))
         silence = "no_standby" if how is Exit.SHUTDOWN else "no_leader"
         self._absences[host] = Absence(how, self._now(), self._since(silence) > RECONNECT_SECONDS)
 
@@ -145,10 +137,7 @@ class Oracle:
                 self.violated(Rule.ONE_WRITER, f"on {host}")
             has_contact = self._has_standby() or self._has_leader()  # perhaps since the last tick
             alone = 0.0 if has_contact else self._since("contact_or_no_swarmd")
-            is_extended = (
-                self._since("quorum_restarts") < self._since("steady_leader") + RECONNECT_SECONDS
-            )
-            if alone > PAUSE_SECONDS[1] + EXTENSION_SECONDS * is_extended:
+            if alone > PAUSE_SECONDS[1]:
                 self._rows_alone.add(row)
         return row
 

@@ -59,6 +59,25 @@ async def test_either_contact_keeps_it_running(tmp_path):
         assert await site.passes(40, agent) == {"running"}
 
 
+async def test_a_lease_that_is_extended_for_a_restart_does_not_delay_the_pause(tmp_path):
+    site = Site(tmp_path)
+    async with site.running(), site.agent() as agent:
+        await site.assign("db", lease=replace(LEASE, seconds=60, is_extended=True))
+        await site.passes(6, agent)
+        site.cut()
+        await site.passes(PAUSE_SECONDS)
+        assert await site.passes(1) == {"paused"}
+
+
+async def test_an_exit_waits_until_the_supervisor_knows_that_the_lease_is_gone(tmp_path):
+    async with paired(tmp_path) as (site, agent):
+        runner = agent._runners["db"]
+        runner.task = replace(runner.task, service_labels={}, lease=TaskLease(seconds=0, number=2))
+        assert agent.awaits_extension()
+        await site.passes(2)
+        assert (agent.awaits_extension(), site.stop_limit()) == (False, NEVER)
+
+
 @pytest.mark.parametrize("returns", ["leader", "standby"])
 async def test_it_is_paused_without_both_and_resumes_with_one(tmp_path, returns):
     async with paired(tmp_path) as (site, agent):
@@ -142,8 +161,6 @@ async def test_a_standby_can_stop_it_only_without_a_leader(tmp_path):
         ({"grantor": 4.9}, False, False),
         ({"pairing": 4.9}, False, True),
         ({"leader": 0, "has_assignments": False}, False, True),
-        ({"leader": 44.9, "extension_seconds": 40}, False, True),
-        ({"leader": 45, "extension_seconds": 40}, True, True),
     ],
 )
 def test_when_it_is_paused(fields, pauses, stays_paused):
