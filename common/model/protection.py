@@ -16,7 +16,8 @@ class Protection:
     failover_after_seconds: Seconds | None = 0.0
     """For how long a lost node is waited for at least; None: there is no failover. Needs ``pairs``."""
     guards_binds: bool = False
-    """No service leaves the files in a writable bind behind. False if 0.4.0 has protected it. Needs ``pairs``."""
+    """No service leaves the files in a writable bind behind, and no limit per node spreads replicas to empty volumes.
+    False if 0.4.0 has protected it. Needs ``pairs``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -28,11 +28,16 @@ def keeps_anonymous_volumes(labels: Mapping[str, str]) -> bool:
 
 def declaration_of(labels: Mapping[str, str], target: str) -> str:
     """What a service with these labels declares about its mount at a path: "shared", "disposable" or ""."""
+    return declarations(labels).get(normpath(target), "")
+
+
+def declarations(labels: Mapping[str, str]) -> Mapping[str, str]:
+    """The entries of ``swarmd.mounts``, by normalized path."""
     try:
         declared: Mapping[str, str] = table.MOUNTS.type.parse(labels.get(table.MOUNTS.name, ""))
     except ValueError:  # an older release has stored it without validation
-        return ""
-    return declared.get(normpath(target), "")
+        return {}
+    return declared
 
 
 def leaves_volumes(node_labels: Mapping[str, str]) -> bool:

@@ -49,7 +49,8 @@ def explain(
         loads, text = list(filter(None, map(cluster.node, sorted(location.nodes)))), location.reason
     why = _explanation(requirement, cluster.service_tasks(service_id), loads)
     reasons = "; ".join(filter(None, (why.reasons, reserved)))
-    return Explanation(f"{text} ({reasons})" if reasons else text, why.details)
+    details = "; ".join(filter(None, (why.details, why.reasons and location.advice)))
+    return Explanation(f"{text} ({reasons})" if reasons else text, details)
 
 
 def explain_preassigned(task: Task, cluster: Cluster) -> Explanation:

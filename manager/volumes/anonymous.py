@@ -4,11 +4,12 @@ A task gets such a volume for a mount without a source, and for each ``VOLUME`` 
 that path: a mount of a parent directory does not cover it. Agents report these paths once the container exists.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from posixpath import normpath
 from typing import Final, NamedTuple
 
-from common.labels.table import BACKUP
+from common.labels.table import BACKUP, MOUNTS
+from common.labels.values import SHARED
 from common.model.container_spec import Mount, MountType, VolumeOptions
 from common.model.service import Service
 from common.model.task import IMAGE_VOLUME_CHARS_MAX, IMAGE_VOLUMES_MAX, Task, TaskSpec, may_run
@@ -16,11 +17,11 @@ from common.services.backup_labels import is_backed_up
 from common.services.constraints import parse_constraints
 from common.services.revisions import current_revision
 from common.services.scaling import sleep_after_seconds
-from common.services.volume_labels import declaration_of, keeps_anonymous_volumes
+from common.services.volume_labels import declaration_of, declarations, keeps_anonymous_volumes
 from common.text.plain_text import one_line
 from common.text.wording import and_more
 from manager.store.state import State
-from manager.volumes.claims import clone_of
+from manager.volumes.claims import clone_of, has_had_container
 
 SERVICES_MAX: Final = 20
 """The most services that one request warns of."""
@@ -56,17 +57,20 @@ def anonymous_volumes(service: Service, tasks: Iterable[Task]) -> list[Anonymous
     )
 
 
-def current_anonymous_volumes(state: State, service: Service) -> list[AnonymousVolume]:
-    """Those of the service's present spec and image."""
+def _tasks_of_current_image(state: State, service: Service) -> Iterator[Task]:
     template = service.spec.task_template
     digests = "", current_revision(service).image.digest
-    tasks = (
+    return (
         task
         for task in state.tasks_of_service(service.id)
         if task.image_digest in digests and _image(task.spec) == _image(template)
     )
-    covered = {shown_path(mount.target) for mount in _mounts(template)}
-    found = anonymous_volumes(service, tasks)
+
+
+def current_anonymous_volumes(state: State, service: Service) -> list[AnonymousVolume]:
+    """Those of the service's present spec and image."""
+    covered = {shown_path(mount.target) for mount in _mounts(service.spec.task_template)}
+    found = anonymous_volumes(service, _tasks_of_current_image(state, service))
     return [one for one in found if not (one.is_from_image and one.path in covered)]
 
 
@@ -101,6 +105,21 @@ def deploy_warnings(state: State, service: Service) -> list[str]:
     parents = tuple(f"{shown_path(mount.target)}/" for mount in mounts if mount.source)
     hiding = [one for one in found if one.is_from_image and one.path.startswith(parents)]
     return _warning(service, hiding, "is not in the mount of its parent directory")
+
+
+def declaration_warnings(state: State, service: Service) -> Iterator[str]:
+    """Of paths in ``swarmd.mounts`` without a mount. Until a container exists, a disposable one may be a ``VOLUME``."""
+    if not (declared := declarations(service.spec.labels)):
+        return
+    tasks = [*filter(has_had_container, _tasks_of_current_image(state, service))]
+    mounted = {normpath(mount.target) for mount in _mounts(service.spec.task_template)}
+    mounted.update(*map(_reported, tasks))
+    for path, kind in declared.items():
+        if path not in mounted and (tasks or kind == SHARED):
+            yield (
+                f"service {service.spec.name}: {shown_path(path)} in the label {MOUNTS.name} matches "
+                "no mount and has no effect: use the exact path of a mount in the container"
+            )
 
 
 def departure_warnings(state: State, tasks: Iterable[Task]) -> list[str]:

@@ -19,7 +19,13 @@ from common.text.wording import and_more
 from manager.store.changes import ClaimVolume
 from manager.store.indexes import group_key
 from manager.store.state import State
-from manager.volumes.affinity import Affinity, Bond, affinity_of_claim, affinity_without_claim
+from manager.volumes.affinity import (
+    Affinity,
+    Bond,
+    affinity_of_claim,
+    affinity_without_claim,
+    why_replicas_wait,
+)
 from manager.volumes.claims import (
     DOWN,
     DRAINED,
@@ -70,6 +76,8 @@ class Location:
     """Those with its data, which may be paused or still being drained; None: any node. Empty: it waits."""
     reason: str = ""
     """Why only these, for users."""
+    advice: str = ""
+    """What to do if they have no room."""
     preferred: frozenset[str] = frozenset()
     excluded: frozenset[str] = frozenset()
     features: tuple[str, ...] = ()
@@ -250,7 +258,8 @@ def _combine(state: State, service: Service, task: Task, affinities: Sequence[Af
     free = [affinity for affinity in affinities if affinity not in tied]
     excluded = frozenset[str]().union(*(affinity.excluded for affinity in free))
     if tied:
-        return Located(location=_on_copies(state, task, tied, excluded))
+        location = _on_copies(state, task, tied, excluded)
+        return Located(location=replace(location, advice=why_replicas_wait(service)))
     preferred = _preferred(free)
     # A preferred node has data, which matters more than its release.
     features = () if preferred else features_to_store(service)

@@ -8,6 +8,7 @@ from common.features import PAIRS, is_enabled
 from common.model.protection import DEFAULT_MAX_LOSS_SECONDS, Protection, ServiceProtection
 from common.model.service import Outcome, Replicated, Service
 from common.model.stack import STACK_LABEL
+from common.services.jobs import is_per_node
 from common.services.revisions import has_earlier_tasks, revisions_of, spec_of
 from common.services.scaling import most_replicas
 from common.services.service_volumes import (
@@ -19,8 +20,8 @@ from common.services.service_volumes import (
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.indexes import stack_of_claimed
 from manager.store.state import State
-from manager.volumes.affinity import tasks_per_node_max
-from manager.volumes.claims import has_options
+from manager.volumes.affinity import exceeded_node_limit
+from manager.volumes.claims import has_data, has_options, shares_volumes
 from manager.volumes.stack_groups import stack_groups
 
 STANDBY_SECONDS: Final = 10.0
@@ -85,7 +86,7 @@ class Services:
             max_loss_seconds=protection.max_loss_seconds,
             failover_after_seconds=protection.failover_after_seconds,
         )
-        sharing = {key for key, service in users.items() if self._can_share(service)}
+        sharing = {key for key, service in users.items() if self._can_share(service, protection)}
         # The groups depend on which replicas share, and on the present groups.
         members = (
             replace(
@@ -134,17 +135,19 @@ class Services:
             others.update(name for one, _ in self._mounts(volume.name) for name in _stacks_of(one))
         return list(dict.fromkeys(filter(None, (*_stacks_of(service), *sorted(others)))))
 
-    def _can_share(self, service: Service) -> bool:
-        """Not if the replicas have separate copies already, or their spec keeps them apart."""
+    def _can_share(self, service: Service, protection: Protection) -> bool:
+        """Not if the replicas have separate copies already, or their spec has spread them under 0.4.0."""
         spec, count = service.spec, most_replicas(service.spec) or 0
         if count <= 1 or not (
             isinstance(spec.mode, Replicated) and is_enabled(self.state.cluster(), PAIRS)
         ):
             return False
-        ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
-        if tasks_per_node_max(spec.task_template, ports) == 1:
-            return False
         volumes = self._followed(service)
+        if limit := exceeded_node_limit(service):
+            is_spread = all(self._is_on_nodes(volume, count / limit) for volume in volumes)
+            # A copy that appears later must not release the replicas that wait.
+            if not protection.guards_binds or (is_spread and not shares_volumes(service)):
+                return False
         used = [
             copy
             for volume in volumes
@@ -153,6 +156,16 @@ class Services:
         ]
         return len({copy.node_id for copy in used}) <= 1 and not all(
             volume.is_per_slot for volume in volumes
+        )
+
+    def _is_on_nodes(self, volume: NamedVolume, needed: float) -> bool:
+        """Whether each slot has its own, a global service fills it everywhere, or enough nodes have data in it."""
+        copies = self.state.volumes.named(volume.name)
+        writers = (service for service, mount in self._mounts(volume.name) if mount.writes)
+        return (
+            volume.is_per_slot
+            or any(is_per_node(service.spec.mode) for service in writers)
+            or sum(has_data(copy) and not (copy.stale or copy.move_id) for copy in copies) >= needed
         )
 
     def _volumes_of_stack(self, stack: str, updating: Sequence[Service]) -> Iterator[NamedVolume]:

@@ -28,7 +28,8 @@ from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.cluster.quorum import why_no_quorum
 from manager.store.state import State
-from manager.volumes.anonymous import deploy_warnings
+from manager.volumes.affinity import why_replicas_wait
+from manager.volumes.anonymous import declaration_warnings, deploy_warnings
 from manager.volumes.claims import (
     clone_of,
     has_data,
@@ -67,6 +68,8 @@ def service_warnings(state: State, service: Service) -> list[str]:
         volumes = []
     found = [text for volume in volumes for text in _about_volume(state, service, volume)]
     found += overruled_off_warnings(service)
+    if why := why_replicas_wait(service):
+        found.append(f"service {service.spec.name} cannot run all its replicas: {why}")
     anonymous = [*data_warnings(state, service), *_about_anonymous(state, service)]
     over_limit = filter(None, [why_over_limit(service)])
     return first_warnings([*over_limit, *anonymous, *found], WARNINGS_MAX)
@@ -176,6 +179,7 @@ def data_warnings(state: State, service: Service) -> list[str]:
         found += unrecovered_warnings(state, copies)
     if mounts_volumes(service.spec.task_template):
         found += inherited_standby_warnings(state, service)
+    found += first_warnings(declaration_warnings(state, service), WARNINGS_MAX)
     return [*found, *deploy_warnings(state, service), *quorum_warnings(state, service)]
 
 

@@ -16,7 +16,9 @@ from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import requirement_from, requirement_of_service
 from manager.store.state import State
+from manager.volumes.affinity import exceeded_node_limit
 from manager.volumes.anonymous import shown_path
+from manager.volumes.claims import shares_volumes
 from manager.volumes.groups import VolumeGroup, joined, parts_of, suits_all
 from manager.volumes.host_needs import why_host_unfit
 from manager.volumes.move_checks import unsuitable_target
@@ -124,7 +126,10 @@ def _with_tasks(group: VolumeGroup, staying: Collection[str]) -> Iterator[Servic
         if not user.is_scaled_away
     }
     for service in active.values():
-        count = left.get(service.id, awake_replicas(service))
+        # Shared replicas beyond the limit are pending on any node, and must not prevent a failover.
+        limit = shares_volumes(service) and exceeded_node_limit(service)
+        wanted = awake_replicas(service)
+        count = left.get(service.id, min(wanted, limit or wanted))
         left[service.id] = count - 1
         if count > 0 and service.spec.name not in staying:
             yield service

@@ -97,3 +97,14 @@ async def test_the_paths_of_a_hostile_image_or_node_are_bounded_plain_text(monke
             *["VOLUME of the image"] * 2,
             f"{IMAGE_VOLUMES_MAX - 2} more, which `swarmctl backup status` or `volume ls --all-nodes` lists",
         ]
+
+
+async def test_a_declared_path_without_a_mount_is_named_once_it_cannot_be_a_volume_of_the_image():
+    labels = {"swarmd.mounts": "/db/:shared,/cache:disposable,/nfs:shared,/logs:disposable"}
+    async with running(["/cache"], PARENT, labels=labels) as cluster:
+        nfs, logs = service_warnings(cluster.state, cluster.state.services["db"])
+        assert "/nfs in the label swarmd.mounts matches no mount" in nfs
+        assert "/logs in the label" in logs
+        assert warnings(cluster)["rollout"] == nfs + logs
+        updated = await cluster.change_spec("db", task_template=template(PARENT, image="ok:2"))
+        assert service_warnings(cluster.state, updated) == [nfs]
