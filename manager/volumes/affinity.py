@@ -4,12 +4,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from common.model.endpoint import PortConfig, PublishMode
 from common.model.service import Service
 from common.model.task import Task, TaskSpec, TaskState, may_run
 from common.model.volume import VolumeCopy
-from common.network.host_ports import ports_at_of
-from common.services.scaling import most_replicas
 from common.services.service_volumes import NamedVolume
 from common.text.wording import and_more
 from manager.store.state import State
@@ -26,7 +23,6 @@ from manager.volumes.claims import (
     is_replaced_while_down,
     live_users,
     mounted_volume,
-    shares_volumes,
     single_writers,
     suits,
     tasks_of_users,
@@ -34,7 +30,7 @@ from manager.volumes.claims import (
     was_never_created,
     why_unusable,
 )
-from manager.volumes.groups import can_meet
+from manager.volumes.groups import can_meet, tasks_per_node_max
 from manager.volumes.standbys import needs_recovery
 
 
@@ -99,33 +95,6 @@ def _why_clone_waits(state: State, claimed: VolumeCopy) -> str:
         return f"{where}, which is down: `swarmctl stack clone --replace` copies the data again"
     is_left = is_left_behind(state, claimed)
     return f"{where}, which is drained: a rehearsal does not move" if is_left else ""
-
-
-def tasks_per_node_max(spec: TaskSpec, ports: Iterable[PortConfig]) -> int:
-    """How many tasks of a service fit on one node by its limit and its host ports; 0: any number."""
-    ports = (*ports, *ports_at_of(spec))
-    if any(port.publish_mode is PublishMode.HOST and port.published_port for port in ports):
-        return 1
-    return 0 if spec.placement is None else spec.placement.max_replicas
-
-
-def exceeded_node_limit(service: Service) -> int:
-    """``tasks_per_node_max`` if the service can have more replicas than that; else 0."""
-    spec = service.spec
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
-    limit = tasks_per_node_max(spec.task_template, ports)
-    return limit if limit < (most_replicas(spec) or 0) else 0
-
-
-def why_replicas_wait(service: Service) -> str:
-    """The reason and the advice if they share their volumes, but do not fit on one node; else ""."""
-    if not (shares_volumes(service) and (limit := exceeded_node_limit(service))):
-        return ""
-    return (
-        "replicas in a protected stack share one copy of a volume, and a host port or "
-        f"max_replicas_per_node allows only {limit} on its node: scale to {limit}, or remove that "
-        "limit (use a route or an ingress port)"
-    )
 
 
 def _is_crowded_out(state: State, task: Task, claimed: VolumeCopy) -> bool:

@@ -3,9 +3,13 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from common.model.endpoint import PortConfig, PublishMode
 from common.model.node import Node
 from common.model.service import Service
+from common.model.task import TaskSpec
 from common.model.volume import VolumeCopy, VolumeUser
+from common.network.host_ports import ports_at_of
+from common.services.scaling import most_replicas
 from common.services.service_volumes import NamedVolume, follows_volumes, volumes_of_service
 from manager.store.indexes import group_key
 from manager.store.state import State
@@ -14,6 +18,7 @@ from manager.volumes.claims import (
     claimed_slots,
     has_options,
     live_users,
+    shares_volumes,
     suits,
     wants_one_copy,
 )
@@ -139,6 +144,33 @@ def joined(groups: Sequence[VolumeGroup]) -> VolumeGroup:
 def _is_colocated(service: Service, volume: NamedVolume) -> bool:
     is_spread = volume.is_per_slot or volume.options_digest or not volume.is_pinned
     return not is_spread and wants_one_copy(service, volume)
+
+
+def tasks_per_node_max(spec: TaskSpec, ports: Iterable[PortConfig]) -> int:
+    """How many tasks of a service fit on one node by its limit and its host ports; 0: any number."""
+    ports = (*ports, *ports_at_of(spec))
+    if any(port.publish_mode is PublishMode.HOST and port.published_port for port in ports):
+        return 1
+    return 0 if spec.placement is None else spec.placement.max_replicas
+
+
+def exceeded_node_limit(service: Service) -> int:
+    """``tasks_per_node_max`` if the service can have more replicas than that; else 0."""
+    spec = service.spec
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    limit = tasks_per_node_max(spec.task_template, ports)
+    return limit if limit < (most_replicas(spec) or 0) else 0
+
+
+def why_replicas_wait(service: Service) -> str:
+    """The reason and the advice if they share their volumes, but do not fit on one node; else ""."""
+    if not (shares_volumes(service) and (limit := exceeded_node_limit(service))):
+        return ""
+    return (
+        "replicas in a protected stack share one copy of a volume, and a host port or "
+        f"max_replicas_per_node allows only {limit} on its node: scale to {limit}, or remove that "
+        "limit (use a route or an ingress port)"
+    )
 
 
 def suits_all(services: Iterable[Service], node: Node) -> bool:

@@ -19,13 +19,7 @@ from common.text.wording import and_more
 from manager.store.changes import ClaimVolume
 from manager.store.indexes import group_key
 from manager.store.state import State
-from manager.volumes.affinity import (
-    Affinity,
-    Bond,
-    affinity_of_claim,
-    affinity_without_claim,
-    why_replicas_wait,
-)
+from manager.volumes.affinity import Affinity, Bond, affinity_of_claim, affinity_without_claim
 from manager.volumes.claims import (
     DOWN,
     DRAINED,
@@ -51,6 +45,7 @@ from manager.volumes.groups import (
     group_of,
     services_of_groups,
     suits_all,
+    why_replicas_wait,
 )
 from manager.volumes.history_notes import successor_of
 from manager.volumes.locks import lock_of_move, moving_text

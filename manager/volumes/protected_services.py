@@ -20,8 +20,8 @@ from common.services.service_volumes import (
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.indexes import stack_of_claimed
 from manager.store.state import State
-from manager.volumes.affinity import exceeded_node_limit
 from manager.volumes.claims import has_data, has_options, shares_volumes
+from manager.volumes.groups import exceeded_node_limit
 from manager.volumes.stack_groups import stack_groups
 
 STANDBY_SECONDS: Final = 10.0
@@ -162,11 +162,9 @@ class Services:
         """Whether each slot has its own, a global service fills it everywhere, or enough nodes have data in it."""
         copies = self.state.volumes.named(volume.name)
         writers = (service for service, mount in self._mounts(volume.name) if mount.writes)
-        return (
-            volume.is_per_slot
-            or any(is_per_node(service.spec.mode) for service in writers)
-            or sum(has_data(copy) and not (copy.stale or copy.move_id) for copy in copies) >= needed
-        )
+        is_global = any(is_per_node(service.spec.mode) for service in writers)
+        filled = sum(has_data(copy) and not (copy.stale or copy.move_id) for copy in copies)
+        return volume.is_per_slot or is_global or filled >= needed
 
     def _volumes_of_stack(self, stack: str, updating: Sequence[Service]) -> Iterator[NamedVolume]:
         """Those that its services follow, and those that it has created and others follow."""

@@ -28,7 +28,6 @@ from common.text.warning_lists import first_warnings
 from common.text.wording import and_more
 from manager.cluster.quorum import why_no_quorum
 from manager.store.state import State
-from manager.volumes.affinity import why_replicas_wait
 from manager.volumes.anonymous import declaration_warnings, deploy_warnings
 from manager.volumes.claims import (
     clone_of,
@@ -48,7 +47,7 @@ from manager.volumes.claims import (
 )
 from manager.volumes.empty_starts import empty_starts
 from manager.volumes.failovers import unprepared_writer
-from manager.volumes.groups import suits_all
+from manager.volumes.groups import suits_all, why_replicas_wait
 from manager.volumes.histories import records_histories
 from manager.volumes.inventory import Inventory
 from manager.volumes.locks import is_being_recovered

@@ -16,10 +16,9 @@ from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import requirement_from, requirement_of_service
 from manager.store.state import State
-from manager.volumes.affinity import exceeded_node_limit
 from manager.volumes.anonymous import shown_path
 from manager.volumes.claims import shares_volumes
-from manager.volumes.groups import VolumeGroup, joined, parts_of, suits_all
+from manager.volumes.groups import VolumeGroup, exceeded_node_limit, joined, parts_of, suits_all
 from manager.volumes.host_needs import why_host_unfit
 from manager.volumes.move_checks import unsuitable_target
 
@@ -128,8 +127,7 @@ def _with_tasks(group: VolumeGroup, staying: Collection[str]) -> Iterator[Servic
     for service in active.values():
         # Shared replicas beyond the limit are pending on any node, and must not prevent a failover.
         limit = shares_volumes(service) and exceeded_node_limit(service)
-        wanted = awake_replicas(service)
-        count = left.get(service.id, min(wanted, limit or wanted))
+        count = left.get(service.id, min(awake_replicas(service), limit or len(active)))
         left[service.id] = count - 1
         if count > 0 and service.spec.name not in staying:
             yield service
