@@ -144,7 +144,7 @@ class Services:
             return False
         volumes = self._followed(service)
         if limit := exceeded_node_limit(service):
-            is_spread = all(self._is_on_nodes(volume, count / limit) for volume in volumes)
+            is_spread = all(self._may_spread(volume, count / limit) for volume in volumes)
             # A copy that appears later must not release the replicas that wait.
             if not protection.guards_binds or (is_spread and not shares_volumes(service)):
                 return False
@@ -158,13 +158,13 @@ class Services:
             volume.is_per_slot for volume in volumes
         )
 
-    def _is_on_nodes(self, volume: NamedVolume, needed: float) -> bool:
-        """Whether each slot has its own, a global service fills it everywhere, or enough nodes have data in it."""
+    def _may_spread(self, volume: NamedVolume, needed: float) -> bool:
+        """Whether each slot has its own, a global service fills it, or none or enough nodes have data in it."""
         copies = self.state.volumes.named(volume.name)
         writers = (service for service, mount in self._mounts(volume.name) if mount.writes)
         is_global = any(is_per_node(service.spec.mode) for service in writers)
         filled = sum(has_data(copy) and not (copy.stale or copy.move_id) for copy in copies)
-        return volume.is_per_slot or is_global or filled >= needed
+        return volume.is_per_slot or is_global or not 0 < filled < needed
 
     def _volumes_of_stack(self, stack: str, updating: Sequence[Service]) -> Iterator[NamedVolume]:
         """Those that its services follow, and those that it has created and others follow."""

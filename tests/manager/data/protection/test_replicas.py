@@ -107,6 +107,7 @@ async def test_a_pending_replica_says_what_to_do_and_starts_without_the_limit(li
     async with site(SHOP, ("w2", "w3")) as found:
         await protect(found.world, protection=GUARDED)
         await found.made.create("web", "uploads", labels=SHOP)
+        await found.made.write("b")
         spec = found.state.services["web"].spec
         await scale_with_limit(found, limit)
         await found.made.create("later", "uploads", mode=Global())  # its copies release no replica
@@ -136,4 +137,14 @@ async def test_a_node_limit_still_spreads_replicas(protection, volume, writers):
         await protect(found.world, protection=protection)
         await found.made.create("web", volume, labels=SHOP)
         await scale_with_limit(found, 1)
+        assert hosts(found) == ["w1", "w2", "w3"]
+
+
+async def test_replicas_with_a_host_port_spread_over_a_new_volume():
+    async with site(SHOP, ("w2", "w3")) as found:
+        await protect(found.world, protection=GUARDED)
+        await found.made.create("web", "uploads", mode=0, labels=SHOP)
+        await scale_with_limit(found, HOST_PORT)
+        await found.made.write("b")
+        await found.advance(60)
         assert hosts(found) == ["w1", "w2", "w3"]
