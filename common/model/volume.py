@@ -51,6 +51,11 @@ class Failover:
     data_at: Timestamp
     fenced_at: Timestamp
 
+    @property
+    def loss_seconds(self) -> float:
+        """0.0 if the standby had all writes."""
+        return self.fenced_at - self.data_at
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Staleness:

@@ -267,8 +267,8 @@ def _events_of_recovery(state: State, old: Recovery, new: Recovery) -> Iterator[
                 else "all data",
             }
             if (failover := group.failover) is not None:
-                attributes["maxloss"] = exact_span(failover.fenced_at - failover.data_at)
-                if failover.fenced_at == failover.data_at:
+                attributes["maxloss"] = exact_span(failover.loss_seconds)
+                if not failover.loss_seconds:
                     attributes["lost"] = "nothing"
             yield "volume", "failover" if failover else "recover", volume.name, attributes
 

@@ -289,7 +289,7 @@ def is_lossless(copy: VolumeCopy) -> bool:
     """Whether a failover that lost no writes has replaced it, and the user has not decided about it."""
     stale = copy.stale
     failover = stale.failover if stale and stale.reason is StaleReason.RECOVERED else None
-    return failover is not None and failover.fenced_at == failover.data_at
+    return failover is not None and not failover.loss_seconds
 
 
 def is_left_by_move(copy: VolumeCopy) -> bool:

@@ -72,7 +72,7 @@ def _existed_at(copy: VolumeCopy, history: History, moment: float) -> bool:
 def stale_data_at(copy: VolumeCopy) -> float:
     """The time of the data of a copy that is no longer written; 0.0 if it is unknown."""
     failover = copy.stale.failover if copy.stale else None
-    if failover and failover.fenced_at == failover.data_at:
+    if failover and not failover.loss_seconds:
         return failover.data_at
     return copy.lost_at or (copy.stale.since if copy.stale else 0.0)
 

@@ -13,7 +13,7 @@ from common.model.read_check import ReadCheck
 from common.model.volume import VolumeCopy
 from manager.store.state import State
 from manager.volumes.claims import is_lossless
-from manager.volumes.histories import history_id, history_of
+from manager.volumes.histories import history_id, history_of, stale_data_at
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.old_copies import current_copies, is_unavailable, stale_by_name
 from manager.volumes.readers import unpinned_services
@@ -29,7 +29,7 @@ def can_expire(state: State, copy: VolumeCopy) -> bool:
     is_supported = is_enabled(state.cluster(), PAIRS) and node is not None and supports(node, PAIRS)
     return (
         is_supported
-        and _synced_at(copy) > rolled_back_at(state)
+        and stale_data_at(copy) > rolled_back_at(state)
         and not unpinned_services(state, copy, writes=True)
     )
 
@@ -49,11 +49,7 @@ def unchanged_since(state: State, check: ReadCheck) -> dict[str, float]:
     copy = state.copies.get(check.subject_id)
     if copy is None or not is_lossless(copy) or copy.node_id != check.node_id:
         return {}
-    return {copy.name: _synced_at(copy) + state.time.offset_of(copy.node_id) + MARGIN_SECONDS}
-
-
-def _synced_at(copy: VolumeCopy) -> float:
-    return copy.stale.failover.data_at if copy.stale and copy.stale.failover else 0.0
+    return {copy.name: stale_data_at(copy) + state.time.offset_of(copy.node_id) + MARGIN_SECONDS}
 
 
 def _continues(state: State, current: VolumeCopy, old: VolumeCopy) -> bool:
@@ -64,4 +60,4 @@ def _continues(state: State, current: VolumeCopy, old: VolumeCopy) -> bool:
     while history is not None and history.id != history_id(old):
         until = min(until, history.branched_at)
         history = earlier.pop(history.parent_id, None)
-    return history is not None and until >= _synced_at(old)
+    return history is not None and until >= stale_data_at(old)

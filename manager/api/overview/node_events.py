@@ -55,20 +55,19 @@ def _switches(state: State, recovery: Recovery) -> Iterator[Json]:
         detail = _detail(state, group)
         yield _event(recovery.node_id, recovery.node_name, kind, group.switched_at, detail)
     for group in recovery.returned:
-        volumes = named("volume", [volume.name for volume in group.volumes])
-        detail = f"the failover of {volumes} was cancelled, losing no writes"
+        detail = f"the failover of {named('volume', group.names)} was cancelled, losing no writes"
         yield _event(recovery.node_id, recovery.node_name, "recovery", group.returned_at, detail)
 
 
 def _detail(state: State, group: RecoveredGroup) -> str:
     services = and_more(sorted({user.service for one in group.volumes for user in one.users}))
-    volumes = named("volume", [one.name for one in group.volumes])
+    volumes = named("volume", group.names)
     text = (
         f"{volumes} of {services} went to {name_of_node(state, group.target_id) or 'other nodes'}"
     )
     if group.failover is None:
         return text
-    seconds = group.failover.fenced_at - group.failover.data_at
+    seconds = group.failover.loss_seconds
     return f"{text}, losing {f'at most {exact_span(seconds)} of' if seconds else 'no'} writes"
 
 

@@ -63,7 +63,7 @@ class GivenUp:
         """What is lost with it, for users."""
         stale = self.copy.stale
         if stale is not None and (failover := stale.failover) is not None:
-            seconds = failover.fenced_at - failover.data_at
+            seconds = failover.loss_seconds
             return f"up to {exact_span(seconds)} of lost writes" if seconds else "no lost writes"
         reason = stale.reason if stale else None
         if reason is StaleReason.MOVED:

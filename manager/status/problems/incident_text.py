@@ -71,11 +71,8 @@ def incident_of(state: State, facts: Facts) -> Incident:
     earlier = [
         copy
         for copy in facts.left_behind
-        if copy not in old
-        and copy.stale
-        and copy.stale.failover
-        and copy.stale.awaits_decision
-        and not is_lossless(copy)
+        if copy.stale and copy.stale.failover and copy.stale.awaits_decision
+        if copy not in old and not is_lossless(copy)
     ]
     found: list[Reason | str] = [
         *_waiting_failovers(state, waiting),
@@ -160,7 +157,7 @@ def _earlier_losses(state: State, copies: Sequence[VolumeCopy]) -> Iterator[str]
             groups[host_of(state, copy), copy.stale.failover].append(copy.name)
     for (host, failover), names in groups.items():
         yield (
-            f"an earlier failover gave up at most {exact_span(failover.fenced_at - failover.data_at)} of writes: "
+            f"an earlier failover gave up at most {exact_span(failover.loss_seconds)} of writes: "
             f"those on {host} after {shown_date_seconds(failover.data_at)}, "
             f"which it keeps in {named('volume', names)}"
         )
@@ -178,7 +175,7 @@ def _switches(state: State, host: str, old: Sequence[VolumeCopy]) -> Iterator[Re
         reason = partial(Reason, services=services, volumes=volumes, node=host, target=target)
         if failover is None:
             yield reason(Code.RECOVERED)
-        elif seconds := failover.fenced_at - failover.data_at:
+        elif seconds := failover.loss_seconds:
             since = shown_date_seconds(failover.data_at)
             yield reason(Code.FAILED_OVER_WITH_LOSS, seconds=seconds, detail=since)
         else:
@@ -246,4 +243,4 @@ def _advice(state: State, facts: Facts, old: Sequence[VolumeCopy]) -> Iterator[s
 def _may_have_lost_writes(copy: VolumeCopy) -> bool:
     failover = copy.stale.failover if copy.stale else None
     is_readable = has_data(copy) and not is_missing(copy)
-    return is_readable and (failover is None or failover.fenced_at > failover.data_at)
+    return is_readable and (failover is None or failover.loss_seconds > 0)

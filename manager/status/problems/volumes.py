@@ -112,20 +112,19 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
         original = replace(copy, name=original_name(copy.name))
         if services is not None and services.isdisjoint(services_of(state, original)):
             continue
-        host, data_at = host_of(state, copy), stale.failover.data_at
-        loss = exact_span(stale.failover.fenced_at - data_at)
-        since = shown_date_seconds(data_at)
+        host, loss = host_of(state, copy), stale.failover.loss_seconds
+        since = shown_date_seconds(stale.failover.data_at)
         forget = swarmctl("volume forget", copy.name, history_id(copy))
         node = names().reference(copy.node_id)
         if is_enabled(state.cluster(), PROTECTION):
             forget = swarmctl("node forget", node)
         export = swarmctl("volume export --node", node, copy.name)
         reasons: tuple[str, ...] = (
-            f"it gave up at most {loss} of writes: those on {host} after {since}",
+            f"it gave up at most {exact_span(loss)} of writes: those on {host} after {since}",
             f"the old copy on {host} has them: while that node is up, `{export} >FILE` saves it",
             f"once you no longer need them, run `{forget}`",
         )
-        if is_lossless := stale.failover.fenced_at == data_at:
+        if not loss:
             reasons = (
                 f"it lost no writes: the standby was synced after the last task on {host} had stopped",
                 *expiry_notes(state, copy),
@@ -140,7 +139,7 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             severity=Severity.WARNING,
             command=swarmctl("volume history", copy.name),
             reasons=reasons,
-            is_note=is_lossless,
+            is_note=not loss,
         )
 
 
