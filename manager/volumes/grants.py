@@ -1,6 +1,6 @@
 """Which standbys may still renew the lease of a task. Pure; see ``docs/contributors/pairs.md``."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from common.features import PAIRS, supports
 from common.model.standby import Standby
@@ -47,19 +47,26 @@ def is_confirmed_off(state: State, node_id: str) -> bool:
 
 def why_may_still_serve(state: State, node_id: str, names: Collection[str]) -> str:
     """Why only the user can tell that a node that is down no longer writes to these volumes; "" if leases do."""
+    risk = write_risk(state, node_id, names, lambda task: unreachable_grantors(state, task))
+    cause = "its standby cannot be reached either, and may be renewing its lease"
+    return f"{risk}, because {cause}" if risk else ""
+
+
+def write_risk(
+    state: State, node_id: str, names: Collection[str], is_unfenced: Callable[[Task], object]
+) -> str:
+    """Names the unfenced writers of these volumes on a lost node; "" if there are none."""
     writers = running_writers(state, node_id, names) if is_node_lost(state, node_id) else ()
-    services = sorted({task.service_name for task in writers if unreachable_grantors(state, task)})
-    if not services:
+    if not (services := sorted({task.service_name for task in writers if is_unfenced(task)})):
         return ""
-    return (
-        f"node {name_of_node(state, node_id)} may still run {named('service', services)} and accept "
-        "writes, because its standby cannot be reached either, and may be renewing its lease"
-    )
+    return f"node {name_of_node(state, node_id)} may still run {named('service', services)} and accept writes"
 
 
 def is_awaited_grantor(state: State, standby: Standby) -> bool:
-    """Whether its record has to stay: without that, the lease of a task on its lost source never expires."""
+    """Whether its record has to stay: without that, the lease of a task on a lost node never expires."""
     tasks = state.tasks_of_node(standby.source_id) if is_node_lost(state, standby.source_id) else ()
+    if standby.is_deleting:  # it no longer names its source
+        tasks = state.tasks.values()
     return any(may_run(task) and standby.id in granting_standbys(task) for task in tasks)
 
 

@@ -9,6 +9,7 @@ from common.model.backup import Backup
 from common.model.node import Node, is_down, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.standby import Standby
+from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.disconnect import is_leased
 from common.services.jobs import pending_run
@@ -40,12 +41,12 @@ from manager.volumes.claims import (
     same_directory,
     volumes_over_limit,
 )
-from manager.volumes.grants import why_may_still_serve
+from manager.volumes.grants import why_may_still_serve, write_risk
 from manager.volumes.histories import derived_id, history_id, stale_data_at
 from manager.volumes.inventory import InBackup, InStandby, Inventory, Source
 from manager.volumes.later_secrets import later_secret_warnings
 from manager.volumes.location import missing_text
-from manager.volumes.locks import refuse_during_recovery, running_writers
+from manager.volumes.locks import refuse_during_recovery
 from manager.volumes.losses import Loss, disk_failure_of, loss_of, unavailable_standby, unrecovered
 from manager.volumes.migrations import lacks_migration, migrations_of
 from manager.volumes.needs import needs_of_copy
@@ -333,7 +334,7 @@ def _unfinished(state: State, node_id: str, losses: Sequence[Loss]) -> list[Reco
     return [
         replace(group, restore_id="", move_id="")
         for group in (last.groups if last is not None and last.error else ())
-        if group.switched_at and lost.isdisjoint(one.name for one in group.volumes)
+        if group.switched_at and lost.isdisjoint(group.names)
     ][:VOLUMES_MAX]
 
 
@@ -344,12 +345,11 @@ def _name(state: State, node_id: str) -> str:
 
 
 def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str]:
-    names = named("volume", [volume.name for volume in group.volumes])
+    names = named("volume", group.names)
     if group.switched_at:
         yield f"the data of {names} is already recovered, and stays as it is"
         return
-    why = why_may_still_serve(state, node_id, group.names) if group.is_source_off else ""
-    if why := why or _why_nothing_stops(state, node_id, group.names):
+    if why := _why_unfenced(state, node_id, group):
         yield (
             f"{why}. By starting this recovery you "
             f"confirm that {_name(state, node_id)} is off; otherwise two copies will accept writes"
@@ -363,7 +363,7 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
     for user in dict.fromkeys(user for volume in group.volumes for user in volume.users):
         service = state.service_named(user.service)
         beyond = volumes_over_limit(service, user.slot) if service else ()
-        if left := sorted(set(beyond) - {volume.name for volume in group.volumes}):
+        if left := sorted(set(beyond) - set(group.names)):
             yield (
                 f"service {user.service} will start without the data of {named('volume', left)}: "
                 f"a task follows at most {CLAIMS_PER_TASK_MAX} volumes"
@@ -384,18 +384,23 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
             yield from _set_aside(state, volume, group.target_id)
 
 
-def _why_nothing_stops(state: State, node_id: str, names: Sequence[str]) -> str:
-    """About protected writers without a lease, as with ``--failover-after never``."""
-    writers = running_writers(state, node_id, names) if is_down(state.nodes.get(node_id)) else ()
-    found = (state.services.get(task.service_id) for task in writers if not is_leased(task))
-    if not (services := sorted({item.spec.name for item in found if item and item.protection})):
+def _why_unfenced(state: State, node_id: str, group: RecoveredGroup) -> str:
+    """A standby may renew the lease of a protected writer; or it has none, as with ``--failover-after never``."""
+
+    def lacks_lease(task: Task) -> bool:
+        service = state.services.get(task.service_id)
+        return bool(service and service.protection) and not is_leased(task)
+
+    if group.is_source_off and (why := why_may_still_serve(state, node_id, group.names)):
+        return why
+    node = state.nodes.get(node_id)
+    if not (node and (risk := write_risk(state, node_id, group.names, lacks_lease))):
         return ""
-    text = f"node {name_of_node(state, node_id)} may still run {named('service', services)} and accept writes"
-    if will_be_locked(state, state.nodes[node_id]):
+    if will_be_locked(state, node):
         return (
-            f"{text}: it is probably only locked, and `swarmctl swarm unlock` there loses nothing"
+            f"{risk}: it is probably only locked, and `swarmctl swarm unlock` there loses nothing"
         )
-    return f"{text}, because no lease stops them"
+    return f"{risk}, because no lease stops them"
 
 
 def _set_aside(state: State, volume: RecoveredVolume, target_id: str) -> Iterator[str]:

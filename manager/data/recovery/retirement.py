@@ -7,12 +7,11 @@ from common.features import PAIRS, supports
 from common.model.node import NodeState
 from common.model.pair import RENEW_SECONDS
 from common.model.standby import Standby
-from common.model.task import may_run
-from common.services.disconnect import granting_standbys
 from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.deletion import Outcome, cancel_checks, judge, request_checks
+from manager.volumes.grants import is_awaited_grantor
 
 
 def retire_unwanted(
@@ -63,9 +62,8 @@ def await_deletion(state: State, standby: Standby, now: float) -> Decision:
         or standby.target.ended_id == standby.id
         or (target.status.state is NodeState.READY and _must_keep(state, standby))
     ):
-        tasks = state.tasks.values() if standby.pair and target else ()
-        if any(may_run(task) and standby.id in granting_standbys(task) for task in tasks):
-            return Decision(look_again_at=now + RENEW_SECONDS)  # their fence needs the record
+        if standby.pair and target and is_awaited_grantor(state, standby):
+            return Decision(look_again_at=now + RENEW_SECONDS)
         return Decision(changes=(detach(standby),))
     return Decision()
 
