@@ -56,15 +56,15 @@ class StandbySync:
         self._needs_sweep = True
         self._pairs: Attempts[AssignedStandby, PairTarget] = Attempts(self._new_pair)
         self._file: PairFile | None = None
-        self._is_current = False
-        """Whether a manager has sent the assignments."""
+        self.is_assigned = False
+        """Whether a manager has sent volume assignments to this agent."""
         self.writers: Callable[[], Writers | None] = lambda: None
         self.has_disk_failed: Callable[[], bool] = bool
         self.boot_clock: BootClock = SystemBootClock()
 
     def restore(self, node_id: str) -> None:
         """Continues the pairs of an earlier agent, until a manager sends assignments."""
-        self._is_current, self._file = False, None
+        self.is_assigned, self._file = False, None
         if self._file_path.exists():
             self._follow(node_id, self._pair_file().load())
 
@@ -80,7 +80,7 @@ class StandbySync:
 
     def assign(self, node_id: str, standbys: Sequence[AssignedStandby]) -> None:
         """Replaces the assignments; notify ``volumes.changed`` afterwards."""
-        self._is_current = True
+        self.is_assigned = True
         if self._file or any(standby.pair for standby in standbys):
             self._pair_file().assign(standbys)
         self._follow(node_id, standbys)
@@ -144,7 +144,7 @@ class StandbySync:
                 group.create_task(self._pairs.run(changed))
                 group.create_task(self._targets.run(changed))
                 group.create_task(self._store_pairs())
-                await changed.until(lambda: self._is_current)
+                await changed.until(lambda: self.is_assigned)
                 while True:
                     is_done = await self._sweep()
                     await changed.until(
@@ -207,7 +207,7 @@ class StandbySync:
             self._target_dependencies(),
             self._receiving,
             partial(self._pairs.by_id.get, assigned.id),
-            lambda: self._is_current,
+            lambda: self.is_assigned,
         )
 
 

@@ -81,8 +81,6 @@ class VolumeSync:
         self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
         """Called when the leader relays a stream for a target that cannot reach this node."""
         self._node_id = ""
-        self._is_assigned = False
-        """Whether a manager has sent assignments to this agent."""
         self._resumed: frozenset[str] = frozenset()
         """The moves that an earlier agent knew."""
         self._copying: set[str] = set()
@@ -103,7 +101,7 @@ class VolumeSync:
         self._restores.assign({restore.id: restore for restore in message.restores})
         self.standbys.assign(self._node_id, message.standbys)
         self._read_checks.assign(message.read_checks)
-        self._is_assigned = self._is_reporting = True
+        self._is_reporting = True
         self._volumes.membership.assign(self._node_id, message)
 
     async def report(self, channel: Channel) -> Never:
@@ -163,7 +161,7 @@ class VolumeSync:
 
     def for_agent(self, node_id: str, links: "SourceLinks") -> Self:
         """Prepares for a new agent, before its first session."""
-        self._node_id, self._links, self._is_assigned = node_id, links, False
+        self._node_id, self._links = node_id, links
         self._resumed = frozenset(self._volumes.assigned.moves)
         self._is_reporting = False
         self.standbys.restore(node_id)
@@ -174,7 +172,7 @@ class VolumeSync:
         changed = self._volumes.changed
         async with asyncio.TaskGroup() as group:
             group.create_task(self.standbys.run())
-            await changed.until(lambda: self._is_assigned)
+            await changed.until(lambda: self.standbys.is_assigned)
             group.create_task(self._remove_expired())
             group.create_task(self._read_checks.run())
             for attempts in (self._sources, self._targets, self._parts, self._restores):
