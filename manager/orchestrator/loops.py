@@ -244,19 +244,16 @@ class TaskLeaseLoop:
                 return (key,) if task.lease or (found and found.protection) else ()
             case Node() as old, Node() as node if _lease_facts(old) != _lease_facts(node):
                 own = {one.service_id for one in state.tasks_of_node(node.id) if one.lease}
-                if Role.MANAGER in (old.spec.role, node.spec.role) or state.standbys_by_target.of(
-                    node.id
-                ):
-                    return own.union(_protected(state))
-                return own.union(_protected(state, node.id))
-            case old, new:
-                sources = {item.source_id for item in (old, new) if isinstance(item, Standby)}
-                is_member_change = isinstance(old or new, Node) and not (old and new)
-                if is_member_change or (sources and not (old and new)):
-                    return _protected(state)
-                return [
-                    key for source in sorted(sources - {""}) for key in _protected(state, source)
-                ]
+                is_manager = Role.MANAGER in (old.spec.role, node.spec.role)
+                affects_all = is_manager or state.standbys_by_target.of(node.id)
+                return own.union(_protected(state, "" if affects_all else node.id))
+            case Standby() as old, Standby() as new:
+                sources = sorted({old.source_id, new.source_id} - {""})
+                return [key for source in sources for key in _protected(state, source)]
+            case (None, Node() | Standby()) | (Node() | Standby(), None):
+                return _protected(state)
+            case _:
+                return ()
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:  # noqa: ARG002 - a Loop's
         """Changes the leases of one service's tasks."""
@@ -268,7 +265,10 @@ class TaskLeaseLoop:
 
 def _protected(state: State, node_id: str = "") -> list[str]:
     """The ids of the protected services; with a node, of those that have a task there."""
-    keys = {one.service_id for one in state.tasks_of_node(node_id)} if node_id else state.services
+    if not node_id:
+        index = state.services_by_protection
+        return [service.id for stack in sorted(index.keys()) for service in index.of(stack)]
+    keys = {task.service_id for task in state.tasks_of_node(node_id)}
     return [key for key in keys if (found := state.services.get(key)) and found.protection]
 
 
