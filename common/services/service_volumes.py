@@ -1,7 +1,7 @@
 """The named volumes that a service mounts, as far as managers can know them. Pure."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -76,6 +76,11 @@ def volumes_of_task(task: Task) -> list[NamedVolume]:
     if (fixed := _fixed_volumes(task.spec)) is not None:
         return list(fixed)
     return _volumes(task.spec, _task_facts(task))
+
+
+def writes_to(task: Task, names: Collection[str]) -> bool:
+    """Whether the task mounts one of these volumes for writing."""
+    return bool(names) and any(item.writes and item.name in names for item in volumes_of_task(task))
 
 
 def node_volumes_of_service(service: Service) -> list[NamedVolume]:

@@ -12,7 +12,7 @@ from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, ma
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
 from common.services.disconnect import granting_standbys, is_leased
-from common.services.service_volumes import volumes_of_task
+from common.services.service_volumes import writes_to
 from manager.dispatcher.failures import AdmitOutput, failure_of
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
 from manager.dispatcher.status_writer import StatusUpdate
@@ -152,9 +152,7 @@ def orphans(state: State, node_id: str, now: float) -> list[StatusUpdate]:
             key=task.id, change=_observation(node_id, task.id, _orphaned(task.status, now))
         )
         for task in state.tasks_of_node(node_id)
-        if may_run(task)
-        and not granting_standbys(task)
-        and not any(volume.writes and volume.name in synced for volume in volumes_of_task(task))
+        if may_run(task) and not granting_standbys(task) and not writes_to(task, synced)
     ]
 
 

@@ -21,8 +21,8 @@ from common.services.service_volumes import (
     follows_volumes,
     node_volumes_of_task,
     volumes_of_service,
-    volumes_of_task,
     volumes_on_node,
+    writes_to,
 )
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -81,11 +81,7 @@ def running_users(state: State, node_id: str, names: Collection[str]) -> list[Ta
 
 def running_writers(state: State, node_id: str, names: Collection[str]) -> list[Task]:
     """Those of ``running_users`` that have not mounted all of these volumes read-only."""
-    return [
-        task
-        for task in running_users(state, node_id, names)
-        if any(volume.writes and volume.name in names for volume in volumes_of_task(task))
-    ]
+    return [task for task in running_users(state, node_id, names) if writes_to(task, names)]
 
 
 def locks_of(state: State, service: Service) -> VolumeLocks | None:

@@ -125,7 +125,7 @@ def _lost(state: State, inventory: Inventory, copy: VolumeCopy, now: float) -> V
         if one.node_id == copy.node_id
         for each in one.groups
     )
-    if any(one.error and copy.name in (each.name for each in one.volumes) for one in groups):
+    if any(one.error and copy.name in one.names for one in groups):
         advice = Reason(Code.LAST_RECOVERY_FAILED, cause=advice)
     kind, shown = "volume-lost", f"unavailable on {host}"
     if copy.stale or (copy.former_users and not copy.users):

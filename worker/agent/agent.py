@@ -18,7 +18,7 @@ from common.model.node import NodeDescription
 from common.model.task import Task, TaskState, TaskStatus
 from common.protocol.network_records import EndpointRecord, Record, endpoint_key
 from common.routes.labels import routed_ports
-from common.services.service_volumes import volumes_of_task
+from common.services.service_volumes import writes_to
 from common.system.boot_mark import BootMark
 from common.system.clock import BootClock, Clock, SystemBootClock
 from common.system.clock_reading import read_clocks
@@ -417,8 +417,7 @@ class Agent:
         return [one.task for one in runners if one.task is not None and not is_final(one.status)]
 
     def _writes_to_closed_volume(self, runner: TaskRunner) -> bool:
-        volumes = volumes_of_task(runner.task) if self._closed_volumes and runner.task else ()
-        return any(one.writes and one.name in self._closed_volumes for one in volumes)
+        return runner.task is not None and writes_to(runner.task, self._closed_volumes)
 
     def _exists(self, container: Container) -> bool:
         return self._deps.containers.get(container.id) is not None

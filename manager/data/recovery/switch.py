@@ -108,10 +108,9 @@ def switched(
         yield Update(object=copy) if known else Create(object=copy)
     yield from superseded_standbys(state, recovery.node_id, group)
     if group.move_id:
-        names = tuple(volume.name for volume in group.volumes)
         yield Create(
             object=VolumeMove(
-                id=group.move_id, volumes=names, source_id=node_id, target_id=group.target_id
+                id=group.move_id, volumes=group.names, source_id=node_id, target_id=group.target_id
             )
         )
 

@@ -262,10 +262,7 @@ def _in_cycle(state: State, recovery: Recovery, awaited: Sequence[Service]) -> s
 def _results(state: State, recovery: Recovery, now: float) -> Iterator[Convergence]:
     """The recovery ends when none is pending: one failure does not keep other services from their data."""
     for group in recovery.groups:
-        names, move = (
-            named("volume", [one.name for one in group.volumes]),
-            state.moves.get(group.move_id),
-        )
+        names, move = named("volume", group.names), state.moves.get(group.move_id)
         if group.error:
             yield Convergence(Outcome.FAILED, f"failed to recover {names}: {group.error}")
         elif move is not None and move.error:

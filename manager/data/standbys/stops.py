@@ -28,7 +28,7 @@ from common.model.standby import Standby, Stop, StopStage
 from common.model.task import Task, TaskState, keeps_running, may_run
 from common.services.jobs import slot_count
 from common.services.scaling import autoscale_of, is_asleep, wanted_replicas, wants_no_tasks
-from common.services.service_volumes import volumes_of_task
+from common.services.service_volumes import writes_to
 from manager.store.state import State
 from manager.volumes.claims import DRAINED, LiveUser, live_users, why_unusable
 from manager.volumes.groups import VolumeGroup
@@ -119,7 +119,7 @@ def _has_replaced(writer: Service, standby: Standby) -> bool:
 
 def is_writer(task: Task, standby: Standby) -> bool:
     """Whether the task mounts one of the volumes for writing."""
-    return any(one.writes and one.name in standby.names for one in volumes_of_task(task))
+    return writes_to(task, standby.names)
 
 
 def unsynced_services(standby: Standby) -> list[str]:
