@@ -176,13 +176,10 @@ def _best(
     """An existing or a new standby on the best node; None if no node is suitable."""
     unable = nodes_to_avoid(state, group.services)
 
-    def drawbacks(node_id: str) -> tuple[bool, bool, int]:
+    def drawbacks(node_id: str) -> tuple[int, ...]:
         node = state.nodes[node_id]
-        return (
-            targets.is_unfit(state, group, node),
-            node_id in unable,
-            targets.shared_zones(state, group, node),
-        )
+        zones = targets.shared_zones(state, group, node)
+        return *targets.drawbacks(state, group, node, unable), zones
 
     usable = (
         one

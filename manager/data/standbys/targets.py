@@ -1,6 +1,6 @@
 """Which node keeps the standby of a group of volumes."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Container, Iterator
 from itertools import takewhile
 from typing import Final
 
@@ -58,9 +58,9 @@ def why_cannot_take_over(state: State, group: VolumeGroup, node: Node) -> str:
     return why or why_cannot_activate(state, group, node)
 
 
-def is_unfit(state: State, group: VolumeGroup, node: Node) -> bool:
-    """Whether the node lacks a bind, a device or a port. A standby there is still better than none."""
-    return why_host_unfit(state, essential(group), node) is not None
+def drawbacks(state: State, group: VolumeGroup, node: Node, unable: Container[str]) -> list[int]:
+    """The worst first. A standby on a node that lacks a bind, a device or a port is still better than none."""
+    return [why_host_unfit(state, essential(group), node) is not None, node.id in unable]
 
 
 def is_failing(standby: Standby) -> bool:
@@ -88,12 +88,7 @@ def best_target(state: State, group: VolumeGroup, excluded: Collection[str]) -> 
     nodes = (node for node in _others(state, group) if node.id not in excluded)
     unable = nodes_to_avoid(state, group.services)
     ranked = sorted(
-        nodes,
-        key=lambda node: (
-            is_unfit(state, group, node),
-            node.id in unable,
-            _rank(state, group, node),
-        ),
+        nodes, key=lambda node: (drawbacks(state, group, node, unable), _rank(state, group, node))
     )
     return next((node for node in ranked if not _why_unsuitable(state, group, node)), None)
 
