@@ -40,11 +40,6 @@ def kept_standby(volume: str, host: str) -> str:
     )
 
 
-def drill_failure(service: str, host: str, why: str) -> str:
-    """A line of the error of ``stack protect``."""
-    return f"service {service} might not survive the loss of {host}: {why}"
-
-
 def drill_advice(*, may_drill: bool) -> str:
     """What ``stack protect`` ends with."""
     if may_drill:

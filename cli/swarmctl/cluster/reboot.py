@@ -157,12 +157,9 @@ class _Reboot:
         if any(map(is_unfinished, self._swarm.nodes.values())):
             return
         name = self._found.managers[0]
+        seconds = min(self._timeout, SETTLE_SECONDS_MAX)
         try:
-            self._await(
-                name,
-                Operation("reboot", self._node(name).id),
-                min(self._timeout, SETTLE_SECONDS_MAX),
-            )
+            self._await(name, Operation("reboot", self._node(name).id), seconds)
         except HostError as error:
             advice = "Repair that first, or scale the service to 0; see swarmctl status"
             raise ProblemsError([Problem("swarm", f"{error}\n{advice}")]) from error
@@ -182,16 +179,10 @@ class _Reboot:
             self._pending.remove(node.id)
         self._swarm = self._restarts.healthy_swarm(())
         fleet.each(managers, self._hand_back)
-        marked = [
-            name for name in self._found.hosts if REBOOT_BOOT_ID.name in self._node(name).labels
-        ]
-        for name in marked:
-            fleet.one(
-                name,
-                partial(
-                    self._update, labels={REBOOT_BOOT_ID.name: "", REBOOT_AVAILABILITY.name: ""}
-                ),
-            )
+        removed = {REBOOT_BOOT_ID.name: "", REBOOT_AVAILABILITY.name: ""}
+        for name in self._found.hosts:
+            if REBOOT_BOOT_ID.name in self._node(name).labels:
+                fleet.one(name, partial(self._update, labels=removed))
 
     def _take_turn(self, name: str) -> None:
         node = self._node(name)
@@ -285,9 +276,8 @@ class _Reboot:
             raise HostError("\n".join(map(": ".join, error.problems))) from error
         unlock_key, output = self._restarts.unlock_key(name, node, swarm), ""
         self._fleet.show(name, "rebooting")
-        with suppress(
-            HostError
-        ):  # the shutdown may close the connection first; the boot ID decides
+        # The shutdown may close the connection first; the boot ID decides.
+        with suppress(HostError):
             output = self._fleet.sessions[name].run(
                 f'[ "$(cat {BOOT_ID})" != "$(cat)" ] || systemctl reboot 2>&1; echo "code=$?"',
                 boot_id.encode(),

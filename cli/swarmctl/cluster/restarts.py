@@ -6,11 +6,7 @@ from typing import Final
 from cli.swarmctl.cluster.checks import Problem
 from cli.swarmctl.cluster.facts import Node, Swarm
 from cli.swarmctl.cluster.fleet import Fleet, ProblemsError
-from cli.swarmctl.cluster.host_steps import (
-    check_quorum,
-    fetch_membership,
-    fetch_swarm,
-)
+from cli.swarmctl.cluster.host_steps import check_quorum, fetch_membership, fetch_swarm
 from cli.swarmctl.cluster.rollout import node_problem, restart_problems
 from cli.swarmctl.cluster.ssh import HostError
 from cli.swarmctl.cluster.survey import Survey, ask_managers

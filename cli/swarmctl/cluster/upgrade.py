@@ -157,9 +157,8 @@ class _Upgrade:
             activate(session, self._release)
         except HostError as error:
             try:
-                self._restarts.unlock(
-                    name, unlock_key
-                )  # the installer has restored the previous release
+                # The installer has restored the previous release.
+                self._restarts.unlock(name, unlock_key)
             except HostError as locked:
                 raise HostError(f"{error}\nIt may also be locked: {locked}") from error
             raise

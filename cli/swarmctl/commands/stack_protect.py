@@ -16,7 +16,7 @@ from cli.swarmctl.protection import FAILOVER_AFTER, OFF, plan_lines, request_pro
 from common.model.stack import STACK_LABEL
 from common.operation import DRILL, OperationState, Status
 from common.system.stopwatch import Stopwatch
-from common.text.wording import drill_advice, drill_failure
+from common.text.wording import drill_advice
 
 _CONTINUES = "The leader continues in the background. Run the same command to follow it."
 _NO_DRILL: Final = (
@@ -138,7 +138,7 @@ def _with_own_drill(client: Client, status: Status, screen: StatusScreen) -> Sta
         return status._replace(reason=drill_advice(may_drill=False))
     ids = _service_ids(client, status.id)
     failures = [
-        drill_failure(service["Name"], node["Name"], service["Reason"])
+        f"service {service['Name']} might not survive the loss of {node['Name']}: {service['Reason']}"
         for node in nodes
         for service in node["Services"]
         if service["Fails"] and service["ID"] in ids and node["KeepsQuorum"]

@@ -97,8 +97,6 @@ def _overdue_seconds(standby: Standby, now: float) -> float:
     """The target of a pair stores the time of each sync, which serves as well while they are punctual."""
     if standby.pair is None:
         return math.inf
-    return (
-        0.0
-        if standby.has_last_writes
-        else now - standby.data_at - standby.pair.terms.interval_seconds
-    )
+    if standby.has_last_writes:
+        return 0.0
+    return now - standby.data_at - standby.pair.terms.interval_seconds

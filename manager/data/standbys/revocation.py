@@ -99,10 +99,8 @@ def why_grants_are_open(state: State, group: VolumeGroup, standby: Standby) -> R
     if standby.pair and not standby.pair.is_fenced:
         code = Code.STANDBY_DOWN if is_node_lost(state, standby.target_id) else Code.NOT_REVOKED
         return Reason(code, node=name_of_node(state, standby.target_id))
-    writers, host = (
-        running_writers(state, group.node_id, group.names),
-        name_of_node(state, group.node_id),
-    )
+    writers = running_writers(state, group.node_id, group.names)
+    host = name_of_node(state, group.node_id)
     if any(unreachable_grantors(state, task) for task in writers):
         return Reason(Code.GRANTOR_UNREACHABLE, node=host, arguments=(host,))
     return None

@@ -61,11 +61,8 @@ def _affected_nodes(state: State, changed: Changed) -> Iterable[str]:
             return state.nodes if host_needs.has_slot_paths(item.spec) else (item.node_id,)
         case Service():
             services = (service for service in (old, new) if isinstance(service, Service))
-            return (
-                state.nodes
-                if any(host_needs.stack_protection(state, service) for service in services)
-                else ()
-            )
+            protections = (host_needs.stack_protection(state, service) for service in services)
+            return state.nodes if any(protections) else ()
         case _:
             return state.nodes if isinstance(item, Cluster) else ()
 
@@ -98,11 +95,9 @@ def result_updates(_state: State, node_id: str, report: HostResults) -> list[Sta
                 found = CheckResult.USED_FILES if is_used else CheckResult.FILES
             if found:
                 results[key] = found
-        return (
-            None
-            if results == node.check_results
-            else Update(object=replace(node, check_results=results))
-        )
+        if results == node.check_results:
+            return None
+        return Update(object=replace(node, check_results=results))
 
     return [StatusUpdate(key=node_id, change=change)]
 

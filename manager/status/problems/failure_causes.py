@@ -91,15 +91,11 @@ def relocation(state: State, service: Service, failure: RouteFailure) -> str:
 def _relocations(state: State, service: Service) -> Iterator[tuple[float, float, str]]:
     for copy in stack_copies(state, service):
         if (history := copy.history) and history.origin is Origin.COPY:
-            yield (
-                history.branched_at,
-                history.began_at,
-                f"the failover or recovery of volume {copy.name}",
-            )
+            text = f"the failover or recovery of volume {copy.name}"
+            yield history.branched_at, history.began_at, text
         for move in state.volumes.moves_of(copy.name):
-            if (
-                move.stopped_at and move.cause is not MoveCause.CONSTRAINT
-            ):  # a deploy has caused that one
+            # A move for a constraint is the effect of a deploy.
+            if move.stopped_at and move.cause is not MoveCause.CONSTRAINT:
                 yield move.stopped_at, move.ended_at or math.inf, f"the move of volume {copy.name}"
     for member in stack_services(state, service):
         text = f"a drain has moved service {member.spec.name}"
