@@ -86,6 +86,33 @@ async def test_a_task_with_a_lease_runs_as_long_as_managers_answer_and_stops_aft
         assert world.state("t2") is TaskState.RUNNING
 
 
+async def test_a_task_that_arrives_during_the_lease_check_has_its_limits_renewed(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_waiting, may_answer = asyncio.Event(), asyncio.Event()
+    let_run_until = world.containers.let_run_until
+
+    async def delay_empty_limits(moments: Mapping[str, tuple[float, float]]) -> None:
+        if not moments:
+            is_waiting.set()
+            await may_answer.wait()
+        await let_run_until(moments)
+
+    async with world.running(), world.agent():
+        await world.assign("t1", labels=LEASED)
+        await world.clock.advance(1)
+        monkeypatch.setattr(world.containers, "let_run_until", delay_empty_limits)
+        await world.store.propose([Delete(table="task", id="t1")])
+        await world.clock.advance(2)
+        assert is_waiting.is_set()
+        await world.assign("t2", labels=LEASED)
+        may_answer.set()
+        await world.clock.advance(1)
+        first = world.containers.limits["c-t2"]
+        await world.clock.advance(20)
+        assert world.containers.limits["c-t2"] > first
+
+
 async def test_a_lease_goes_on_counting_while_the_agent_is_dead(world: World) -> None:
     async with world.running():
         async with world.agent():
