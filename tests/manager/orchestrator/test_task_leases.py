@@ -26,10 +26,12 @@ from manager.dispatcher.assignments.tasks import as_sent, is_nothing_draining
 from manager.dispatcher.fence_times import time_to_fence
 from manager.dispatcher.status_reports import node_state, observations
 from manager.orchestrator.lease_expiry import Silences
+from manager.orchestrator.loops import TaskLeaseLoop
 from manager.orchestrator.task_leases import awaited_extensions, decide
 from manager.orchestrator.tasks import new_task, with_revision_of
 from manager.store.changes import Create
 from manager.store.store import memory_store
+from manager.store.watch import Changed
 from tests.support.data_builders import data, standby
 from tests.support.fake_clock import FakeClock
 from tests.support.volume_builders import DB
@@ -172,3 +174,11 @@ def test_the_smallest_accepted_loss_allows_for_a_new_leader(period, periods, gra
     spec = ServiceSpec(labels=labels, task_template=TaskSpec(container_spec=container))
     wait = time_to_fence(cluster, lease, container, protected=False, leader_died=True)
     assert wait.worst <= failover_seconds(cluster, spec)
+
+
+@pytest.mark.parametrize("item", [node("w2"), standby()], ids=["node", "standby"])
+async def test_an_added_or_removed_object_needs_no_scan_of_all_services(item, monkeypatch):
+    state = (await stored(PROTECTED, Service(id="web", spec=ServiceSpec(name="web")))).state
+    monkeypatch.delattr(state, "services")
+    for changed in (Changed(None, item), Changed(item, None)):
+        assert TaskLeaseLoop().touched(state, changed) == ["db"]
