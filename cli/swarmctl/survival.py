@@ -13,7 +13,7 @@ def survival_cell(answer: Json | None) -> str:
     """For a table. A manager of release 0.4.0 has no answer."""
     if answer is None:
         return "unknown"
-    loss = answer.get("CutOffLossSeconds", answer.get("LossSeconds"))
+    loss = answer.get("PauseLossSeconds", answer.get("LossSeconds"))
     result: str = answer["Result"]
     return f"{result}, loses up to {exact_span(loss)}" if loss and result != "partly" else result
 

@@ -195,8 +195,8 @@ def _service(state: State, result: ServiceResult) -> dict[str, Any]:
         "Nodes": list(result.nodes),
         "Seconds": math.ceil(result.seconds),
         "LossSeconds": math.ceil(result.loss_seconds),
+        "PauseLossSeconds": math.ceil(result.pause_loss_seconds),
         "CutOffLossSeconds": math.ceil(result.cut_off_loss_seconds),
-        "LeaseLossSeconds": math.ceil(result.lease_loss_seconds),
         "Reason": result.reason.text(state) if result.reason else "",
         "Command": result.reason.command(state) if result.reason else "",
     }

@@ -80,7 +80,9 @@ def _result(service: Json) -> str:
     if outcome == "restarts":
         text = f"restarts on {where}"
     elif outcome == "fails-over":
-        lost = lost_writes(service["LossSeconds"], service["CutOffLossSeconds"])
+        # In release 0.4.0, nothing pauses.
+        cut_off = service.get("PauseLossSeconds", service["CutOffLossSeconds"])
+        lost = lost_writes(service["LossSeconds"], cut_off)
         text = (
             f"fails over to {where}, losing {lost}"
             if service["Nodes"]

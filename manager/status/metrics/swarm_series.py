@@ -29,8 +29,8 @@ OBJECTS_MAX: Final = 10_000
 _TASKS_PER_STEP: Final = 20
 _LOSSES: Final = {
     "host": "LossSeconds",
-    "network": "CutOffLossSeconds",
-    "daemon": "LeaseLossSeconds",
+    "network": "PauseLossSeconds",
+    "daemon": "CutOffLossSeconds",
 }
 _root_expiry = lru_cache(maxsize=2)(expiry_in)
 

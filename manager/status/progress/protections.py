@@ -99,7 +99,7 @@ def with_drill(
 def _conclusion(state: State, found: Survival) -> Iterator[str]:
     yield drill_advice(may_drill=unfiltered(state) is state)
     yield f"It {sentence(state, found)}"
-    if found.has_times and (loss := found.lease_loss_seconds) > found.cut_off_loss_seconds:
+    if found.has_times and (loss := found.cut_off_loss_seconds) > found.pause_loss_seconds:
         yield (
             f"If swarmd itself dies on a running host and stays down, nothing pauses the writers: that loses up to "
             f"{exact_span(loss)} ({exact_span(loss + EXTENSION_SECONDS)} if swarmd is stopped)"

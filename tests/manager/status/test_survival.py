@@ -60,17 +60,17 @@ async def test_all_show_the_same_answer_and_its_loss_follows_the_syncs():
         found = answer(swarm)
         assert (found["Result"], found["Reasons"], found["Notes"]) == ("yes", [], [])
         assert 10 <= found["LossSeconds"] <= 13
-        assert found["CutOffLossSeconds"] - found["LossSeconds"] in (5, 6)
-        assert found["LeaseLossSeconds"] >= found["LossSeconds"] + 24
+        assert found["PauseLossSeconds"] - found["LossSeconds"] in (5, 6)
+        assert found["CutOffLossSeconds"] >= found["LossSeconds"] + 24
         assert await listed(swarm) == found
         said = (await after_protect(swarm)).reason
         assert found["Text"] in said
-        assert f"loses up to {found['LeaseLossSeconds']}s (1m" in said
+        assert f"loses up to {found['CutOffLossSeconds']}s (1m" in said
         series = SwarmSeries(swarm.state, {}, swarm.made.clock.now())
         list(series.steps())
         scraped = series.families.render().decode()
         assert 'swarmd_stack_survival{result="yes",stack="shop"} 1' in scraped
-        assert f'{{fault="network",stack="shop"}} {found["CutOffLossSeconds"]}' in scraped
+        assert f'{{fault="network",stack="shop"}} {found["PauseLossSeconds"]}' in scraped
 
         swarm.agents.send_seconds = 8
         await swarm.advance(40)
@@ -80,7 +80,7 @@ async def test_all_show_the_same_answer_and_its_loss_follows_the_syncs():
 async def test_a_lease_from_a_label_neither_pauses_nor_outlasts_the_quorum():
     async with shop(labels=SHOP | LEASE) as swarm:
         found = answer(swarm)
-        assert found["CutOffLossSeconds"] == found["LeaseLossSeconds"] > found["LossSeconds"] + 30
+        assert found["PauseLossSeconds"] == found["CutOffLossSeconds"] > found["LossSeconds"] + 30
         assert (
             drilled(swarm, "w3", managers(swarm, "w3"))["db"].reason.code is Code.STOPPED_BY_LEASE
         )
@@ -153,7 +153,7 @@ async def test_a_wait_for_the_host_adds_downtime_but_no_loss():
         found = answer(swarm)
         assert found["Result"] == "yes", found
         assert 0 < found["Seconds"] - 12 * 3600 < 15
-        assert found["LeaseLossSeconds"] < 60
+        assert found["CutOffLossSeconds"] < 60
 
 
 async def test_a_stack_that_never_fails_over_needs_only_its_standby():

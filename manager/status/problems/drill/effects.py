@@ -226,8 +226,8 @@ class Effects:
             found if found.nodes else self._taken_over(found, starts),
             fate=Fate.FAILS_OVER,
             loss_seconds=dead,
-            cut_off_loss_seconds=paused if affected.is_paused else leased,
-            lease_loss_seconds=leased,
+            pause_loss_seconds=paused if affected.is_paused else leased,
+            cut_off_loss_seconds=leased,
         )
 
     def _why_stranded(self, service: Service, group: VolumeGroup, now: float) -> Reason:

@@ -35,9 +35,9 @@ class ServiceResult:
     """From the loss until they have started its tasks."""
     loss_seconds: float = 0.0
     """The writes that a failover gives up if the node dies."""
-    cut_off_loss_seconds: float = 0.0
+    pause_loss_seconds: float = 0.0
     """The same if the node is only cut off, and writes until it pauses or its lease expires."""
-    lease_loss_seconds: float = 0.0
+    cut_off_loss_seconds: float = 0.0
     """The same if it writes until its lease expires, as when swarmd itself is dead."""
     reason: Reason | None = None
     """Why it, or some of its replicas, would not run."""

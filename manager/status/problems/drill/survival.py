@@ -54,8 +54,8 @@ class Survival:
     failover_after_seconds: float | None = 0.0
     seconds: float = 0.0
     loss_seconds: float = 0.0
+    pause_loss_seconds: float = 0.0
     cut_off_loss_seconds: float = 0.0
-    lease_loss_seconds: float = 0.0
 
     @property
     def has_times(self) -> bool:
@@ -158,12 +158,12 @@ def _with_times(
 ) -> Survival:
     """A drill is reused while syncs vary a little, so the age of the data is taken from the present state."""
     age = max((loss.worst_age(state, standby, now) for standby in standbys), default=0.0)
-    until_paused = (item.cut_off_loss_seconds - item.loss_seconds for item in results)
-    until_stopped = (item.lease_loss_seconds - item.loss_seconds for item in results)
+    until_paused = (item.pause_loss_seconds - item.loss_seconds for item in results)
+    until_stopped = (item.cut_off_loss_seconds - item.loss_seconds for item in results)
     return replace(
         found,
         seconds=max((item.seconds for item in results if item.is_interrupted), default=0.0),
         loss_seconds=age,
-        cut_off_loss_seconds=age + max(until_paused, default=0.0),
-        lease_loss_seconds=age + max(until_stopped, default=0.0),
+        pause_loss_seconds=age + max(until_paused, default=0.0),
+        cut_off_loss_seconds=age + max(until_stopped, default=0.0),
     )

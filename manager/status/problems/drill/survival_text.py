@@ -24,8 +24,8 @@ def render_survival(view: State, found: Survival) -> dict[str, Any]:
     }
     times = {"LossSeconds": found.loss_seconds}
     if found.failover_after_seconds is not None:
+        times["PauseLossSeconds"] = found.pause_loss_seconds
         times["CutOffLossSeconds"] = found.cut_off_loss_seconds
-        times["LeaseLossSeconds"] = found.lease_loss_seconds
         times["Seconds"] = found.seconds
     return answer | {key: math.ceil(value) for key, value in times.items() if found.has_times}
 
@@ -51,7 +51,7 @@ def sentence(view: State, found: Survival) -> str:
 
 
 def _cost(found: Survival) -> str:
-    lost = lost_writes(found.loss_seconds, found.cut_off_loss_seconds)
+    lost = lost_writes(found.loss_seconds, found.pause_loss_seconds)
     if (wait := found.failover_after_seconds) is None:
         return f"waits for the host, or for `swarmctl node recover`, which loses {lost} if the host has died"
     if not found.seconds:

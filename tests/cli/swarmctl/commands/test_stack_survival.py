@@ -10,7 +10,7 @@ NO = YES | {"Result": "no", "Text": "would\nnot", "Reasons": ["why"]}
     ("fields", "cell", "stderr"),
     [
         (
-            {"Survival": YES | {"LossSeconds": 11, "CutOffLossSeconds": 17}},
+            {"Survival": YES | {"LossSeconds": 11, "PauseLossSeconds": 17}},
             "yes, loses up to 17s",
             "",
         ),
