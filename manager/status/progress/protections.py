@@ -15,6 +15,7 @@ from common.services.standby_labels import lease_of
 from common.text.sizes import size
 from common.text.spans import exact_span
 from common.text.wording import drill_advice, named
+from manager.cluster.reasons import Code
 from manager.data.moves.colocation import disagreements, plan_colocations
 from manager.data.protection.checks import placed_groups, why_too_many_volumes
 from manager.data.protection.preview import Preview
@@ -88,7 +89,8 @@ def with_drill(
     reason = "\n".join(texts(state, found.faults))
     if nodes and not reason:
         row, reason = Row(DRILL, "passed", _DONE), ".\n".join(_conclusion(state, found))
-        status = status._replace(warnings=(*status.warnings, *texts(state, found.notes)))
+        pulls = [why for why in found.reasons if why.code is Code.STANDBY_LACKS_IMAGE]
+        status = status._replace(warnings=(*status.warnings, *texts(state, [*pulls, *found.notes])))
     elif nodes and began_at >= query.since + DRILL_RETRY_SECONDS:
         row = Row(DRILL, "failed", _FAILED)
     else:

@@ -118,6 +118,20 @@ async def test_a_service_without_volumes_counts_if_it_is_tied_to_a_node():
         )
 
 
+async def test_a_failed_pull_on_the_standby_only_warns_and_hides_no_failure():
+    async with shop() as swarm:
+        [standby] = swarm.state.standbys.values()
+        target = replace(standby.target, image_error="the registry is down")
+        await swarm.world.store.propose([Update(object=replace(standby, target=target))])
+        warning = "the node of its standby lacks an image: the registry is down"
+        done = await after_protect(swarm)
+        assert (done.state, done.warnings) == ("succeeded", (warning,))
+        assert (answer(swarm)["Result"], answer(swarm)["Reasons"]) == ("no", [warning])
+        await swarm.made.create("web", labels=SHOP, on="node.hostname==w3")
+        done = await after_protect(swarm)
+        assert (done.state, "web might not survive" in done.reason) == ("failed", True)
+
+
 async def test_without_a_quorum_a_task_runs_for_as_long_as_its_standby_renews_it():
     async with shop() as swarm:
         results = [answer(swarm, managers(swarm, host))["Result"] for host in ("w1", "w2", "w3")]

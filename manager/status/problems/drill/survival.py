@@ -49,7 +49,7 @@ class Survival:
     reasons: tuple[Reason, ...] = ()
     """For the result, the most serious first."""
     faults: tuple[Reason, ...] = ()
-    """Those that fail ``stack protect``. It only warns about the quorum and uncovered data."""
+    """Those that fail ``stack protect``. It only warns about the quorum, failed pulls and uncovered data."""
     notes: tuple[Reason, ...] = ()
     failover_after_seconds: float | None = 0.0
     seconds: float = 0.0
@@ -81,7 +81,7 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
     faults = [*filter(None, (_why_no_copy(state, group) for group in groups))]
     faults = faults or [reason for node, reason in failed if node.keeps_quorum]
     reasons, gaps = (
-        [*(faults or _stranded_services(state, stack))],
+        [*(faults or _stranded_services(state, stack)), *_failed_pulls(state, standbys)],
         [*data_without_standby(preview)],
     )
     for node, reason in failed:
@@ -144,9 +144,14 @@ def _why_no_copy(state: State, group: VolumeGroup) -> Reason | None:
         return Reason(Code.SOURCE_LOST, volumes=group.names, node=host)
     if standby is None or not is_available(state, standby):
         return Reason(Code.ONLY_COPY, volumes=group.names, node=host)
-    if error := standby.target.image_error:
-        return quoting(state, Code.STANDBY_LACKS_IMAGE, error, group.names)
     return why_host_unfit(state, group, state.nodes[standby.target_id])
+
+
+def _failed_pulls(state: State, standbys: Iterable[Standby]) -> Iterator[Reason]:
+    """Not faults, because a failover pulls again. The drill finds an image that only the lost node has."""
+    for standby in standbys:
+        if error := standby.target.image_error:
+            yield quoting(state, Code.STANDBY_LACKS_IMAGE, error, standby.names)
 
 
 def _with_times(
