@@ -140,7 +140,8 @@ class Code(Enum):
         "{node} and its standby on {target} have no direct link (TCP 7946), so the writers pause without a leader")
     LOCKED_SOURCE = Wording(
         "with autolock, {node} can neither renew a lease nor hand over until it is unlocked: after a crash of swarmd "
-        "it fails over and loses up to 30s more of writes; after a planned restart it has no sync or failover")
+        "it fails over and loses up to 30s more of writes; after a planned restart it has no sync or failover, "
+        "and other nodes stop sending it requests")
     LOCKED_STANDBY = Wording(
         "with autolock, the standby on {node} can neither renew a lease nor take over while it is locked")
 

@@ -16,6 +16,7 @@ def timeline(release):
             "the managers", lambda: all(node.get("ManagerStatus") for node in swarm.get("/nodes"))
         )
         yield swarm
+        yield swarm  # a manager may now be stopped
 
 
 @results(v0_4_0=(0, False), today=(1, True))
@@ -37,3 +38,36 @@ def test_protect_refuses_more_volumes_than_a_standby_has(swarm):
     swarm.deploy("many", {"db": db}, volumes=volumes)
     done = swarm.ctl("stack protect --yes --detach many", check=False)
     return done.returncode, "at most 64 volumes" in done.stderr
+
+
+@results(v0_4_0={"locked": False, "leased": False}, today={"locked": True, "leased": False})
+def test_a_restart_with_autolock_loses_no_write(swarm):
+    """The database accepted writes for a minute on a healthy host, and a failover then discarded them."""
+    yield
+    source, others = swarm.cluster["m2"], ("m1", "m3")
+    stacks = {"locked": {}, "leased": {"swarmd.disconnect.stop-after": "40s"}}
+    for node in others:
+        swarm.ctl(f"node update --availability pause {node}")
+    for name, labels in stacks.items():
+        db = service(labels, volumes=["data:/data"], command=WRITER)
+        swarm.deploy(name, {"db": db}, volumes={"data": {}})
+    swarm.ctl("node update --availability active m1")
+    for name in stacks:
+        swarm.ctl(f"stack protect --yes {name}")
+    swarm.ctl("swarm update --autolock=true")
+    key = swarm.ctl("swarm unlock-key -q").stdout
+    wait_for("autolock on m2", lambda: source.ctl("swarm", "unlock-key", "-q").stdout == key)
+    source.stop()
+    source.start()
+    for name in stacks:
+        source.ctl("exec", swarm.containers("m2", f"{name}_db")[0]["Id"], "touch", "/data/late")
+    wait_for("the longer lease to end", lambda: swarm.containers("m1", "leased_db"), seconds=180)
+    assert swarm.ctl("status", check=False).returncode == 1
+    source.ctl("swarm", "unlock", text=key)
+    wait_for("m2 to return", lambda: not swarm.is_down("m2"))
+
+    def has_write(name):
+        [node] = (node for node in swarm.cluster.hosts if swarm.containers(node, f"{name}_db"))
+        return (swarm.cluster[node].data_root / f"volumes/{name}_data/_data/late").exists()
+
+    return {name: has_write(name) for name in stacks}

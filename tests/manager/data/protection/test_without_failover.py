@@ -13,7 +13,7 @@ from manager.cluster.reasons import Code
 from manager.status.problems.drill.survival import survival
 from manager.store.changes import Update
 from tests.manager.data.protection.test_protect import planned, promote
-from tests.manager.status.problems.test_incidents import shown
+from tests.manager.status.problems.test_incidents import shown, survey_of
 from tests.support.protected import SHOP, protect
 from tests.support.standby_site import FAILOVER, site
 
@@ -82,6 +82,8 @@ async def test_a_locked_source_is_to_be_unlocked_and_not_recovered():
         node = replace(node, description=replace(node.description, is_exiting=True))
         await found.world.store.propose([Update(object=cluster), Update(object=node)])
         await found.advance(2)
+        [problem] = survey_of(found).problems()
+        assert (problem.kind, problem.is_note) == ("failover-impossible", False)
         await found.lose()
         await found.advance(90)
         assert shown(found)[0].command == "swarmctl swarm unlock"
