@@ -15,6 +15,7 @@ from common.services.standby_labels import lease_of
 from common.text.sizes import size
 from common.text.spans import exact_span
 from common.text.wording import drill_advice, named
+from manager.cluster.reasons import Code
 from manager.data.moves.colocation import disagreements, plan_colocations
 from manager.data.protection.checks import placed_groups, why_too_many_volumes
 from manager.data.protection.preview import Preview
@@ -88,7 +89,8 @@ def with_drill(
     reason = "\n".join(texts(state, found.faults))
     if nodes and not reason:
         row, reason = Row(DRILL, "passed", _DONE), ".\n".join(_conclusion(state, found))
-        status = status._replace(warnings=(*status.warnings, *texts(state, found.notes)))
+        pulls = [why for why in found.reasons if why.code is Code.STANDBY_LACKS_IMAGE]
+        status = status._replace(warnings=(*status.warnings, *texts(state, [*pulls, *found.notes])))
     elif nodes and began_at >= query.since + DRILL_RETRY_SECONDS:
         row = Row(DRILL, "failed", _FAILED)
     else:
@@ -99,7 +101,7 @@ def with_drill(
 def _conclusion(state: State, found: Survival) -> Iterator[str]:
     yield drill_advice(may_drill=unfiltered(state) is state)
     yield f"It {sentence(state, found)}"
-    if found.has_times and (loss := found.lease_loss_seconds) > found.cut_off_loss_seconds:
+    if found.has_times and (loss := found.cut_off_loss_seconds) > found.pause_loss_seconds:
         yield (
             f"If swarmd itself dies on a running host and stays down, nothing pauses the writers: that loses up to "
             f"{exact_span(loss)} ({exact_span(loss + EXTENSION_SECONDS)} if swarmd is stopped)"

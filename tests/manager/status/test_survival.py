@@ -60,17 +60,17 @@ async def test_all_show_the_same_answer_and_its_loss_follows_the_syncs():
         found = answer(swarm)
         assert (found["Result"], found["Reasons"], found["Notes"]) == ("yes", [], [])
         assert 10 <= found["LossSeconds"] <= 13
-        assert found["CutOffLossSeconds"] - found["LossSeconds"] in (5, 6)
-        assert found["LeaseLossSeconds"] >= found["LossSeconds"] + 24
+        assert found["PauseLossSeconds"] - found["LossSeconds"] in (5, 6)
+        assert found["CutOffLossSeconds"] >= found["LossSeconds"] + 24
         assert await listed(swarm) == found
         said = (await after_protect(swarm)).reason
         assert found["Text"] in said
-        assert f"loses up to {found['LeaseLossSeconds']}s (1m" in said
+        assert f"loses up to {found['CutOffLossSeconds']}s (1m" in said
         series = SwarmSeries(swarm.state, {}, swarm.made.clock.now())
         list(series.steps())
         scraped = series.families.render().decode()
         assert 'swarmd_stack_survival{result="yes",stack="shop"} 1' in scraped
-        assert f'{{fault="network",stack="shop"}} {found["CutOffLossSeconds"]}' in scraped
+        assert f'{{fault="network",stack="shop"}} {found["PauseLossSeconds"]}' in scraped
 
         swarm.agents.send_seconds = 8
         await swarm.advance(40)
@@ -80,7 +80,7 @@ async def test_all_show_the_same_answer_and_its_loss_follows_the_syncs():
 async def test_a_lease_from_a_label_neither_pauses_nor_outlasts_the_quorum():
     async with shop(labels=SHOP | LEASE) as swarm:
         found = answer(swarm)
-        assert found["CutOffLossSeconds"] == found["LeaseLossSeconds"] > found["LossSeconds"] + 30
+        assert found["PauseLossSeconds"] == found["CutOffLossSeconds"] > found["LossSeconds"] + 30
         assert (
             drilled(swarm, "w3", managers(swarm, "w3"))["db"].reason.code is Code.STOPPED_BY_LEASE
         )
@@ -118,6 +118,20 @@ async def test_a_service_without_volumes_counts_if_it_is_tied_to_a_node():
         )
 
 
+async def test_a_failed_pull_on_the_standby_only_warns_and_hides_no_failure():
+    async with shop() as swarm:
+        [standby] = swarm.state.standbys.values()
+        target = replace(standby.target, image_error="the registry is down")
+        await swarm.world.store.propose([Update(object=replace(standby, target=target))])
+        warning = "the node of its standby lacks an image: the registry is down"
+        done = await after_protect(swarm)
+        assert (done.state, done.warnings) == ("succeeded", (warning,))
+        assert (answer(swarm)["Result"], answer(swarm)["Reasons"]) == ("no", [warning])
+        await swarm.made.create("web", labels=SHOP, on="node.hostname==w3")
+        done = await after_protect(swarm)
+        assert (done.state, "web might not survive" in done.reason) == ("failed", True)
+
+
 async def test_without_a_quorum_a_task_runs_for_as_long_as_its_standby_renews_it():
     async with shop() as swarm:
         results = [answer(swarm, managers(swarm, host))["Result"] for host in ("w1", "w2", "w3")]
@@ -153,7 +167,7 @@ async def test_a_wait_for_the_host_adds_downtime_but_no_loss():
         found = answer(swarm)
         assert found["Result"] == "yes", found
         assert 0 < found["Seconds"] - 12 * 3600 < 15
-        assert found["LeaseLossSeconds"] < 60
+        assert found["CutOffLossSeconds"] < 60
 
 
 async def test_a_stack_that_never_fails_over_needs_only_its_standby():
