@@ -164,7 +164,7 @@ class Oracle:
 
     def printed(self, answer):
         """The product's prediction, just before a fault of the source."""
-        if "CutOffLossSeconds" in answer:
+        if "PauseLossSeconds" in answer:
             self.note(f"the stack {answer['Text']}")
             self._printed = answer
             self._mark(printed=True)
@@ -175,11 +175,11 @@ class Oracle:
         if since > self._since("contact") + 2 * TICK_SECONDS or since == math.inf:
             return math.inf
         if self._since("unattended") < since:
-            return self._printed["LeaseLossSeconds"] + EXTENSION_SECONDS * (
+            return self._printed["CutOffLossSeconds"] + EXTENSION_SECONDS * (
                 self._since("announced") < since
             )
         return self._printed[
-            "CutOffLossSeconds" if self._since("served") < since else "LossSeconds"
+            "PauseLossSeconds" if self._since("served") < since else "LossSeconds"
         ]
 
     def _judge_loss(self, lost):
