@@ -162,7 +162,11 @@ class Daemon:
         # Other managers may be exiting too, and only their announcements together show that the quorum will be lost.
         own = state.nodes.get(node.node_id)
         is_unannounced = own is not None and not own.description.is_exiting
-        if is_unannounced and any(map(grantor_of, state.tasks.values())):
+        # The announcement also distinguishes a locked source, whose tasks keep writing, from a dead one.
+        cluster = state.cluster()
+        has_autolock = cluster is not None and cluster.spec.encryption_config.auto_lock_managers
+        locks_source = has_autolock and bool(worker.standbys_of_own_volumes())
+        if is_unannounced and (locks_source or any(map(grantor_of, state.tasks.values()))):
             return True
         return any(task_leases.awaited_extensions(state, node.node_id))
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from common.model.service import Service
 from common.model.standby import FREEZES_KEPT, Standby
 from common.model.volume import copy_id
+from common.services.disconnect import is_leased
 from common.services.standby_labels import accepted_loss_of
 from common.text.spans import exact_span
 from common.text.wording import and_more, named
@@ -28,7 +29,7 @@ from manager.volumes.claims import (
     name_of_node,
 )
 from manager.volumes.groups import VolumeGroup, group_of
-from manager.volumes.locks import is_being_recovered
+from manager.volumes.locks import is_being_recovered, running_writers
 from manager.volumes.standbys import (
     copied_group,
     is_available,
@@ -215,17 +216,29 @@ class StandbyCheck:
 
     def _waiting_failover(self, group: VolumeGroup) -> Iterator[Problem]:
         state = self._state
-        if not failover.wants_failover(group) or is_being_recovered(state, group.copies[0]):
+        if is_being_recovered(state, group.copies[0]):
             return
         whole = unfiltered(state)  # as the leader decides it: a hidden writer may be the obstacle
-        why = failover.failover_plan(whole, group_of(whole, group.copies[0]), self._now)
+        whole_group = group_of(whole, group.copies[0])
+        why = _locked_source(whole, whole_group) or (
+            failover.wants_failover(group) and failover.failover_plan(whole, whole_group, self._now)
+        )
         if isinstance(why, Reason):
-            if why.code is Code.LEASE_SUSPENDED and will_be_locked(
-                whole, whole.nodes[group.node_id]
-            ):
-                why = replace(why, code=Code.SOURCE_LOCKED, node=name_of_node(whole, group.node_id))
             problem = _problem(group, "failover-waiting", "not failed over", why.text(state))
             yield replace(problem, why_waiting=why.code)
+
+
+def _locked_source(state: State, group: VolumeGroup) -> Reason | None:
+    """Also with ``--failover-after never``, where the advice would be a recovery."""
+    node = state.nodes.get(group.node_id)
+    if node is None or not will_be_locked(state, node):
+        return None
+    protected = {service.spec.name for service in group.services if service.protection}
+    writers = running_writers(state, node.id, group.names)
+    unleased = {task.service_name for task in writers if not is_leased(task)}
+    services = tuple(sorted(protected & unleased))
+    name = name_of_node(state, node.id)
+    return Reason(Code.SOURCE_LOCKED, services=services, node=name) if services else None
 
 
 def _problem(group: VolumeGroup, kind: str, shown: str, *reasons: str) -> Problem:

@@ -6,6 +6,7 @@
 import pytest
 
 from common.features import PAIRS, SUPPORTED
+from manager.status.problems.survey import Survey
 from tests.simulation.test_seeds import seeds
 from tests.simulation.twin.faults import SWARMS, Fault, Setup, setup_of
 from tests.simulation.twin.oracle import Oracle, Rule
@@ -74,6 +75,27 @@ def test_a_source_that_regains_its_standby_after_the_fence_loses_nothing(tmp_pat
     faults = Fault("isolate", 35), Fault("cut_from_leader", 70)
     check(oracle := run(Setup(faults, ONE_MANAGER, failover_after=60.0), tmp_path), caplog)
     assert (oracle.failovers, oracle.lost_rows) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("has_autolock", "command"), [(True, "swarm unlock"), (False, "node recover")]
+)
+def test_the_advice_for_a_stopped_source_without_failover(
+    has_autolock, command, tmp_path, monkeypatch
+):
+    incidents, returned = [], Oracle.returned
+
+    def survey_before_return(oracle, name):
+        store = oracle._swarm.leader.store
+        survey = Survey(store.state, {}, store.now(), has_quorum=True)
+        list(survey.steps())
+        incidents.extend(survey.incidents)
+        returned(oracle, name)
+
+    monkeypatch.setattr(Oracle, "returned", survey_before_return)
+    run(Setup((Fault("restart", 45),), has_autolock=has_autolock, failover_after=None), tmp_path)
+    (incident,) = incidents
+    assert incident.command.startswith(f"swarmctl {command}")
 
 
 def test_an_idle_protected_stack_writes_no_raft_entry(tmp_path, caplog):
