@@ -99,5 +99,7 @@ def _is_left_with(state: State, copy: VolumeCopy, lost: VolumeCopy) -> bool:
         history = history_of(lost)
         return history is not None and copy.stale.since >= int(history.began_at)
     host = host_of(state, copy)
-    is_of_later_loss = copy.stale.successor != host and copy.stale.since > lost.stale.since
-    return lost.stale.successor == host and not is_of_later_loss
+    is_earlier = set_aside_at(copy.name) < int(lost.chosen_at)
+    is_later = copy.stale.since > lost.stale.since
+    is_of_other_loss = copy.stale.successor != host and (is_earlier or is_later)
+    return lost.stale.successor == host and not is_of_other_loss

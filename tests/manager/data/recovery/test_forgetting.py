@@ -199,3 +199,17 @@ async def test_a_move_keeps_the_copy_of_a_later_failover_and_another_node_does_n
         assert why_cannot_take_volumes(state, group, state.find_node("w2")) == ""
         planned = forgetting.plan(state, found.ids["w1"])
         assert {item.copy.node_name for item in planned.copies} == {"w1"}
+
+
+async def test_a_failover_does_not_cover_the_lost_writes_that_an_earlier_move_has_kept():
+    async with site(FAILOVER) as found:
+        await fail_over(found)
+        for host in ("w1", "w2"):
+            await found.move(host)
+            await found.advance(70)
+        kept = {name for name in names_on(found, "w1") if "-replaced-" in name}
+        await fail_over(found, "w2")
+        await forget(found, "w2")
+        assert kept
+        assert kept <= set(names_on(found, "w1"))
+        assert kept <= {item.copy.name for item in plan_of(found).copies}
