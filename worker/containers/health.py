@@ -37,7 +37,7 @@ EXTRA_REST_FACTOR = 3
 EXTRA_PER_SECOND_MAX, EXTRA_AT_ONCE_MAX = 10, 4
 """Extra probes of all tasks on a node."""
 THAW_SECONDS = 2.0
-"""After a freeze, a container has this long for its backlog before a probe that is due."""
+"""After a freeze, a container has this long for its backlog before a probe whose failure would count."""
 FROZEN_SHARE_MAX = 0.1
 """A failed probe does not count if the container was frozen for this share of its duration."""
 BATCH_SECONDS, BATCHED_INTERVAL_SECONDS_MIN = 1 / 16, 1.0
@@ -245,11 +245,17 @@ class HealthMonitor:
         started_at = min(self._current().started_at, self._first_at)
         return started_at + self._steady.stepped_seconds() + self._frozen_seconds()
 
+    def _is_in_start_period(self) -> bool:
+        age = self._clock.now() - self._started_at()
+        is_starting = self._current().health.state is Health.STARTING
+        return is_starting and age < self._config.start_period_seconds
+
     async def _regular_probe(self) -> Probe:
         """Repeats a probe that may have failed because of a freeze."""
         while True:
             await self._thawed.wait()
-            if (rest := self._thawed_at + THAW_SECONDS - self._clock.monotonic()) > 0:
+            rest = self._thawed_at + THAW_SECONDS - self._clock.monotonic()
+            if rest > 0 and not self._is_in_start_period():
                 await self._clock.sleep(rest)
                 await self._thawed.wait()
             before = self._frozen_seconds()
