@@ -37,6 +37,9 @@ def test_protect_refuses_more_volumes_than_a_standby_has(swarm):
     db = service(volumes=[f"{name}:/{name}" for name in volumes])
     swarm.deploy("many", {"db": db}, volumes=volumes)
     done = swarm.ctl("stack protect --yes --detach many", check=False)
+    if done.returncode == 0:  # its syncs would slow down the other scenarios
+        swarm.ctl("stack protect --off --yes many")
+    swarm.ctl("stack rm many")
     return done.returncode, "at most 64 volumes" in done.stderr
 
 
