@@ -15,9 +15,9 @@ _PUNCH_HOLE_KEEP_SIZE = 0x03
 _SYNC_FILE_RANGE_WRITE = 0x02
 _SYNC_FILE_RANGE_WRITE_AND_WAIT = 0x07
 _FICLONERANGE = 0x4020940D
-_FS_IOC_FIEMAP = 0xC020660B
+FS_IOC_FIEMAP = 0xC020660B
 _FIEMAP_FLAG_SYNC = 1
-_FIEMAP = struct.Struct("QQIIII")
+FIEMAP = struct.Struct("QQIIII")
 """Start, length, flags, extents found, room for extents, reserved."""
 _EXTENT_BYTES = 56
 
@@ -77,10 +77,10 @@ def count_extents(file: int, limit: int) -> int:
     Raises:
         OSError: the file system lacks FIEMAP, or the disk failed.
     """
-    request = bytearray(_FIEMAP.size + limit * _EXTENT_BYTES)
-    _FIEMAP.pack_into(request, 0, 0, 2**64 - 1, 0, 0, limit, 0)
-    fcntl.ioctl(file, _FS_IOC_FIEMAP, request)
-    return int(_FIEMAP.unpack_from(request)[3])
+    request = bytearray(FIEMAP.size + limit * _EXTENT_BYTES)
+    FIEMAP.pack_into(request, 0, 0, 2**64 - 1, 0, 0, limit, 0)
+    fcntl.ioctl(file, FS_IOC_FIEMAP, request)
+    return int(FIEMAP.unpack_from(request)[3])
 
 
 def flush(file: int) -> None:
@@ -89,7 +89,7 @@ def flush(file: int) -> None:
     Raises:
         OSError: the file system lacks FIEMAP, or the disk failed.
     """
-    fcntl.ioctl(file, _FS_IOC_FIEMAP, _FIEMAP.pack(0, 1, _FIEMAP_FLAG_SYNC, 0, 0, 0))
+    fcntl.ioctl(file, FS_IOC_FIEMAP, FIEMAP.pack(0, 1, _FIEMAP_FLAG_SYNC, 0, 0, 0))
 
 
 def start_writeback(file: int) -> None:

@@ -12,6 +12,7 @@ import struct
 from typing import Final
 
 from common.system.descriptors import closing_fd
+from common.system.stopwatch import Stopwatch
 from worker.kernel.fs.file_ranges import flush
 from worker.kernel.fs.filesystems import BTRFS, EXT4, XFS, magic_of
 from worker.kernel.fs.writers import Writers, find_writers
@@ -39,15 +40,18 @@ class PendingWrites:
     def __init__(self, root: int) -> None:
         self._root = root
         self._writers: Writers | None = None
+        self._found_at = 0.0
         self._magics: dict[int, int] = {}
 
-    def begin_pass(self) -> None:
-        """Makes ``settle`` valid for the files that were last changed before now."""
-        self._writers = None
+    def begin_pass(self, age_seconds: float = 0.0) -> None:
+        """Makes ``settle`` valid for the files that were last changed that long ago."""
+        if Stopwatch().read() >= self._found_at + age_seconds:
+            self._writers = None
 
     def writers(self) -> Writers:
         """Reads /proc, once in a pass."""
         if self._writers is None:
+            self._found_at = Stopwatch().read()
             self._writers = find_writers(self._root)
         return self._writers
 
