@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import cached_property, partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Never
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from worker.volumes.standbys.pair_target import PairTarget
     from worker.volumes.standbys.source import StandbySource
     from worker.volumes.standbys.target import StandbyTarget
+    from worker.volumes.tracking.tracker import Tracker
 
 RETRY_SECONDS: Final = 60.0
 """After a standby could not be removed."""
@@ -179,7 +180,15 @@ class StandbySync:
     def _order(self, key: str) -> AssignedStandby | None:
         return self._deleting.get(key)
 
+    @cached_property
+    def tracker(self) -> "Tracker":
+        """The change tracking of all sources."""
+        from worker.volumes.tracking.tracker import Tracker  # noqa: PLC0415 - rarely needed
+
+        return Tracker(self._clock)
+
     def _new_source(self, assigned: AssignedStandby) -> "StandbySource":
+        from worker.volumes.standbys.instant import InstantReader  # noqa: PLC0415 - rarely needed
         from worker.volumes.standbys.pair_source import PairSource  # noqa: PLC0415 - rarely needed
         from worker.volumes.standbys.source import StandbySource  # noqa: PLC0415 - rarely needed
 
@@ -189,9 +198,8 @@ class StandbySync:
             )
 
         pair = PairSource(assigned.id, self.writers, has_failed, self._clock)
-        source = StandbySource(
-            assigned, self._volumes, self._freezer(), self._sending, self._clock, pair
-        )
+        instant = InstantReader(self._freezer(), self.tracker, self._clock)
+        source = StandbySource(assigned, self._volumes, instant, self._sending, self._clock, pair)
         return source
 
     def _new_pair(self, assigned: AssignedStandby) -> "PairTarget":

@@ -10,12 +10,18 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from common.errors import ConflictError
 from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.pending_writes import PendingWrites
 from worker.volumes.change_times import next_tick
-from worker.volumes.transfer.inodes import DIRECTORY, HELD, check_not_set_back, reopen, shown
+from worker.volumes.transfer.inodes import (
+    DIRECTORY,
+    HELD,
+    ChangedError,
+    check_not_set_back,
+    reopen,
+    shown,
+)
 
 
 def drain(directories: Sequence[str]) -> int:
@@ -54,7 +60,7 @@ def check_none_started(directories: Sequence[str], drained_ns: int) -> None:
             for _, name, status in _entries(root):
                 # A time in the future is from before the clock was set back.
                 if drained_ns <= status.st_ctime_ns <= time.time_ns():
-                    raise ConflictError(
+                    raise ChangedError(
                         f"{shown(name)} changed during the freeze, which does not stop linked io_uring requests",
                         hint="if this repeats, turn off io_uring in the service",
                     )

@@ -40,7 +40,7 @@ def _read_rows(directory):
 
 
 @asynccontextmanager
-async def send_sync(stream, paths, _indexes):
+async def send_sync(stream, paths, _indexes, _tracked):
     """Replaces the source's helper process. It reads at one instant, and so needs no freeze."""
     contents = {}
 
@@ -49,14 +49,19 @@ async def send_sync(stream, paths, _indexes):
         await asyncio.sleep(TRANSFER_SECONDS)
         return True
 
-    async def commit(_step):
+    async def commit():
         await stream.write(contents)
         await stream.read()
 
-    yield SimpleNamespace(catch_up=catch_up, run=commit)
+    yield SimpleNamespace(catch_up=catch_up, commit=commit)
 
 
-async def receive_sync(stream, directory, _indexes, draft, _on_caught_up):
+async def is_tracked(*_arguments):
+    """No real disk is traced."""
+    return False
+
+
+async def receive_sync(stream, directory, _indexes, draft, _on_caught_up, _slices):
     """Replaces the target's helper process."""
     for name, content in (await stream.read()).items():
         directory.tree(name).mkdir(parents=True, exist_ok=True)

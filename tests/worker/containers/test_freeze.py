@@ -14,7 +14,7 @@ from worker.containers.engine import LocalEngine
 from worker.containers.execs import ExecConfig
 from worker.containers.record import ContainerState, Health
 from worker.runtime.bundle import ExecResult, FurtherProcess
-from worker.volumes.standbys.source import FREEZE_LIMITS
+from worker.volumes.standbys.instant import FREEZE_LIMITS
 
 CHECK = HealthConfig(test=("CMD", "probe"), interval_seconds=10, retries=1, timeout_seconds=5)
 

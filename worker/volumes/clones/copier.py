@@ -20,14 +20,14 @@ from worker.volumes.local import LocalVolumes
 from worker.volumes.records import on_disk
 from worker.volumes.standby_directory import Generation, StandbyDirectory
 from worker.volumes.standby_store import StandbyStore
-from worker.volumes.standbys import source
+from worker.volumes.standbys import instant
 from worker.volumes.standbys.source import check_sources, identities
 from worker.volumes.transfer.helper import Helper, start_helper
 from worker.volumes.transfer.session import catch_up
 from worker.volumes.volume import check_name
 
 FREEZE_LIMITS: Final = replace(
-    source.FREEZE_LIMITS,
+    instant.FREEZE_LIMITS,
     wait_seconds=600.0,
     expiry_hint="the files that change are too large or too many; clone a backup with --from",
 )

@@ -13,6 +13,7 @@ from worker.volumes.peers.messages import VolumeRecord
 from worker.volumes.records import on_disk
 from worker.volumes.standby_directory import Generation, TreeRecord
 from worker.volumes.standbys.session import receive_sync, replay_journal
+from worker.volumes.tracking.comparison import Schedule
 from worker.volumes.volume import check_name
 
 
@@ -23,6 +24,7 @@ class StandbyCopy:
         self.id, self._volumes, self._clock = standby_id, volumes, clock
         self._directory = volumes.standbys.directory(standby_id)
         self._indexes = volumes.standbys.indexes(standby_id)
+        self._comparison = Schedule(clock.monotonic())
 
     def is_installed(self, name: str) -> bool:
         """Whether an activation has installed this volume, or a move that returns it if it fails."""
@@ -92,7 +94,9 @@ class StandbyCopy:
             trees={name: TreeRecord(labels=one.labels) for name, one in records.items()},
             pair_record=pair_record,
         )
-        await receive_sync(stream, self._directory, self._indexes, draft, on_caught_up)
+        slices = self._comparison.due(self._clock.monotonic(), is_pair=bool(pair_record))
+        await receive_sync(stream, self._directory, self._indexes, draft, on_caught_up, slices)
+        self._comparison.note_done(slices)
 
     async def recover(self) -> None:
         """Finishes a committed journal. Trees may be installed only after this."""

@@ -3,44 +3,75 @@
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from common.aio.gather import run_alongside
 from common.encoding.codec import encode
 from common.system.clock import Clock
 from worker.volumes.standby_directory import Generation, StandbyDirectory
+from worker.volumes.standbys.helper.results import ROUNDS_MAX, Committed
+from worker.volumes.tracking.comparison import Slices
+from worker.volumes.tracking.reader import TrackedSource
 from worker.volumes.transfer.helper import Helper, Stream, start_helper
 from worker.volumes.transfer.session import catch_up
 
+SHORT_TRACKED_SECONDS: Final = 0.25
+"""With change tracking, a freeze follows a round this short."""
+Step = Literal[
+    "begin", "copy", "prepare", "spool", "try_spool", "resume", "pause", "finish", "commit"
+]
 _PROGRAM: Final = Path(__file__).with_name("helper") / "main.py"
 
 
 class SourceSession:
     """The source's helper. Each method raises ``SwarmdError`` if the sync has failed."""
 
-    def __init__(self, helper: Helper) -> None:
-        self._helper = helper
+    def __init__(self, helper: Helper, tracked: TrackedSource | None) -> None:
+        self._helper, self._tracked = helper, tracked
+        self._rounds_left = ROUNDS_MAX - 2  # the frozen round, and that after the thaw
 
-    async def run(
-        self, step: Literal["begin", "copy", "prepare", "spool", "pause", "finish", "commit"]
-    ) -> bool:
+    @property
+    def can_thaw(self) -> bool:
+        """Whether a round after an early thaw would shorten the next freeze, and the target would accept both."""
+        return self._tracked is not None and self._rounds_left > 1
+
+    async def run(self, step: Step) -> Any:  # noqa: ANN401 - it depends on the step
         """Calls a method of ``SyncSender``, and returns its result."""
+        self._rounds_left -= step in ("copy", "resume")
         await self._helper.send_line(step=step)
-        return bool((await self._helper.next_line())["result"])
+        while "result" not in (line := await self._helper.next_line()) and self._tracked:
+            if "missed_write" in line:
+                await self._tracked.tracker.turn_off(line["missed_write"])
+            else:
+                excerpt = await self._tracked.excerpt(line["written_after"])
+                await self._helper.send_line(**excerpt._asdict())
+        return line["result"]
 
     async def catch_up(self, clock: Clock) -> bool:
         """Runs ``catch_up`` with the step "copy"."""
-        return await catch_up(lambda: self.run("copy"), clock)
+
+        async def copy() -> bool:
+            return self._rounds_left > 0 and bool(await self.run("copy"))
+
+        return await catch_up(copy, clock, SHORT_TRACKED_SECONDS if self._tracked else 0.0)
+
+    async def commit(self) -> Committed:
+        """Ends the sync."""
+        result = Committed(*await self.run("commit"))
+        if self._tracked:
+            await self._tracked.commit(result.cursor)
+        return result
 
 
 @asynccontextmanager
 async def send_sync(
-    stream: Stream, paths: Mapping[str, str], indexes: Path
+    stream: Stream, paths: Mapping[str, str], indexes: Path, tracked: TrackedSource | None = None
 ) -> AsyncIterator[SourceSession]:
     """Starts a sync over the volumes at ``paths``. The target discards it unless the step "commit" runs."""
     async with _connected("send", indexes, stream) as helper:
-        await helper.send_line(paths=paths)
-        session = SourceSession(helper)
+        tracking = {"cursor": tracked.cursor, "slices": tracked.slices} if tracked else {}
+        await helper.send_line(paths=paths, **tracking)
+        session = SourceSession(helper, tracked)
         await session.run("begin")
         yield session
 
@@ -51,11 +82,15 @@ async def receive_sync(
     indexes: Path,
     draft: Generation,
     on_caught_up: Callable[[], None] | None,
+    slices: Slices,
 ) -> None:
     """Runs ``SyncReceiver``, and raises its errors as ``SwarmdError``."""
     async with _connected("receive", indexes, stream) as helper:
         await helper.send_line(
-            directory=str(directory.path), draft=encode(draft).hex(), is_move=bool(on_caught_up)
+            directory=str(directory.path),
+            draft=encode(draft).hex(),
+            is_move=bool(on_caught_up),
+            slices=slices,
         )
         while not (await helper.next_line())["is_done"]:
             if on_caught_up is not None:

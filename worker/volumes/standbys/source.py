@@ -4,7 +4,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Final
 
 from common.aio.isolated_task import run_whole
 from common.errors import ConflictError, SwarmdError, UnavailableError
@@ -14,21 +13,17 @@ from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.volumes.attempt import log_failure
-from worker.volumes.freezer import FreezeLimits, VolumeFreezer
 from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, records_of, send
 from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, why_nothing_to_send
 from worker.volumes.records import on_disk
 from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
+from worker.volumes.standbys.instant import InstantReader
 from worker.volumes.standbys.pair_source import PairSource
-from worker.volumes.standbys.session import SourceSession, send_sync
+from worker.volumes.standbys.session import send_sync
 from worker.volumes.standbys.slots import SyncSlots
+from worker.volumes.tracking.comparison import Slices
 
-FREEZE_LIMITS: Final = FreezeLimits(
-    wait_seconds=60.0,
-    seconds=10.0,
-    expiry_hint="the files that change are too large or too many for a standby",
-)
 _log = logging.getLogger(__name__)
 
 
@@ -39,22 +34,21 @@ class StandbySource(StandbyAttempt):
         self,
         assigned: AssignedStandby,
         volumes: LocalVolumes,
-        freezer: VolumeFreezer,
+        instant: InstantReader,
         slots: SyncSlots,
         clock: Clock,
         pair: PairSource,
     ) -> None:
         super().__init__(assigned, StandbyProgress(), volumes, clock)
-        self._freezer, self._slots, self.pair = freezer, slots, pair
+        self._instant, self._slots, self.pair = instant, slots, pair
+        self.tracking = instant.tracking
         self._serving = asyncio.Lock()
         self._is_withdrawn = False
-        self._frozen_seconds, self._has_frozen = 0.0, False
-        """Of the sync that is being served."""
 
     async def run(self) -> None:
         """Waits until it is cancelled; then ends the sync and removes the indexes."""
         try:
-            await asyncio.Event().wait()
+            await self.tracking.tracker.keep_draining()
         finally:
             self._is_withdrawn = True
             self._volumes.changed.notify()
@@ -67,8 +61,9 @@ class StandbySource(StandbyAttempt):
     async def _remove_indexes(self) -> None:
         try:
             async with self._serving:
+                await self.tracking.tracker.detach(self.tracking)
                 await on_disk(remove_tree, str(self._indexes))
-        except SwarmdError as error:
+        except (SwarmdError, OSError) as error:
             _log.warning("cannot remove the indexes of standby %s: %s", self.assigned.id, error)
 
     @property
@@ -83,7 +78,7 @@ class StandbySource(StandbyAttempt):
         return bool(request.sync_id) and node_id in (None, self.assigned.target_id)
 
     async def serve(self, stream: ByteStream, request: Request) -> None:
-        """Serves a sync that has not ended here yet. So it freezes once, however often the target connects."""
+        """Serves a sync that has not ended here yet. So connecting more often causes no more freezes."""
         if request.is_link:
             await self.pair.serve_link(
                 stream, lambda: bool(self.assigned.pair) and not self._is_withdrawn
@@ -123,14 +118,14 @@ class StandbySource(StandbyAttempt):
     def _end(self, sync_id: str, failure: Exception | None) -> None:
         """A routine sync has no id here. If it fails, the leader requests one, and learns the cause from that."""
         if sync_id:
-            self._report_end(sync_id, failure, frozen_seconds=self._frozen_seconds)
+            self._report_end(sync_id, failure, frozen_seconds=sum(self._instant.freezes, 0.0))
         elif failure:
             log_failure(f"standby {self.assigned.id}", failure)
 
     async def _serve_sync(
         self, stream: ByteStream, sync_id: str, is_requested: Callable[[], bool]
     ) -> None:
-        self._frozen_seconds, self._has_frozen = 0.0, False
+        self._instant.freezes.clear()
         failure: Exception | None = None
         try:
             await self._while_requested(self._send(stream, sync_id), is_requested)
@@ -139,9 +134,9 @@ class StandbySource(StandbyAttempt):
         except Exception as error:  # noqa: BLE001 - reported below
             failure = error
         finally:
-            self.pair.end_sync(self._frozen_seconds)
+            self.pair.end_sync(sum(self._instant.freezes, 0.0))
             self._volumes.changed.notify()
-            if failure or self._has_frozen:
+            if failure or self._instant.freezes:
                 self._end(sync_id, failure)
 
     async def _send(self, stream: ByteStream, sync_id: str) -> None:
@@ -153,28 +148,19 @@ class StandbySource(StandbyAttempt):
         await send(stream, SourceStatus(records=records, ended_tasks=ended, wish=wish))
         paths = {name: volumes.path(name) for name in names}
         roots = await on_disk(identities, paths.values())
-        async with send_sync(stream, paths, self._indexes) as session:
-            await self._read_instant(session, names)
+        due = self.tracking.schedule.due(self._clock.monotonic(), is_pair=bool(self.assigned.pair))
+        # A handover or a shutdown waits for the sync that was wished for.
+        is_tracked = await self.tracking.begin(paths.values(), Slices() if wish else due)
+        async with send_sync(
+            stream, paths, self._indexes, self.tracking if is_tracked else None
+        ) as session:
+            await self._instant.read(session, names)
             await volumes.verify_disks(names)
             check_sources(volumes, self.assigned.volumes)
             if roots != await on_disk(identities, paths.values()):
                 raise ConflictError("a volume was replaced or populated during the sync")
             self._end(sync_id, None)
-            await session.run("commit")
-
-    async def _read_instant(self, session: SourceSession, names: list[str]) -> None:
-        if await session.catch_up(self._clock):
-            return
-        # The changes that pile up during a wait would lengthen the freeze.
-        if await self._freezer.wait(names, FREEZE_LIMITS) and await session.catch_up(self._clock):
-            return
-        await session.run("prepare")
-        self._has_frozen = True
-        async with self._freezer.freeze(names, FREEZE_LIMITS, self._note_thawed):
-            await session.run("spool")
-
-    def _note_thawed(self, seconds: float) -> None:
-        self._frozen_seconds = seconds
+            await session.commit()
 
 
 def check_sources(volumes: LocalVolumes, created: Mapping[str, float]) -> None:

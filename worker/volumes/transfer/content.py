@@ -34,7 +34,7 @@ class SegmentSummary:
     @property
     def layout(self) -> bytes:
         """The extents in a form for the index."""
-        return b"%r" % self.extents
+        return layout_of(self.extents)
 
 
 @dataclass(slots=True)
@@ -131,8 +131,15 @@ def read_segment(file: int, offset: int, extents: list[Extent], size: int) -> Se
         parts.append(os.pread(file, end - start, offset + start).ljust(end - start, b"\0"))
         position = end
     data = b"".join(parts).ljust(min(SEGMENT_BYTES, size - offset), b"\0")
-    view = memoryview(data)
-    checksums = [
-        xxh3_128_digest(view[at : at + BLOCK_BYTES]) for at in range(0, len(data), BLOCK_BYTES)
-    ]
-    return Segment(offset, extents, b"".join(checksums), _ZEROS.startswith(data), data)
+    return Segment(offset, extents, checksums_of(data), _ZEROS.startswith(data), data)
+
+
+def checksums_of(data: bytes | memoryview) -> bytes:
+    """One for each block."""
+    view, starts = memoryview(data), range(0, len(data), BLOCK_BYTES)
+    return b"".join([xxh3_128_digest(view[at : at + BLOCK_BYTES]) for at in starts])
+
+
+def layout_of(extents: list[Extent]) -> bytes:
+    """The extents of a segment in a form for the index."""
+    return b"%r" % extents

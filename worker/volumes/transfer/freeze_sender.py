@@ -7,7 +7,7 @@ large files. The pass after the thaw reads those, and computes the tree's digest
 import os
 import stat
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
@@ -15,19 +15,26 @@ from typing import Final, NamedTuple
 from typing_extensions import override
 from xxhash import xxh3_128
 
+from worker.kernel.fs.directory_trees import GONE
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, SegmentSummary, segments
+from worker.volumes.transfer.blocks import BlockReader, indexed_digest
+from worker.volumes.transfer.content import (
+    Segment,
+    SegmentSummary,
+    layouts,
+)
 from worker.volumes.transfer.index import NAMES_IN_MEMORY_MAX, TOP, Entry, Index
-from worker.volumes.transfer.inodes import check_not_set_back
-from worker.volumes.transfer.parallel_content import summaries
+from worker.volumes.transfer.inodes import ChangedError, check_not_set_back
+from worker.volumes.transfer.parallel_content import processes_for, summaries
 from worker.volumes.transfer.sender import DIRECTORY_STAMP, Directory, Operations, Reflinks, Sender
 from worker.volumes.transfer.snapshots import Snapshots
 from worker.volumes.transfer.stat_cache import Changes, StatCache
 
 CACHES_BYTES_MAX: Final = 256 * 1024**2
 """The stat caches of all volumes of a group."""
-_CACHED_BYTES: Final = 64 * SEGMENT_BYTES
+SLOW_PASS_SECONDS: Final = 1.0
+"""After a shorter pass, the freeze needs no forecast."""
 
 
 class _Deferred(NamedTuple):
@@ -38,6 +45,16 @@ class _Deferred(NamedTuple):
     entry: Entry
     metadata: wire.Metadata
     snapshot: int
+
+
+class _Read(NamedTuple):
+    """A large file of the last pass."""
+
+    directory: bytes
+    name: bytes
+    inode: int
+    seconds: float
+    """What a frozen pass would take for it."""
 
 
 class FreezeSender(Sender):
@@ -61,11 +78,30 @@ class FreezeSender(Sender):
         self._selected: Changes = {}
         """What the frozen pass visits. In a directory that is not listed, that is everything."""
         self._deferred: list[_Deferred] = []
+        self._reads: list[_Read] = []
+        self._pass_seconds = self._sending_seconds = 0.0
 
     @override
     def walk(self, *, is_final: bool = False) -> tuple[bytes, wire.Scanned]:
-        self._cache = self._new_cache()
-        return super().walk(is_final=is_final)
+        self._cache, self._reads, began = self._new_cache(), [], self._watch.read()
+        if not is_final:
+            self._frozen_ns, self._changed, self._selected = 0, {}, {}
+        found = super().walk(is_final=is_final)
+        self._pass_seconds = self._watch.read() - began
+        return found
+
+    def forecast(self, snapshots: Container[int]) -> float:
+        """The least that the frozen pass would take, by the last pass. The files with these inodes get snapshots."""
+        if self._pass_seconds < SLOW_PASS_SECONDS:
+            return 0.0
+        began, changed = self._watch.read(), self._cache.changes(self._top.descriptor)
+        reads = (read for read in self._reads if read.inode not in snapshots)
+        again = (
+            read
+            for read in reads
+            if changed is None or read.name in changed.get(read.directory, ())
+        )
+        return self._watch.read() - began + sum(read.seconds for read in again)
 
     def run_frozen_pass(self, frozen_ns: int) -> None:
         """Captures the tree as it was at that time, a ``next_tick``; fails if it reads a later change."""
@@ -74,6 +110,12 @@ class FreezeSender(Sender):
             self._changed, self._selected = changed, _with_ancestors(changed)
         # Its digest is incomplete. A target uses only that of the last pass.
         self.run_pass(is_final=True, is_frozen=True)
+        try:
+            self._check_unchanged(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
+        except OSError as error:
+            if error.errno not in GONE:
+                raise
+            raise ChangedError("a directory was removed during the final copy") from error
         check_not_set_back(frozen_ns)
 
     def run_thawed_pass(self) -> bytes:
@@ -94,7 +136,17 @@ class FreezeSender(Sender):
             if entry.stamp.startswith(DIRECTORY_STAMP):
                 self._tree.update(b"/")
                 self._digest_entries(entry.id)
-            self._digest_entry(entry)
+                self._digest_entry(entry)
+            else:
+                self._digest_entry(self._with_digest(parent, entry))
+
+    def _with_digest(self, parent: int, entry: Entry) -> Entry:
+        """A pass with change tracking leaves it out."""
+        if inodes.content_of(entry.summary):
+            return entry
+        digest = indexed_digest(self._index, entry.id, inodes.size_of(entry.stamp))
+        self._index.put(parent, entry := entry._replace(summary=entry.summary + digest))
+        return entry
 
     # -------------------------------------------------------------------------------------- names
 
@@ -162,13 +214,29 @@ class FreezeSender(Sender):
             metadata = inodes.read_metadata(file, status)
             self._deferred.append(_Deferred(ancestors, parent.id, entry, metadata, snapshot))
             return old.id, old.summary
-        return super()._large(parent, name, file, status, old)
+        began, computed = self._watch.read() - self._sending_seconds, time.thread_time()
+        found = super()._large(parent, name, file, status, old)
+        if len(self._reads) < NAMES_IN_MEMORY_MAX:
+            seconds = self._watch.read() - self._sending_seconds - began
+            shared = min(seconds, time.thread_time() - computed)
+            seconds -= shared - shared / processes_for(status.st_size)
+            self._reads.append(_Read(parent.path, name, status.st_ino, seconds))
+        return found
 
     @override
-    def _content(self, file: int, size: int, *, is_new: bool) -> Iterator[SegmentSummary]:
+    def _send_segment(self, number: int, segment: Segment, layout: bytes, checksums: bytes) -> None:
+        """A frozen pass does not wait for the network."""
+        began = self._watch.read()
+        super()._send_segment(number, segment, layout, checksums)
+        self._sending_seconds += self._watch.read() - began
+
+    @override
+    def _content(
+        self, file: int, status: os.stat_result, *, is_new: bool
+    ) -> Iterator[SegmentSummary]:
         if self._frozen_ns and not is_new:
-            return summaries(file, size)
-        return segments(file, size)
+            return summaries(file, status.st_size)
+        return super()._content(file, status, is_new=is_new)
 
     def _send_deferred(self, deferred: _Deferred) -> None:
         ancestors, parent_id, entry, metadata, file = deferred
@@ -176,7 +244,8 @@ class FreezeSender(Sender):
         for directory, _ in ancestors:
             self._output.send(wire.Enter(directory))
         self._output.send(wire.Open(entry.name, size, is_new=False))
-        digest = self._send_segments(entry.id, file, size, _uncached_segments(file, size))
+        content = BlockReader(file, size).segments(layouts(file, size))
+        digest = self._send_segments(entry.id, file, size, content)
         self._output.send(wire.Close(metadata, digest), metadata.xattr_bytes)
         for _, above in reversed(ancestors):
             self._output.send(wire.Leave(above), above.xattr_bytes)
@@ -201,13 +270,3 @@ def _with_ancestors(changed: Changes) -> Changes:
 
 def _metadata_of(directory: int) -> wire.Metadata:
     return inodes.read_metadata(directory, os.fstat(directory))
-
-
-def _uncached_segments(file: int, size: int) -> Iterator[Segment]:
-    """A snapshot has its own page cache, which would displace that of the writers."""
-    dropped = 0
-    for segment in segments(file, size):
-        if segment.offset >= dropped + _CACHED_BYTES:
-            dropped = segment.offset
-            os.posix_fadvise(file, 0, dropped, os.POSIX_FADV_DONTNEED)
-        yield segment

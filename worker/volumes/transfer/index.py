@@ -25,6 +25,7 @@ CREATE TABLE IF NOT EXISTS segments (file, offset, layout, checksums, PRIMARY KE
 CREATE TABLE IF NOT EXISTS links (inode PRIMARY KEY, id, path) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS names (parent, name, PRIMARY KEY (parent, name)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS provisional (parent, name, PRIMARY KEY (parent, name)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS maps (file INTEGER PRIMARY KEY, map);
 CREATE TABLE IF NOT EXISTS tree (digest);
 """
 
@@ -73,6 +74,7 @@ class Index:
             while self._db.execute(orphans, (TOP,)).rowcount:
                 pass
             self._db.execute("DELETE FROM segments WHERE file NOT IN (SELECT id FROM entries)")
+            self._db.execute("DELETE FROM maps WHERE file NOT IN (SELECT id FROM entries)")
             self._has_orphans = False
         self._db.execute("REPLACE INTO tree (rowid, digest) VALUES (1, ?)", (digest,))
         self._db.execute("COMMIT")
@@ -82,6 +84,7 @@ class Index:
         """Forgets the tree."""
         self._db.execute("DELETE FROM entries")
         self._db.execute("DELETE FROM segments")
+        self._db.execute("DELETE FROM maps")
         self._db.execute("DELETE FROM tree")
 
     def all_entries(self) -> Iterator[tuple[int, bytes, int, bytes, bytes]]:
@@ -204,6 +207,34 @@ class Index:
             if len(rows) < _PAGE_ROWS:
                 return
             last = rows[-1][0]
+
+    def segment(self, file: int, offset: int) -> tuple[bytes, bytes]:
+        """The layout and the checksums of one segment; both are empty for a hole."""
+        query = "SELECT layout, checksums FROM segments WHERE file = ? AND offset = ?"
+        return self._db.execute(query, (file, offset)).fetchone() or (b"", b"")
+
+    def checksums(self, file: int) -> Iterator[tuple[int, bytes]]:
+        """Yields the offset and the checksums of each segment of a file, in order."""
+        query = "SELECT offset, checksums FROM segments WHERE file = ? ORDER BY offset"
+        return self._db.execute(query, (file,))
+
+    def put_map(self, file: int, packed: bytes) -> None:
+        """Stores what change tracking knows about the read that a file's segments are from."""
+        self._db.execute("REPLACE INTO maps VALUES (?, ?)", (file, packed))
+
+    def take_map(self, file: int) -> bytes:
+        """Removes and returns that, since the next read outdates it; b"" if there is none."""
+        row = self._db.execute("SELECT map FROM maps WHERE file = ?", (file,)).fetchone()
+        self._db.execute("DELETE FROM maps WHERE file = ?", (file,))
+        return row[0] if row else b""
+
+    def forget_maps(self) -> None:
+        """Makes the next pass read all tracked files completely."""
+        if self._db.execute("SELECT 1 FROM maps").fetchone():
+            self._db.execute(
+                "UPDATE entries SET is_settled = 0 WHERE id IN (SELECT file FROM maps)"
+            )
+            self._db.execute("DELETE FROM maps")
 
     def put_segment(self, file: int, offset: int, layout: bytes, checksums: bytes) -> None:
         """Adds or replaces a segment."""

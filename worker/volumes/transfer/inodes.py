@@ -27,6 +27,10 @@ _HOST_LABEL: Final = "security.selinux"
 _RESOLVE: Final = syscalls.RESOLVE_BENEATH | NO_LINKS | NO_MOUNTS
 
 
+class ChangedError(ConflictError):
+    """A file has changed while it should not have."""
+
+
 def shown(path: bytes) -> str:
     """A path below the root for a message."""
     text = path.removeprefix(b"./").decode(errors="replace")
@@ -162,6 +166,11 @@ def summarize(metadata: Metadata, content: bytes) -> bytes:
         sorted(metadata.xattrs.items()),
     )
     return xxh3_128_digest(text) + content
+
+
+def content_of(summary: bytes) -> bytes:
+    """The digest of the content in a summary."""
+    return summary[DIGEST_BYTES:]
 
 
 def summarize_link(path: bytes) -> bytes:

@@ -2,11 +2,17 @@
 
 from collections.abc import Iterator
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from common.encoding.codec import pack_plain, unpack_plain
-from worker.volumes.transfer.content import Extent, SegmentSummary, layouts, read_segment
+from worker.volumes.transfer.blocks import BlockReader
+from worker.volumes.transfer.content import (
+    SEGMENT_BYTES,
+    Extent,
+    SegmentSummary,
+    layouts,
+)
 from worker.volumes.transfer.parallel import parallel_map, process_count
 
 ITEM_SEGMENTS: Final = 32
@@ -21,7 +27,7 @@ def summaries(file: int, size: int) -> Iterator[SegmentSummary]:
     all_items = iter(lambda: [*islice(remaining, ITEM_SEGMENTS)], [])
     while items := [*islice(all_items, ITEMS_MAX)]:
         if process_count(len(items)) <= 1:
-            yield from (read_segment(file, *layout, size) for item in items for layout in item)
+            yield from BlockReader(file, size).segments(chain.from_iterable(items))
             continue
         results = parallel_map(partial(_summarize, file, size), items)
         for item, result in zip(items, results, strict=True):
@@ -30,5 +36,10 @@ def summaries(file: int, size: int) -> Iterator[SegmentSummary]:
 
 
 def _summarize(file: int, size: int, item: _Item) -> bytes:
-    read = (read_segment(file, *layout, size) for layout in item)
+    read = BlockReader(file, size).segments(item)
     return pack_plain([(one.checksums, one.is_zero) for one in read])
+
+
+def processes_for(size: int) -> int:
+    """How many processes would read a file."""
+    return max(1, process_count(size // (ITEM_SEGMENTS * SEGMENT_BYTES)))

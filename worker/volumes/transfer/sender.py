@@ -16,24 +16,31 @@ from typing import Final, Protocol
 
 from xxhash import xxh3_128, xxh3_128_digest
 
-from common.errors import ConflictError, TooLargeError
+from common.errors import TooLargeError
 from common.system.descriptors import closing_fd
 from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.directory_trees import DEPTH_MAX, GONE
 from worker.kernel.fs.filesystems import tracks_mapped_writes
+from worker.kernel.fs.page_cache import spare_bytes
 from worker.kernel.fs.pending_writes import SLOW_WRITE_NS, PendingWrites
+from worker.kernel.fs.ranges import Range
+from worker.volumes.tracking.comparison import Slices
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
+from worker.volumes.transfer.blocks import BlockReader, Plan
 from worker.volumes.transfer.content import (
     BLOCK_BYTES,
+    SEGMENT_BYTES,
     ContentDigest,
     Segment,
     SegmentSummary,
+    layouts,
     read_segment,
     read_small,
     segments,
 )
 from worker.volumes.transfer.index import TOP, Entry, Index
+from worker.volumes.transfer.inodes import ChangedError
 from worker.volumes.transfer.renames import find_renames
 
 SETTLE_SECONDS: Final = 2.0
@@ -80,10 +87,6 @@ class Reflinks(Protocol):
         """What it has just shared, if later passes should send the changed blocks instead; else nothing."""
 
 
-class _ChangedError(ConflictError):
-    """A file differs from the index."""
-
-
 @dataclass(slots=True)
 class Directory:
     """An open directory; ``path`` ends with a slash."""
@@ -121,7 +124,9 @@ class Sender:
         self._is_all_settled = False
         self._scanned = wire.Scanned(0, 0)
         self._steps, self._reported_at = 0, 0.0
-        self._is_first_pass = True
+        self._is_first_pass, self._spare_bytes = True, 0
+        self._slices = Slices()
+        """The files with a part in them are read even if their stamp is unchanged."""
 
     @cached_property
     def totals(self) -> wire.Totals:
@@ -134,7 +139,7 @@ class Sender:
         """Sends what has changed since the previous pass; returns the digest of the tree.
 
         The first and the final pass also read the files whose barrier may have missed a write. A final pass that
-        ``is_frozen`` leaves those to the next sync.
+        ``is_frozen`` leaves those to the next sync, and the check for changes to its caller.
 
         Raises:
             SwarmdError: the tree cannot be copied, or it changed during the final pass.
@@ -150,7 +155,7 @@ class Sender:
         self._output.send(scanned)
         self._output.send(wire.End(digest))
         self._output.flush()
-        if is_final:
+        if is_final and not is_frozen:
             self._check_unchanged(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
         self._output.send(wire.Confirm())
         self._output.flush()
@@ -160,6 +165,7 @@ class Sender:
         """Sends only the changes of a pass; returns the digest and the size of the tree. Raises as ``run_pass``."""
         self._settled_before_ns = 0 if is_final else self._settle()
         self._tree, self._scanned, self._is_all_settled = xxh3_128(), wire.Scanned(0, 0), True
+        self._spare_bytes = spare_bytes()
         self._index.begin_pass()
         self._visit(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
         return self._tree.digest(), self._scanned
@@ -170,7 +176,7 @@ class Sender:
             return False
         try:
             self._check_unchanged(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
-        except _ChangedError:
+        except ChangedError:
             return False
         except OSError as error:
             if error.errno not in GONE:
@@ -182,7 +188,7 @@ class Sender:
         """The time before which a change time proves that all later writes will change it."""
         if self._settling is Settling.EXCLUSIVE:
             return math.inf
-        self.writes.begin_pass()
+        self.writes.begin_pass(SETTLE_SECONDS / 4)
         return (
             int((now() - SETTLE_SECONDS) * 1e9) if tracks_mapped_writes(self._top.descriptor) else 0
         )
@@ -344,6 +350,7 @@ class Sender:
             and old.is_settled
             and old.stamp == inodes.stamp_of(status)
             and not self._may_recur(status)
+            and not (self._slices.length and self._slices.ranges(old.id, status.st_size))
         ):
             entry: Entry | None = old
         else:
@@ -423,8 +430,7 @@ class Sender:
         number = old.id if old else self._index.new_id()
         opening = self._pending_open = wire.Open(name, status.st_size, is_new=old is None)
         is_shared = old is None and self._share(number, file, status)
-        content = self._content(file, status.st_size, is_new=old is None)
-        digest = b"" if is_shared else self._send_segments(number, file, status.st_size, content)
+        digest = b"" if is_shared else self._send_content(number, name, file, status, old)
         metadata = inodes.read_metadata(file, status)
         summary = inodes.summarize(metadata, digest)
         if self._pending_open is not opening or not _is_current(old, summary, status):
@@ -432,8 +438,41 @@ class Sender:
         self._pending_open = None
         return number, summary
 
-    def _content(self, file: int, size: int, *, is_new: bool) -> Iterator[SegmentSummary]:  # noqa: ARG002 - for subclasses
-        return segments(file, size)
+    def _send_content(
+        self, number: int, _name: bytes, file: int, status: os.stat_result, old: Entry | None, /
+    ) -> bytes:
+        """Returns the digest of the content."""
+        content = self._content(file, status, is_new=old is None)
+        return self._send_segments(number, file, status.st_size, content)
+
+    def _content(
+        self,
+        file: int,
+        status: os.stat_result,
+        *,
+        is_new: bool,  # noqa: ARG002 - for subclasses
+    ) -> Iterator[SegmentSummary]:
+        """Only a file that the next pass reads again is cached, and only in spare memory."""
+        size = status.st_size
+        if not self._can_settle(status) and size <= self._spare_bytes:
+            self._spare_bytes -= size
+            return segments(file, size)
+        return BlockReader(file, size).segments(layouts(file, size))
+
+    def _send_blocks(self, number: int, reader: BlockReader, plans: Iterator[Plan]) -> list[Range]:
+        """Returns the ranges that differed from the index."""
+        sent: list[Range] = []
+        for plan, segment in reader.read(plans):
+            self._step()
+            if not plan.extents:
+                self._punch(number, plan.offset)
+            elif (plan.layout, plan.checksums) != (segment.layout, segment.checksums):
+                self._send_segment(number, segment, plan.layout, plan.checksums)
+            else:
+                continue
+            start = sent.pop()[0] if sent and sent[-1][1] == plan.offset else plan.offset
+            sent.append((start, plan.offset + SEGMENT_BYTES))
+        return sent
 
     def _can_update(self, old: Entry) -> bool:
         """Not if it was small or no regular file; nor a reflink whose blocks are not in the index."""
@@ -500,7 +539,7 @@ class Sender:
         except FileNotFoundError:
             status = None
         if not self._is_unchanged(entry, status):
-            raise _ChangedError(
+            raise ChangedError(
                 f"{inodes.shown(parent.path + name)} changed during the final copy",
                 hint="stop the process that writes to the volume, then try again",
             )

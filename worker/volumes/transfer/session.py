@@ -46,18 +46,21 @@ class PassResult:
     seconds: float
 
 
-def needs_another_pass(seconds: list[float]) -> bool:
+def needs_another_pass(seconds: list[float], short_seconds: float = 0.0) -> bool:
     """Whether to copy again while the users run, given the duration of each pass so far. Pure."""
     if not seconds:
         return True
     is_converging = len(seconds) == 1 or seconds[-1] < 0.8 * seconds[-2]
-    return seconds[-1] > SHORT_PASS_SECONDS and is_converging and len(seconds) < PASSES_MAX
+    is_long = seconds[-1] > (short_seconds or SHORT_PASS_SECONDS)
+    return is_long and is_converging and len(seconds) < PASSES_MAX
 
 
-async def catch_up(copy: Callable[[], Awaitable[bool]], clock: Clock) -> bool:
+async def catch_up(
+    copy: Callable[[], Awaitable[bool]], clock: Clock, short_seconds: float = 0.0
+) -> bool:
     """Repeats ``Rounds.copy`` until little is left; returns whether that has read the state of an instant."""
     seconds: list[float] = []
-    while needs_another_pass(seconds):
+    while needs_another_pass(seconds, short_seconds):
         began = clock.monotonic()
         if await copy():
             return True

@@ -43,14 +43,21 @@ class Snapshots:
         while self._active:
             os.close(self._active.pop())
 
-    def prepare(self) -> None:
-        """Writes back the dirty pages that the reflinks would wait for. Without that, ``take`` refuses."""
+    def prepare(self) -> set[int]:
+        """Writes back the dirty pages that the reflinks would wait for. Without that, ``take`` refuses.
+
+        Returns the inodes of the files that are likely to get a snapshot.
+        """
+        files: list[int] = []
         try:
             if _data_bytes(self._active) >= ACTIVE_BYTES_MIN and has_reflinks(self._directory):
-                self._is_enabled = _flush_until_short([*filter(_is_contiguous, self._active)])
+                files = [*filter(_is_contiguous, self._active)]
+                self._is_enabled = _flush_until_short(files)
         except OSError:  # after a failed writeback, only the page cache has the data
             self._is_enabled = False
+        likely = {os.fstat(file).st_ino for file in files if self._is_enabled}
         self.forget_reads()
+        return likely
 
     def take(self, file: int, status: os.stat_result) -> int | None:
         """A descriptor of the file's present content, which the caller closes; None: read the file now."""

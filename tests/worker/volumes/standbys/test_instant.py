@@ -9,8 +9,10 @@ from common.errors import ConflictError
 from integration.support.exhaustive import IS_EXHAUSTIVE
 from tests.support.file_trees import mutate
 from tests.worker.volumes.standbys.test_helper import NAMES, overwrite, pair, settle
+from worker.kernel.fs import page_cache
 from worker.kernel.fs.file_ranges import punch_hole
 from worker.volumes.transfer import (
+    blocks,
     content,
     freeze_sender,
     index,
@@ -109,6 +111,10 @@ def test_the_sender_reads_only_the_changed_segments_during_a_freeze(pair, monkey
     path, offsets = pair.db / "table", []
     path.write_bytes(b"x" * 12 * content.SEGMENT_BYTES)
 
+    def counted_ranges(file, ranges, **options):
+        offsets.extend(start for start, _ in ranges)
+        return page_cache.read_ranges(file, ranges, **options)
+
     def counted(file, offset, *rest):
         offsets.append(offset)
         return content.read_segment(file, offset, *rest)
@@ -118,7 +124,7 @@ def test_the_sender_reads_only_the_changed_segments_during_a_freeze(pair, monkey
         source.prepare()
         with path.open("r+b") as file:
             os.pwrite(file.fileno(), b"y", 7 * content.SEGMENT_BYTES + 1)
-        monkeypatch.setattr(parallel_content, "read_segment", counted)
+        monkeypatch.setattr(blocks, "read_ranges", counted_ranges)
         monkeypatch.setattr(sender, "read_segment", counted)
         source.spool()
     assert offsets == [7 * content.SEGMENT_BYTES]

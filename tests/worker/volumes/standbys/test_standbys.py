@@ -103,8 +103,8 @@ def _nothing_settles(monkeypatch):
     run = SourceSession.run
 
     async def never_exact(session, step):
-        await run(session, step)
-        return False
+        result = await run(session, step)
+        return False if step == "copy" else result
 
     monkeypatch.setattr(SourceSession, "run", never_exact)
 

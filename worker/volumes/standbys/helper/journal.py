@@ -21,6 +21,7 @@ from worker.kernel.fs.file_ranges import start_writeback
 from worker.volumes.standby_directory import RECORD, Generation, StandbyDirectory
 from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.messages import CompressedWrite, Message, Round
+from worker.volumes.standbys.helper.read_back import Written
 from worker.volumes.standbys.helper.trees import Trees, open_tree
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker
@@ -124,14 +125,16 @@ def replay(trees: Trees, paced_seconds: float = 0) -> None:
         OSError: the disk is full or failed.
     """
     directory = trees.directory
-    if generation := apply_journal(directory, paced_seconds):
+    if generation := apply_journal(directory, paced_seconds, trees.written):
         if damage := trees.mismatch(generation):
             raise invalidated(directory, damage)
         trees.record(generation)
     remove_tree(str(directory.journal))
 
 
-def apply_journal(directory: StandbyDirectory, paced_seconds: float = 0) -> Generation | None:
+def apply_journal(
+    directory: StandbyDirectory, paced_seconds: float = 0, written: Written | None = None
+) -> Generation | None:
     """The part of ``replay`` that needs only the reserved space; returns the generation to verify, if there is one."""
     sync_directory(directory.path)  # a killed process may have committed or invalidated without it
     remove_tree(str(directory.incoming))
@@ -140,7 +143,7 @@ def apply_journal(directory: StandbyDirectory, paced_seconds: float = 0) -> Gene
         directory.invalidate()
     if generation is None or not directory.journal.exists():
         return None
-    if damage := _apply_rounds(directory, generation.trees, paced_seconds):
+    if damage := _apply_rounds(directory, generation.trees, paced_seconds, written or Written()):
         raise invalidated(directory, damage)
     return generation
 
@@ -154,7 +157,9 @@ def invalidated(directory: StandbyDirectory, damage: str) -> SystemFailureError:
     )
 
 
-def _apply_rounds(directory: StandbyDirectory, names: Container[str], paced_seconds: float) -> str:
+def _apply_rounds(
+    directory: StandbyDirectory, names: Container[str], paced_seconds: float, written: Written
+) -> str:
     """Returns why the journal can never be applied; "" after it was."""
     journal = directory.journal
     reserve, watch = _Reserve(journal / _RESERVE), Stopwatch()
@@ -162,7 +167,9 @@ def _apply_rounds(directory: StandbyDirectory, names: Container[str], paced_seco
     try:
         for path in sorted(journal.glob(f"{_ROUND}*")):
             sync_directory(journal)
-            _apply_round(path, directory, names, reserve, lambda: watch.read() < paced_until)
+            _apply_round(
+                path, directory, names, reserve, lambda: watch.read() < paced_until, written
+            )
             path.unlink()
     except (SwarmdError, OSError) as error:
         cause = error if isinstance(error, OSError) else error.__cause__
@@ -181,6 +188,7 @@ def _apply_round(
     names: Container[str],
     reserve: "_Reserve",
     is_paced: Callable[[], bool],
+    written: Written,
 ) -> None:
     with path.open("rb") as file, closing(_SyncBatch()) as batch:
 
@@ -201,7 +209,7 @@ def _apply_round(
         ):
             checker, decompressor = ChangeChecker(), Decompressor()
             while not isinstance(message := next(messages), wire.Confirm):
-                writer.apply(checker.check(decompressor.expand(message)))
+                written.apply(writer, checker.check(decompressor.expand(message)))
         batch.sync()
 
 

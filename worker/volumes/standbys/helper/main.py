@@ -23,7 +23,10 @@ from worker.volumes.standbys.helper.journal import apply_journal, replay
 from worker.volumes.standbys.helper.messages import Peer
 from worker.volumes.standbys.helper.receiving import SyncReceiver
 from worker.volumes.standbys.helper.sending import SyncSender
+from worker.volumes.standbys.helper.tracked import MissedWriteError, Tracking
 from worker.volumes.standbys.helper.trees import Trees, open_indexes
+from worker.volumes.tracking.comparison import Slices
+from worker.volumes.tracking.write_log import Excerpt
 from worker.volumes.transfer.inodes import DIRECTORY
 from worker.volumes.transfer.process import CONTROL, run_helper, say
 from worker.volumes.transfer.space import SpaceGuard
@@ -32,10 +35,20 @@ Lines = Iterator[dict[str, Any]]
 
 
 def _send(lines: Lines, scratch: Path, connection: socket.socket) -> None:
+    def ask(cursor: int) -> Excerpt:
+        say(written_after=cursor)
+        return Excerpt(**next(lines))
+
+    job = next(lines)
+    tracking = Tracking(ask, job["cursor"], Slices(*job["slices"])) if "cursor" in job else None
     with ExitStack() as cleanup:
-        sender = SyncSender(Peer(connection, "target"), next(lines)["paths"], scratch, cleanup)
-        for line in lines:
-            say(result=getattr(sender, line["step"])())
+        sender = SyncSender(Peer(connection, "target"), job["paths"], scratch, cleanup, tracking)
+        try:
+            for line in lines:
+                say(result=getattr(sender, line["step"])())
+        except MissedWriteError as error:
+            say(missed_write=error.message)
+            raise
 
 
 def _receive(lines: Lines, scratch: Path, connection: socket.socket) -> None:
@@ -45,9 +58,11 @@ def _receive(lines: Lines, scratch: Path, connection: socket.socket) -> None:
     for path in (directory.path.parent, directory.path):
         make_directory(path)
     with open_indexes(scratch, draft.trees) as indexes:
+        trees = Trees(directory, indexes)
+        trees.slices = Slices(*job["slices"])
         SyncReceiver(
             Peer(connection, "source"),
-            Trees(directory, indexes),
+            trees,
             SpaceGuard(os.open(directory.path, DIRECTORY)),
             partial(say, is_done=False) if job["is_move"] else None,
         ).run(draft)

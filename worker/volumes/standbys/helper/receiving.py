@@ -13,6 +13,7 @@ from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.index_exchange import offer_index
 from worker.volumes.standbys.helper.journal import JournalWriter, invalidated, replay
 from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Message, Peer, Round
+from worker.volumes.standbys.helper.results import ROUNDS_MAX
 from worker.volumes.standbys.helper.trees import Trees, open_tree
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker, check_counts
@@ -21,8 +22,6 @@ from worker.volumes.transfer.space import SpaceGuard
 from worker.volumes.transfer.tree_sync import sync_tree
 from worker.volumes.transfer.writer import TreeWriter
 
-ROUNDS_MAX: Final = 16
-"""Of one volume in one sync."""
 PACED_SECONDS_MAX: Final = 10.0
 """Of a replay. On a disk with high latency, pacing all of it would make the standby late."""
 

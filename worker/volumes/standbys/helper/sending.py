@@ -14,10 +14,13 @@ from worker.volumes.rounds import Rounds
 from worker.volumes.standbys.helper.compression import CompressingOutput
 from worker.volumes.standbys.helper.index_exchange import match_index
 from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Peer, Round
+from worker.volumes.standbys.helper.results import Committed
+from worker.volumes.standbys.helper.tracked import TrackedSender, Tracking
 from worker.volumes.standbys.helper.trees import open_indexes
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.freeze_sender import FreezeSender
+from worker.volumes.transfer.index import Index
 from worker.volumes.transfer.snapshots import Snapshots
 from worker.volumes.transfer.space import SpaceGuard
 
@@ -28,7 +31,12 @@ class SyncSender(Rounds):
     """One sync over the volumes at ``paths``. Each step raises as ``Sender.run_pass`` does."""
 
     def __init__(
-        self, target: Peer, paths: Mapping[str, str], scratch: Path, cleanup: ExitStack
+        self,
+        target: Peer,
+        paths: Mapping[str, str],
+        scratch: Path,
+        cleanup: ExitStack,
+        tracking: Tracking | None = None,
     ) -> None:
         """``scratch`` is the directory of the indexes, the snapshots and the spool."""
         self._target, self._scratch, self._cleanup = target, scratch, cleanup
@@ -38,17 +46,19 @@ class SyncSender(Rounds):
         cleanup.callback(self._snapshots.forget_reads)
         self._output = CompressingOutput(target.write)
         senders = {
-            name: FreezeSender(
-                self._open(paths[name]),
-                self._output,
-                index,
-                group_size=len(paths),
-                snapshots=self._snapshots,
-            )
+            name: self._sender(paths[name], index, tracking)
             for name, index in self._indexes.items()
         }
         super().__init__(paths, senders)
         self._spool: IO[bytes] | None = None
+
+    def _sender(self, path: str, index: Index, tracking: Tracking | None) -> FreezeSender:
+        root, count = self._open(path), len(self._indexes)
+        if not (tracking and tracking.cursor):
+            index.forget_maps()
+        if tracking:
+            return TrackedSender(root, self._output, index, tracking, group_size=count)
+        return FreezeSender(root, self._output, index, group_size=count, snapshots=self._snapshots)
 
     def _open(self, directory: str | Path) -> int:
         return self._cleanup.enter_context(closing_fd(os.open(directory, inodes.DIRECTORY)))
@@ -58,9 +68,10 @@ class SyncSender(Rounds):
         for index in self._indexes.values():
             match_index(self._target, index, self._space)
 
-    def prepare(self) -> None:
-        """Directly precedes the freeze."""
-        self._snapshots.prepare()
+    def prepare(self) -> float:
+        """Directly precedes the freeze; returns the seconds that it would take at least."""
+        snapshots = self._snapshots.prepare()
+        return sum(sender.forecast(snapshots) for sender in self._senders.values())
 
     def spool(self) -> None:
         """Writes the frozen round to an unlinked file. It does not use the connection."""
@@ -73,6 +84,23 @@ class SyncSender(Rounds):
         self._spool, self._output.write = spool, write
         self._run_frozen_round()
 
+    def try_spool(self) -> bool:
+        """Like ``spool``, but the writers may be thawed meanwhile. Returns whether it has seen no change."""
+        try:
+            self.spool()
+        except inodes.ChangedError:
+            return False
+        return True
+
+    def resume(self) -> None:
+        """Sends the spool. If the writers were thawed too early, ``copy`` follows."""
+        if self._spool is not None:
+            self._spool.seek(0)
+            while data := self._spool.read(_PIECE_BYTES):
+                self._target.write(data)
+            self._spool.close()
+        self._spool, self._output.write = None, self._target.write
+
     def pause(self) -> None:
         """Tells the target of a move that the users may stop."""
         self._target.send(CaughtUp())
@@ -81,19 +109,20 @@ class SyncSender(Rounds):
         """Sends the final round of a move, whose users have stopped."""
         self._run_round(is_final=True)
 
-    def commit(self) -> None:
+    def commit(self) -> Committed:
         """Sends the spool and the snapshots. Until the target confirms it, the stored indexes are unchanged."""
         if self._spool is not None:
-            self._spool.seek(0)
-            while data := self._spool.read(_PIECE_BYTES):
-                self._target.write(data)
-            self._spool.close()
-            self._output.write = self._target.write
+            self.resume()
             self._run_thawed_round()
         self._target.send(CommitRounds())
         self._target.expect(wire.Confirm)
         for name, index in self._indexes.items():
             index.commit(self._digests[name])
+        cursors = (
+            sender.cursor for sender in self._senders.values() if isinstance(sender, TrackedSender)
+        )
+        digests = {name: digest.hex() for name, digest in self._digests.items()}
+        return Committed(digests, min(cursors, default=0))
 
     @override
     def _round(self) -> Iterator[tuple[str, FreezeSender]]:

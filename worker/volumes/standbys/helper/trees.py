@@ -14,10 +14,11 @@ from common.system.descriptors import closing_fd
 from common.system.files import replace_durably
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.volumes.standby_directory import Generation, StandbyDirectory
+from worker.volumes.standbys.helper.read_back import ReadBack, Written
+from worker.volumes.tracking.comparison import Slices
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.index import Index
-from worker.volumes.transfer.sender import Sender, Settling
 
 
 @contextmanager
@@ -45,23 +46,15 @@ def open_tree(directory: StandbyDirectory, name: str) -> AbstractContextManager[
     return closing_fd(os.open(directory.tree(name), inodes.DIRECTORY | os.O_NOFOLLOW))
 
 
-class _NoOutput:
-    """Discards changes. A sender flushes at regular intervals, which makes that a heartbeat."""
-
-    def __init__(self, heartbeat: Callable[[], None]) -> None:
-        self.flush = heartbeat
-
-    def send(self, _operation: wire.Operation, _payload_bytes: int = 0) -> None:
-        pass
-
-
 class Trees:
-    """The volumes on the target. They are read as a source reads its own, so digests and indexes are comparable."""
+    """The volumes on the target."""
 
     def __init__(self, directory: StandbyDirectory, indexes: Mapping[str, Index]) -> None:
         self.directory, self.indexes = directory, indexes
         self.sizes: dict[str, wire.Scanned] = {}
         """As of the last scan."""
+        self.written, self.slices = Written(), Slices()
+        """What the next ``mismatch`` reads of the large files."""
 
     @property
     def size_bytes(self) -> int:
@@ -79,7 +72,7 @@ class Trees:
         """Updates the index of a volume from the files that have changed; returns its digest."""
         index = self.indexes[name]
         with open_tree(self.directory, name) as root:
-            sender = Sender(root, _NoOutput(heartbeat), index, Settling.EXCLUSIVE)
+            sender = ReadBack(root, index, heartbeat, self.written, self.slices)
             digest, self.sizes[name] = sender.walk()
         index.commit(digest)
         return digest
@@ -93,4 +86,5 @@ class Trees:
                 self.indexes[name].clear()  # a coarse timestamp must not condemn a good copy
                 if self.scan(name, heartbeat) != tree.digest:
                     return f"the copy of volume {name} has a checksum mismatch"
+        self.written, self.slices = Written(), Slices()
         return ""

@@ -1,0 +1,16 @@
+"""What the source's helper and the daemon have in common."""
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+ROUNDS_MAX: Final = 16
+"""Of one volume in one sync. Targets of every release refuse more."""
+
+
+class Committed(NamedTuple):
+    """The result of a sync, in types that JSON has."""
+
+    digests: Mapping[str, str]
+    """Of each volume's tree."""
+    cursor: int
+    """With change tracking: the indexes have all writes up to this one."""

@@ -1,0 +1,1 @@
+"""Change tracking: tells the source of a standby which sectors of its disk were written."""

@@ -1,0 +1,122 @@
+"""Reads chosen blocks of a large file past the page cache. The index supplies the checksums of the others."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
+from itertools import islice
+from typing import Final, NamedTuple
+
+from xxhash import xxh3_128
+
+from worker.kernel.fs.page_cache import read_ranges
+from worker.kernel.fs.ranges import Range, common, merged, within
+from worker.volumes.transfer.content import (
+    BLOCK_BYTES,
+    SEGMENT_BYTES,
+    Segment,
+    checksums_of,
+    layout_of,
+)
+from worker.volumes.transfer.index import Index
+from worker.volumes.transfer.inodes import DIGEST_BYTES
+
+_BATCH_SEGMENTS: Final = 16
+_WHOLE: Final = ((0, SEGMENT_BYTES),)
+
+
+class Plan(NamedTuple):
+    """How to read one segment. The ranges are relative to its offset."""
+
+    offset: int
+    extents: list[Range]
+    """None are left if it has become a hole."""
+    layout: bytes = b""
+    checksums: bytes = b""
+    """Both as the index has them."""
+    blocks: Sequence[Range] = _WHOLE
+
+
+def plans(
+    index: Index, file_id: int, size: int, data: Sequence[Range], wanted: Iterable[Range]
+) -> Iterator[Plan]:
+    """For the ``wanted`` ranges of a file, which has holes outside of ``data``."""
+    blocks = merged(wanted, BLOCK_BYTES)
+    for start, end in merged(blocks, SEGMENT_BYTES):
+        for offset in range(start, end, SEGMENT_BYTES):
+            plan = Plan(offset, _in_segment(data, offset), *index.segment(file_id, offset))
+            count = -(-min(SEGMENT_BYTES, size - offset) // BLOCK_BYTES)
+            if (plan.layout, len(plan.checksums)) == (
+                layout_of(plan.extents),
+                count * DIGEST_BYTES,
+            ):
+                yield plan._replace(blocks=_in_segment(blocks, offset))
+            elif plan.extents or plan.layout:
+                yield plan
+
+
+def _in_segment(ranges: Sequence[Range], offset: int) -> list[Range]:
+    parts = within(ranges, offset, offset + SEGMENT_BYTES)
+    return [(start - offset, end - offset) for start, end in parts]
+
+
+class BlockReader:
+    """Reads the first ``size`` bytes of a file; what is missing because it has shrunk reads as zeros."""
+
+    def __init__(self, file: int, size: int, *, is_direct: bool = False) -> None:
+        self._file, self._size, self._is_direct = file, size, is_direct
+        self.shortest = size
+        """The earliest end of the file that a read has met."""
+
+    def segments(self, layouts: Iterable[tuple[int, list[Range]]]) -> Iterator[Segment]:
+        """Reads whole segments."""
+        return (segment for _, segment in self.read(Plan(*layout) for layout in layouts))
+
+    def read(self, planned: Iterator[Plan]) -> Iterator[tuple[Plan, Segment]]:
+        """Each segment has all its checksums, but only the data of the plan's blocks."""
+        while batch := [*islice(planned, _BATCH_SEGMENTS)]:
+            parts = [(plan, common(plan.blocks, plan.extents)) for plan in batch]
+            ranges = [(plan.offset + a, plan.offset + b) for plan, own in parts for a, b in own]
+            pieces = iter(read_ranges(self._file, ranges, is_direct=self._is_direct))
+            for plan, own in parts:
+                yield plan, _segment(plan, self._assemble(plan.offset, own, pieces))
+
+    def _assemble(self, offset: int, ranges: Sequence[Range], pieces: Iterator[bytes]) -> bytes:
+        parts, position = [], 0
+        for (start, end), piece in zip(ranges, pieces, strict=False):
+            if len(piece) < end - start:
+                self.shortest = min(self.shortest, offset + start + len(piece))
+            parts += [bytes(start - position), piece] if start > position else [piece]
+            position = start + len(piece)
+        return b"".join(parts).ljust(min(SEGMENT_BYTES, self._size - offset), b"\0")
+
+
+def _segment(plan: Plan, data: bytes) -> Segment:
+    view, checksums = memoryview(data), bytearray(b"" if plan.blocks is _WHOLE else plan.checksums)
+    for start, end in plan.blocks:
+        new = checksums_of(view[start:end])
+        at = start // BLOCK_BYTES * DIGEST_BYTES
+        checksums[at : at + len(new)] = new
+    return Segment(
+        plan.offset, plan.extents, bytes(checksums), checksums == _zeros(len(data)), data
+    )
+
+
+@lru_cache(maxsize=4)
+def _zeros(length: int) -> bytes:
+    return checksums_of(bytes(length))
+
+
+def differing_blocks(plan: Plan, segment: Segment) -> Iterator[tuple[int, bytes]]:
+    """The offset and the new checksum of each block that differs from the index."""
+    known = plan.checksums or _zeros(len(segment.data))
+    for at in range(0, len(segment.checksums), DIGEST_BYTES):
+        if (checksum := segment.checksums[at : at + DIGEST_BYTES]) != known[at : at + DIGEST_BYTES]:
+            yield plan.offset + at // DIGEST_BYTES * BLOCK_BYTES, checksum
+
+
+def indexed_digest(index: Index, file_id: int, size: int) -> bytes:
+    """The ``ContentDigest`` of a file as the index has it."""
+    digest, zeros = xxh3_128(), (_zeros(SEGMENT_BYTES), _zeros(size % SEGMENT_BYTES))
+    for row in index.checksums(file_id):
+        if row[1] not in zeros:
+            digest.update(b"%d %b" % row)
+    return digest.digest()
