@@ -49,13 +49,13 @@ class Survival:
     reasons: tuple[Reason, ...] = ()
     """For the result, the most serious first."""
     faults: tuple[Reason, ...] = ()
-    """Those that fail ``stack protect``. It only warns about the quorum and uncovered data."""
+    """Those that fail ``stack protect``. It only warns about the quorum, failed pulls and uncovered data."""
     notes: tuple[Reason, ...] = ()
     failover_after_seconds: float | None = 0.0
     seconds: float = 0.0
     loss_seconds: float = 0.0
+    pause_loss_seconds: float = 0.0
     cut_off_loss_seconds: float = 0.0
-    lease_loss_seconds: float = 0.0
 
     @property
     def has_times(self) -> bool:
@@ -81,7 +81,7 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
     faults = [*filter(None, (_why_no_copy(state, group) for group in groups))]
     faults = faults or [reason for node, reason in failed if node.keeps_quorum]
     reasons, gaps = (
-        [*(faults or _stranded_services(state, stack))],
+        [*(faults or _stranded_services(state, stack)), *_failed_pulls(state, standbys)],
         [*data_without_standby(preview)],
     )
     for node, reason in failed:
@@ -144,9 +144,14 @@ def _why_no_copy(state: State, group: VolumeGroup) -> Reason | None:
         return Reason(Code.SOURCE_LOST, volumes=group.names, node=host)
     if standby is None or not is_available(state, standby):
         return Reason(Code.ONLY_COPY, volumes=group.names, node=host)
-    if error := standby.target.image_error:
-        return quoting(state, Code.STANDBY_LACKS_IMAGE, error, group.names)
     return why_host_unfit(state, group, state.nodes[standby.target_id])
+
+
+def _failed_pulls(state: State, standbys: Iterable[Standby]) -> Iterator[Reason]:
+    """Not faults, because a failover pulls again. The drill finds an image that only the lost node has."""
+    for standby in standbys:
+        if error := standby.target.image_error:
+            yield quoting(state, Code.STANDBY_LACKS_IMAGE, error, standby.names)
 
 
 def _with_times(
@@ -158,12 +163,12 @@ def _with_times(
 ) -> Survival:
     """A drill is reused while syncs vary a little, so the age of the data is taken from the present state."""
     age = max((loss.worst_age(state, standby, now) for standby in standbys), default=0.0)
-    until_paused = (item.cut_off_loss_seconds - item.loss_seconds for item in results)
-    until_stopped = (item.lease_loss_seconds - item.loss_seconds for item in results)
+    until_paused = (item.pause_loss_seconds - item.loss_seconds for item in results)
+    until_stopped = (item.cut_off_loss_seconds - item.loss_seconds for item in results)
     return replace(
         found,
         seconds=max((item.seconds for item in results if item.is_interrupted), default=0.0),
         loss_seconds=age,
-        cut_off_loss_seconds=age + max(until_paused, default=0.0),
-        lease_loss_seconds=age + max(until_stopped, default=0.0),
+        pause_loss_seconds=age + max(until_paused, default=0.0),
+        cut_off_loss_seconds=age + max(until_stopped, default=0.0),
     )
