@@ -51,6 +51,9 @@ class SyncReceiver:
         """
         replay(self._trees)
         self._directory.remember(draft)
+        if self._on_caught_up:  # the source of a move expires, so this disk must show every block
+            for index in self._trees.indexes.values():
+                index.clear()
         if previous := self._directory.generation():
             kept = {name: one for name, one in previous.trees.items() if name in draft.trees}
             if damage := self._trees.mismatch(replace(previous, trees=kept), self._heartbeat):
