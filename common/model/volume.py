@@ -57,6 +57,14 @@ class Failover:
         return self.fenced_at - self.data_at
 
 
+class Comparison(StrEnum):
+    """Whether the old copy of a failover equals the data that was activated, and if not, why."""
+
+    EQUAL = "equal"
+    WRITTEN_LATER = "written-later"
+    UNEXPLAINED = "unexplained"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Staleness:
     """Why and since when a copy is stale."""
@@ -72,6 +80,15 @@ class Staleness:
     """It was a standby that was damaged or incomplete."""
     given_up_at: Timestamp = 0.0
     """When ``node forget`` decided to delete it, once the current copy is confirmed. Needs ``protection``."""
+    activated_digest: str = ""
+    """That of its successor in a failover; "" if it is unknown. This and the next field need ``pairs``."""
+    comparison: Comparison | None = None
+    """Written by the dispatcher, once."""
+
+    @property
+    def differs(self) -> bool:
+        """Whether a failover that should have lost no writes has activated other data."""
+        return self.comparison not in (None, Comparison.EQUAL)
 
     @property
     def awaits_decision(self) -> bool:
@@ -116,6 +133,8 @@ class VolumeFacts:
     """It was a standby, and no writer has started on it. This and the next field need ``pairs``."""
     sealed_at: Timestamp = 0.0
     """``AssignedVolume.sealed_at``, once that is on the node's disk: no writer has started, or will."""
+    activated_digest: str = ""
+    """If it was a standby, the digest of its tree at the activation. Needs ``pairs``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,7 +17,7 @@ from common.model.pair import PairReport, PairTerms
 from common.model.read_check import ReadResult
 from common.model.restore import AssignedRestore, RestoreProgress
 from common.model.standby import StandbyProgress
-from common.model.volume import MovePhase, MoveProgress, VolumeFacts
+from common.model.volume import Comparison, MovePhase, MoveProgress, VolumeFacts
 from common.restic.repository import Repository
 
 PROTOCOL_OF_VOLUMES: Final = 6
@@ -51,6 +51,7 @@ class MoveReports:
     read_checks: Mapping[str, ReadResult] = field(default_factory=dict)
     leftovers: tuple[str, ...] = ()
     """The failed moves of which the node still has installed volumes."""
+    comparisons: Mapping[str, Comparison] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -191,6 +192,16 @@ class AssignedReadCheck:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedComparison:
+    """Asks the node to read the old copy of a failover in full. The times are by its clock."""
+
+    name: str
+    created_at: Timestamp
+    digest: str
+    synced_at: Timestamp
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class AssignedPart:
     """Volumes that the agent saves at once. It has credentials, and is never written to the node's disk."""
 
@@ -217,6 +228,7 @@ class VolumeAssignments:
     standbys: tuple[AssignedStandby, ...] = ()
     sleeping_services: tuple[SleepingService, ...] = ()
     read_checks: tuple[AssignedReadCheck, ...] = ()
+    comparisons: Mapping[str, AssignedComparison] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -114,3 +114,12 @@ def test_a_source_that_reaches_only_its_standby_hands_over_without_loss(shop):
     wait_for(
         "the report", lambda: "lost no writes" in shop.manager.ctl("status", check=False).stdout
     )
+    shop.cluster.heal()
+    wait_for(
+        "the comparison of the old copy",
+        lambda: (
+            "expires a week after"
+            in shop.manager.ctl("status", "--format", "json", check=False).stdout
+        ),
+        seconds=120,
+    )

@@ -9,17 +9,14 @@ from common.features import PROTECTION, is_enabled
 from common.model.copy import changed
 from common.model.read_check import ReadResult
 from common.model.task import may_run
-from common.model.volume import (
-    MovePhase,
-    VolumeFacts,
-    copy_id,
-)
+from common.model.volume import Comparison, MovePhase, VolumeFacts, copy_id
 from common.protocol.volume_messages import VolumeInventory
 from common.services.service_volumes import is_volume_name
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
+from manager.volumes.assignments import assigned_comparison
 from manager.volumes.claims import live_users, tasks_mounting, tracks_volumes
 from manager.volumes.reported import INHERITED, reported_copy
 from manager.volumes.set_aside import set_aside_at
@@ -58,6 +55,20 @@ def read_check_updates(
         empty = tuple(sorted(check.volumes.keys() & result.empty))
         bounded = ReadResult(error=result.error[:TEXT_CHARS_MAX], empty=empty)
         return Update(object=changed(check, result=bounded))
+
+    return effective_updates(state, {key: partial(change, key) for key in results})
+
+
+def comparison_updates(
+    state: State, node_id: str, results: Mapping[str, Comparison]
+) -> list[StatusUpdate]:
+    """Records the result of each comparison that is assigned to the node."""
+
+    def change(key: str, current: State) -> Change | None:
+        copy = current.copies.get(key)
+        if copy and copy.stale and copy.node_id == node_id and assigned_comparison(current, copy):
+            return Update(object=changed(copy, stale=changed(copy.stale, comparison=results[key])))
+        return None
 
     return effective_updates(state, {key: partial(change, key) for key in results})
 

@@ -16,6 +16,7 @@ from common.model.task import Task, keeps_running
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
 from common.protocol.volume_messages import (
     MOVE_REPORTS_MAX,
+    AssignedComparison,
     AssignedMove,
     AssignedReadCheck,
     AssignedVolume,
@@ -36,6 +37,7 @@ from manager.store.watch import Changed
 from manager.volumes.claims import (
     has_options,
     is_discarded,
+    is_lossless,
     is_outdated,
     live_users,
     tasks_mounting,
@@ -59,7 +61,8 @@ SERVICES_MAX = 8
 
 def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
     """The volumes of a node that are needed, stale or have had a standby, its moves and its sleeping services."""
-    volumes = (_volume(state, copy) for copy in state.volumes.on_node(node_id))
+    copies = [*state.volumes.on_node(node_id)]
+    volumes = (_volume(state, copy) for copy in copies)
     moves = state.volumes.moves_of_node(node_id)
     return VolumeAssignments(
         volumes=tuple(one for one in volumes if one.services or one.stale or one.is_claimed),
@@ -70,7 +73,19 @@ def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
         ),
         sleeping_services=sleeping_services_on(state, node_id),
         read_checks=_read_checks(state, node_id),
+        comparisons={copy.id: job for copy in copies if (job := assigned_comparison(state, copy))},
     )
+
+
+def assigned_comparison(state: State, copy: VolumeCopy) -> AssignedComparison | None:
+    """For the old copy of a failover without loss, until its node has reported the result."""
+    digest = copy.stale.activated_digest if copy.stale and not copy.stale.comparison else ""
+    if not (digest and is_lossless(copy) and copy.facts) or copy.facts.is_missing:
+        return None
+    from manager.volumes.lossless import synced_at  # noqa: PLC0415 - only after a failover
+
+    created_at, at = copy.facts.created_at, synced_at(state, copy)
+    return AssignedComparison(name=copy.name, created_at=created_at, digest=digest, synced_at=at)
 
 
 def _read_checks(state: State, node_id: str) -> tuple[AssignedReadCheck, ...]:

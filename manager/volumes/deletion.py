@@ -15,7 +15,7 @@ Why that never deletes the last copy:
    when the copy is wanted again, and with a rollback of the swarm.
 5. A ``Replacement`` needs no check: the node that deletes has the newer data, and reads it first. Nor does a
    standby that a user has deleted together with its volumes (``compose down --volumes``).
-6. The old copy of a failover without loss is read too, to confirm that it has no later writes (``lossless``).
+6. The old copy of a failover without loss must also equal the data that was activated (``lossless``).
 
 This assumes that nodes report truthfully, and that the holder is not lost between its read and the deletion.
 """

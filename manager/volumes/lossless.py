@@ -1,7 +1,8 @@
 """The old copy of a failover that lost no writes. It expires like the source of a move. Pure.
 
-"No loss" covers only tasks, and after a handover it is the report of the standby's node. So ``deletion.judge`` also
-asks the copy's own node, which confirms that no file has changed since the last sync.
+"No loss" covers only tasks, and relies on change tracking. So the copy's node reads it in full as soon as it is back,
+and compares it with the digest of what was activated. Only an equal copy expires. That is a week later, so
+``deletion.judge`` asks the node again, which confirms that no file has changed meanwhile.
 """
 
 import math
@@ -10,7 +11,7 @@ from typing import Final
 
 from common.features import PAIRS, is_enabled, supports
 from common.model.read_check import ReadCheck
-from common.model.volume import VolumeCopy
+from common.model.volume import Comparison, VolumeCopy
 from manager.store.state import State
 from manager.volumes.claims import is_lossless
 from manager.volumes.histories import history_id, history_of, stale_data_at
@@ -29,6 +30,7 @@ def can_expire(state: State, copy: VolumeCopy) -> bool:
     is_supported = is_enabled(state.cluster(), PAIRS) and node is not None and supports(node, PAIRS)
     return (
         is_supported
+        and (copy.stale and copy.stale.comparison) is Comparison.EQUAL
         and stale_data_at(copy) > rolled_back_at(state)
         and not unpinned_services(state, copy, writes=True)
     )
@@ -45,11 +47,16 @@ def witnesses(state: State, copy: VolumeCopy) -> Mapping[str, list[VolumeCopy]]:
 
 
 def unchanged_since(state: State, check: ReadCheck) -> dict[str, float]:
-    """For a check of the old copy itself: its name, and the time of the last sync by its node's clock."""
+    """For a check of the old copy itself: its name, and the time of the last sync."""
     copy = state.copies.get(check.subject_id)
     if copy is None or not is_lossless(copy) or copy.node_id != check.node_id:
         return {}
-    return {copy.name: stale_data_at(copy) + state.time.offset_of(copy.node_id) + MARGIN_SECONDS}
+    return {copy.name: synced_at(state, copy)}
+
+
+def synced_at(state: State, copy: VolumeCopy) -> float:
+    """The time of the last sync, by the clock of the copy's node."""
+    return stale_data_at(copy) + state.time.offset_of(copy.node_id) + MARGIN_SECONDS
 
 
 def _continues(state: State, current: VolumeCopy, old: VolumeCopy) -> bool:

@@ -29,6 +29,7 @@ def reported_copy(
     described = copy.facts if facts.is_missing and copy.facts else facts
     has_failed = facts.is_missing and is_enabled(state.cluster(), PROTECTION)
     is_unwritten = facts.is_unwritten and is_enabled(state.cluster(), PAIRS)
+    digest = facts.activated_digest if is_enabled(state.cluster(), PAIRS) else ""
     stored = changed(
         facts,
         created_at=described.created_at,
@@ -41,6 +42,7 @@ def reported_copy(
         failure=failure_text(facts.failure) if has_failed else "",
         clone_id=described.clone_id[:ID_CHARS_MAX] if state.clones else "",
         is_unwritten=is_unwritten,
+        activated_digest=digest[:ID_CHARS_MAX],
         sealed_at=facts.sealed_at if is_unwritten and math.isfinite(facts.sealed_at) else 0.0,
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)

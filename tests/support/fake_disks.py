@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from hashlib import sha256
 
 from common.errors import ConflictError
 from common.features import PAIRS, PROTECTION, VOLUMES, supports
@@ -15,6 +16,7 @@ from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.task import Task, TaskState
 from common.model.volume import (
+    Comparison,
     MovePhase,
     MoveProgress,
     TransferStage,
@@ -26,6 +28,7 @@ from common.protocol.volume_messages import AssignedMove, Leftovers, VolumeInven
 from common.services.service_volumes import volumes_on_node
 from manager.dispatcher.progress_reports import move_updates
 from manager.dispatcher.volume_reports import (
+    comparison_updates,
     inventory_updates,
     leftover_updates,
     read_check_updates,
@@ -33,7 +36,7 @@ from manager.dispatcher.volume_reports import (
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.assignments import affected_nodes, volume_assignments
+from manager.volumes.assignments import affected_nodes, assigned_comparison, volume_assignments
 from manager.volumes.claims import tracks_volumes
 from worker.volumes.assigned import AssignedVolumes
 from worker.volumes.deletion import kept_suffix
@@ -54,9 +57,14 @@ class FakeVolume:
     is_damaged: bool = False
     is_unreadable: bool = False
     changed_at: float = 0.0
+    activated_digest: str = ""
     failure: str = ""
     stack: str = ""
     clone_id: str = ""
+
+
+def digest_of(rows: list[str]) -> str:
+    return sha256(repr(rows).encode()).hexdigest()
 
 
 class FakeDisks:
@@ -160,10 +168,26 @@ class FakeDisks:
         checks = volume_assignments(state, node_id).read_checks if state.read_checks else ()
         results = {one.id: self._read(node_id, one) for one in checks}
         leftovers = {volume.move_id for volume in self.of(node_id).values()}
+        wanted = [
+            (copy.id, job)
+            for copy in state.volumes.on_node(node_id)
+            if (job := assigned_comparison(state, copy))
+        ]
+        compared = {key: found for key, job in wanted if (found := self._compare(node_id, job))}
         return [
+            *comparison_updates(state, node_id, compared),
             *read_check_updates(state, node_id, results),
             *leftover_updates(state, node_id, leftovers),
         ]
+
+    def _compare(self, node_id: str, assigned) -> Comparison | None:
+        volume = self.of(node_id).get(assigned.name)
+        if volume is None or volume.is_unreadable:
+            return None
+        if digest_of(volume.rows) == assigned.digest:
+            return Comparison.EQUAL
+        is_later = volume.changed_at > assigned.synced_at
+        return Comparison.WRITTEN_LATER if is_later else Comparison.UNEXPLAINED
 
     def _read(self, node_id: str, check) -> ReadResult:
         disk, volumes = self.of(node_id), check.volumes
@@ -197,6 +221,7 @@ class FakeDisks:
                     failure=volume.failure,
                     stack=volume.stack,
                     clone_id=volume.clone_id,
+                    activated_digest=volume.activated_digest,
                     is_unwritten=name in assigned.unwritten,
                     sealed_at=assigned.unwritten.get(name, 0.0),
                     history_note=assigned.history_note(name, volume.created_at),

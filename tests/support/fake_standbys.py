@@ -6,6 +6,7 @@ from collections import defaultdict
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 
+from common.features import PAIRS, supports
 from common.ids import id_source
 from common.model.node import Node, NodeState
 from common.model.pair import PairReport
@@ -20,7 +21,7 @@ from manager.dispatcher.pair_updates import take_pair_reports
 from manager.dispatcher.progress_reports import standby_updates
 from manager.store.decision import Decision
 from manager.volumes.assignments import affected_nodes
-from tests.support.fake_disks import FakeVolume
+from tests.support.fake_disks import FakeVolume, digest_of
 from tests.support.fake_pairs import FakePair
 from tests.support.world import World
 from worker.volumes.deletion import kept_suffix
@@ -228,6 +229,8 @@ class StandbyAgents:
             if present is None or present.restore_id != assigned.id:
                 rows = list(self.stored[assigned.target_id][assigned.id][name])
                 volume = FakeVolume(created_at=now, rows=rows, restore_id=assigned.id)
+                if supports(self.world.store.state.nodes[assigned.target_id], PAIRS):
+                    volume.activated_digest = digest_of(rows)
                 self._install(assigned.target_id, name, volume, keeps_as)
         return StandbyProgress(ended_id=activation.id)
 

@@ -13,6 +13,7 @@ from common.protocol.byte_stream import ByteStream
 from common.protocol.channel import Channel
 from common.protocol.volume_messages import (
     MOVE_REPORTS_MAX,
+    AssignedComparison,
     AssignedMove,
     AssignedPart,
     MoveImage,
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
     from worker.volumes.moves.target import MoveTarget
     from worker.volumes.peers.dialing import SourceLinks, TargetDependencies
     from worker.volumes.restores.target import RestoreTarget
+    from worker.volumes.standbys.old_copy import OldCopy
 
 GATHER_SECONDS: Final = 0.05
 """The shortest time between two reports. The first change after a pause is reported at once."""
@@ -76,6 +78,8 @@ class VolumeSync:
         self._restores: Attempts[AssignedRestore, RestoreTarget] = Attempts(self._new_restore)
         self.standbys = StandbySync(volumes, clock, freezer, self._target_dependencies)
         self._read_checks = ReadChecks(volumes)
+        self._old_copies: Attempts[AssignedComparison, OldCopy] = Attempts(self._new_old_copy)
+        self._comparing = asyncio.Lock()
         self._freezer = freezer
         self._copier: Copier | None = None
         self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
@@ -101,6 +105,7 @@ class VolumeSync:
         self._restores.assign({restore.id: restore for restore in message.restores})
         self.standbys.assign(self._node_id, message.standbys)
         self._read_checks.assign(message.read_checks)
+        self._old_copies.assign(message.comparisons)
         self._is_reporting = True
         self._volumes.membership.assign(self._node_id, message)
 
@@ -148,6 +153,7 @@ class VolumeSync:
             key: one.progress for key, one in self._sources.by_id.items() if one.progress.error
         }
         moves |= {key: one.progress for key, one in self._targets.active().items()}
+        old_copies = self._old_copies.active().items()
         return MoveReports(
             moves=dict(islice(moves.items(), MOVE_REPORTS_MAX)),
             parts={key: one.progress for key, one in self._parts.active().items()},
@@ -155,6 +161,7 @@ class VolumeSync:
             standbys=self.standbys.reports(),
             read_checks=self._read_checks.results,
             leftovers=tuple(self._volumes.membership.leftovers()[:MOVE_REPORTS_MAX]),
+            comparisons={key: copy.result for key, copy in old_copies if copy.result},
         )
 
     # -------------------------------------------------------------------------------- the agent
@@ -175,6 +182,7 @@ class VolumeSync:
             await changed.until(lambda: self.standbys.is_assigned)
             group.create_task(self._remove_expired())
             group.create_task(self._read_checks.run())
+            group.create_task(self._old_copies.run(changed))
             for attempts in (self._sources, self._targets, self._parts, self._restores):
                 group.create_task(attempts.run(changed))
             while True:
@@ -201,6 +209,12 @@ class VolumeSync:
         from worker.volumes.moves.target import MoveTarget  # noqa: PLC0415 - rarely needed
 
         return MoveTarget(move, self._target_dependencies(), is_resumed=move.id in self._resumed)
+
+    def _new_old_copy(self, assigned: AssignedComparison) -> "OldCopy":
+        from worker.volumes.standbys.old_copy import OldCopy  # noqa: PLC0415 - rarely needed
+
+        turn_off = self.standbys.tracker.turn_off
+        return OldCopy(assigned, self._volumes, self._clock, self._comparing, turn_off)
 
     def _target_dependencies(self) -> "TargetDependencies":
         from worker.volumes.peers.dialing import TargetDependencies  # noqa: PLC0415 - rarely needed

@@ -89,6 +89,7 @@ class Inventory:
             is_imported=volume.is_imported,
             is_damaged=volume.is_damaged,
             clone_id=volume.clone_id,
+            activated_digest=volume.activated_digest,
             is_unwritten=volume.name in self._volumes.assigned.unwritten,
             sealed_at=self._volumes.assigned.durable_seal(volume.name),
             history_note=self._volumes.assigned.history_note(volume.name, volume.created_at),

@@ -54,7 +54,7 @@ def _read_volume(disk: VolumeDisk, name: str, created_at: float) -> bool:
     return has_files(disk.path(name))
 
 
-def why_changed(path: str | Path, since: float) -> str:
+def why_changed(path: str | Path, since: float, entries_max: float = COMPARED_MAX) -> str:
     """Why a tree may differ from its state at that time; "" if it does not.
 
     Raises:
@@ -64,8 +64,8 @@ def why_changed(path: str | Path, since: float) -> str:
     with closing_fd(os.open(path, _DIRECTORY | _QUIET)) as root:
         newest = os.fstat(root).st_mtime  # setting a volume aside may rename its root
         for _, parent, names in walk(root):
-            if (count := count + len(names)) > COMPARED_MAX:
-                return f"it has more than {COMPARED_MAX} files, too many to check for changes"
+            if (count := count + len(names)) > entries_max:
+                return f"it has more than {entries_max} files, too many to check for changes"
             times = (os.lstat(name, dir_fd=parent).st_ctime for name in names)
             if max((newest, *times)) > since:
                 return "it has changed since its last sync"

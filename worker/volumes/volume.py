@@ -43,6 +43,7 @@ class Volume:
     """With ``move_id``: the standby that it was taken from, and returns to if the move fails."""
     is_damaged: bool = False
     """It was a standby that was damaged or incomplete."""
+    activated_digest: str = ""
 
     @property
     def clone_id(self) -> str:

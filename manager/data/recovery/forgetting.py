@@ -62,6 +62,8 @@ class GivenUp:
     def content(self) -> str:
         """What is lost with it, for users."""
         stale = self.copy.stale
+        if stale is not None and stale.differs:
+            return "data that differs from what was handed over"
         if stale is not None and (failover := stale.failover) is not None:
             seconds = failover.loss_seconds
             return f"up to {exact_span(seconds)} of lost writes" if seconds else "no lost writes"

@@ -92,14 +92,15 @@ def switched(
     failover = failover and replace(failover, fenced_at=min(failover.fenced_at, now))
     for volume in group.volumes:
         lost = state.volumes.copy(volume.name, recovery.node_id)
+        known = state.volumes.copy(volume.name, node_id)
         if lost is not None:
             since = lost.stale.since if lost.stale else now
-            mark = replace(stale, since=since, failover=failover)
+            digest = known.facts.activated_digest if failover and known and known.facts else ""
+            mark = replace(stale, since=since, failover=failover, activated_digest=digest)
             yield Update(object=replace(lost, users=(), former_users=(), stale=mark, blocked=""))
         if not node_id:
             continue
         yield from _displaced(state, volume, (recovery.node_id, node_id), stale)
-        known = state.volumes.copy(volume.name, node_id)
         copy = known or VolumeCopy(
             id=copy_id(volume.name, node_id), name=volume.name, node_id=node_id, node_name=host
         )

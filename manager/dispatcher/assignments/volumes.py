@@ -22,6 +22,7 @@ from manager.dispatcher.backup_reports import part_updates
 from manager.dispatcher.progress_reports import move_updates, restore_updates, standby_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.dispatcher.volume_reports import (
+    comparison_updates,
     inventory_updates,
     leftover_updates,
     read_check_updates,
@@ -76,12 +77,13 @@ def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[Stat
         *restore_updates(state, node_id, reports.restores),
         *standby_updates(state, node_id, reports.standbys),
         *read_check_updates(state, node_id, reports.read_checks),
+        *comparison_updates(state, node_id, reports.comparisons),
         *leftover_updates(state, node_id, reports.leftovers),
     ]
 
 
 def _work_entries(reports: MoveReports) -> int:
-    work = (reports.moves, reports.parts, reports.restores, reports.standbys)
+    work = (reports.moves, reports.parts, reports.restores, reports.standbys, reports.comparisons)
     return max(map(len, (*work, reports.read_checks, reports.leftovers)))
 
 

@@ -178,7 +178,7 @@ def _switches(state: State, host: str, old: Sequence[VolumeCopy]) -> Iterator[Re
         elif seconds := failover.loss_seconds:
             since = shown_date_seconds(failover.data_at)
             yield reason(Code.FAILED_OVER_WITH_LOSS, seconds=seconds, detail=since)
-        else:
+        elif not any(copy.stale and copy.stale.differs for copy in copies):
             yield reason(Code.FAILED_OVER)
 
 

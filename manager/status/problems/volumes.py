@@ -8,7 +8,7 @@ from typing import Final
 from common.features import PROTECTION, is_enabled
 from common.model.history import Origin
 from common.model.standby import Standby
-from common.model.volume import StaleReason, VolumeCopy, copy_id
+from common.model.volume import Comparison, StaleReason, VolumeCopy, copy_id
 from common.text.plain_text import one_line
 from common.text.spans import exact_span
 from common.text.wording import named
@@ -124,7 +124,16 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             f"the old copy on {host} has them: while that node is up, `{export} >FILE` saves it",
             f"once you no longer need them, run `{forget}`",
         )
-        if not loss:
+        if stale.differs:
+            cause = "a sync has missed a write, or that node has lost data since"
+            if stale.comparison is Comparison.WRITTEN_LATER:
+                cause = "it was written after its last sync"
+            reasons = (
+                f"the old copy on {host} differs from the data that was handed over: {cause}",
+                "check the data in use, which may be damaged or lack writes",
+                f"the old copy is kept: `{export} >FILE` saves it, and `{forget}` gives it up",
+            )
+        elif not loss:
             reasons = (
                 f"it lost no writes: the standby was synced after the last task on {host} had stopped",
                 *expiry_notes(state, copy),
@@ -134,12 +143,12 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             type=ObjectType.VOLUME,
             id=copy.id,
             name=copy.name,
-            kind="volume-failover",
+            kind="volume-differs" if stale.differs else "volume-failover",
             state=f"failed over to {stale.successor}",
             severity=Severity.WARNING,
             command=swarmctl("volume history", copy.name),
             reasons=reasons,
-            is_note=not loss,
+            is_note=not (loss or stale.differs),
         )
 
 
@@ -150,6 +159,10 @@ def expiry_notes(state: State, copy: VolumeCopy) -> Iterator[str]:
     results = (check.result for check in state.read_checks_by_subject.of(copy.id))
     if error := next((result.error for result in results if result and result.error), ""):
         yield f"an old copy does not expire: {one_line(error)}"
+    elif copy.stale and not copy.stale.activated_digest:
+        yield "an old copy does not expire: an older release has recorded no digest to compare it with"
+    elif copy.stale and not copy.stale.comparison:
+        yield "an old copy stays until its node has compared it with the data that was handed over"
     elif can_expire(state, copy):
         yield "an old copy expires a week after the failover, if it is unchanged and the newer data is confirmed"
 

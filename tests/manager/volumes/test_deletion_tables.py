@@ -10,7 +10,7 @@ from common.model.history import History, Origin
 from common.model.read_check import ReadCheck, ReadResult
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.restore import LocalSource, RestoreSource, VolumeRestore
-from common.model.volume import Failover, MovePhase, Staleness, StaleReason, VolumeMove
+from common.model.volume import Comparison, Failover, MovePhase, Staleness, StaleReason, VolumeMove
 from manager.store.changes import Create
 from manager.volumes import deletion
 from manager.volumes.deletion import Confirmation, Outcome, Replacement
@@ -306,7 +306,11 @@ def checks(subject, *objects):
     return changes, decision.look_again_at
 
 
-LOSSLESS = stale(reason=StaleReason.RECOVERED, failover=Failover(data_at=700, fenced_at=700))
+LOSSLESS = stale(
+    reason=StaleReason.RECOVERED,
+    failover=Failover(data_at=700, fenced_at=700),
+    comparison=Comparison.EQUAL,
+)
 AFTER_FAILOVER = {
     "both copies were read": (branch(700), READ, check("n2"), Outcome.CONFIRMED),
     "only the newer data was read": (branch(700), READ, Outcome.PENDING),

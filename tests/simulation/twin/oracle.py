@@ -178,9 +178,7 @@ class Oracle:
             return self._printed["CutOffLossSeconds"] + EXTENSION_SECONDS * (
                 self._since("announced") < since
             )
-        return self._printed[
-            "PauseLossSeconds" if self._since("served") < since else "LossSeconds"
-        ]
+        return self._printed["PauseLossSeconds" if self._since("served") < since else "LossSeconds"]
 
     def _judge_loss(self, lost):
         self.lost_rows += len(lost)

@@ -127,6 +127,7 @@ class StandbyCopy:
                 created_at=self._clock.now(),
                 labels=generation.trees[name].labels,
                 restore_id=self.id,
+                activated_digest=generation.trees[name].digest.hex(),
             )
             for name in keeps_as
             if (existing := self._volumes.find(name)) is None or existing.restore_id != self.id

@@ -1,8 +1,8 @@
-"""The helper process of one side of a transfer: ``main.py send|receive DIRECTORY``.
+"""The helper process of one side of a transfer: ``main.py send|receive|digest DIRECTORY``.
 
 Its standard input is a socket to the daemon. The sender reads one byte for each pass and writes operations. The
 receiver reads one byte and the operations of each pass, and writes lines of JSON to standard output: progress, or the
-result of the pass. An error goes to standard error.
+result of the pass. ``digest`` reads the whole tree, and writes one such line. An error goes to standard error.
 """
 
 import os
@@ -19,7 +19,7 @@ from common.errors import InvalidInputError, SwarmdError
 from worker.volumes.transfer import inodes, messages
 from worker.volumes.transfer.process import as_swarmd_errors, limit_stalls, run_helper, say
 from worker.volumes.transfer.receiver import Receiver
-from worker.volumes.transfer.sender import Sender
+from worker.volumes.transfer.sender import Sender, Settling
 
 STALL_SECONDS_MAX: Final = 600
 """How long the source may send nothing during a pass."""
@@ -59,11 +59,16 @@ def _await_pass(connection: socket.socket) -> bool:
             return bool(connection.recv(1))
 
 
+def _digest(_connection: socket.socket, directory: str) -> None:
+    root, discard = os.open(directory, inodes.DIRECTORY), messages.Output(lambda _: None)
+    say(digest=Sender(root, discard, settling=Settling.EXCLUSIVE).walk()[0].hex())
+
+
 def main() -> int:
     """Runs one side; returns the exit code."""
     role, directory = sys.argv[1:]
-    work = partial(_send if role == "send" else _receive, directory=directory)
-    return run_helper(work, is_source=role == "send")
+    work = {"send": _send, "receive": _receive, "digest": _digest}[role]
+    return run_helper(partial(work, directory=directory), is_source=role == "send")
 
 
 if __name__ == "__main__":
