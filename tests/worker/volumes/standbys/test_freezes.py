@@ -11,12 +11,15 @@ from common.errors import SystemFailureError
 from common.system.clock import SystemClock
 from common.system.stopwatch import Stopwatch
 from tests.worker.volumes.standbys.test_helper import pair, settle
+from worker.kernel.fs.file_ranges import write_back
 from worker.kernel.fs.page_cache import cached_pages, read_ranges
 from worker.volumes.standbys import instant
+from worker.volumes.standbys.helper import receiving
 from worker.volumes.standbys.helper.results import ROUNDS_MAX
 from worker.volumes.standbys.session import SourceSession
 from worker.volumes.transfer import blocks, sender
 from worker.volumes.transfer import session as transfer
+from worker.volumes.transfer.tree_sync import sync_tree
 
 __all__ = ["pair", "settle"]
 SIZE = 8 * 1024 * 1024 + 100
@@ -112,7 +115,7 @@ def table(pair):
     content = random.Random(1).randbytes(SIZE)
     with (pair.db / "table").open("w+b", buffering=0) as file:
         file.write(content)
-        os.fsync(file.fileno())
+        write_back(file.fileno())
         for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_RANDOM):
             os.posix_fadvise(file.fileno(), 0, 0, advice)
         for offset in range(0, SIZE, 400_000):
@@ -133,6 +136,8 @@ def test_any_range_reads_the_same_past_the_cache(table, is_direct):
 
 def test_a_sync_without_spare_memory_leaves_both_caches_as_they_were(pair, table, monkeypatch):
     monkeypatch.setattr(sender, "spare_bytes", lambda: 0)
+    monkeypatch.setattr(os, "fsync", write_back)  # the fixtures skip it, and dirty pages stay
+    monkeypatch.setattr(receiving, "sync_tree", sync_tree)
     before = cached_pages(table[0], 0, SIZE)
     pair.run_sync()
     assert cached_pages(table[0], 0, SIZE) == before
