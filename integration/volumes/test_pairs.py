@@ -117,9 +117,6 @@ def test_a_source_that_reaches_only_its_standby_hands_over_without_loss(shop):
     shop.cluster.heal()
     wait_for(
         "the comparison of the old copy",
-        lambda: (
-            "expires a week after"
-            in shop.manager.ctl("status", "--format", "json", check=False).stdout
-        ),
-        seconds=120,
+        lambda: "expires a week after" in str(shop.manager.engine.get("/swarmd/problems")),
+        seconds=60,
     )
