@@ -18,6 +18,7 @@ from typing import Any, Generic, TypeVar
 
 from cli.lab.conditions import Conditions
 from cli.lab.host import Host, kill_programs
+from cli.lab.leftovers import remove_trace_instances
 from cli.lab.links import Switch
 from cli.lab.wait import wait_for
 from common.engine_client.client import ApiError, CannotConnectError
@@ -102,6 +103,7 @@ class Cluster(Generic[H]):
         kill_programs(self.hosts.values())
         self._in_parallel(host.erase for host in self.hosts.values())
         self.switch.erase()
+        remove_trace_instances()
 
     # ---------------------------------------------------------------------------- swarm
 

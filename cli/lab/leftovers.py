@@ -1,4 +1,4 @@
-"""Mounts and cgroups of a host: finds and removes them."""
+"""Mounts, cgroups and trace instances of a host: finds and removes them."""
 
 import contextlib
 import os
@@ -32,6 +32,12 @@ def unmount(roots: Sequence[Path]) -> None:
     left = mounts(roots)
     for start in range(0, len(left), _UMOUNTS_AT_ONCE):
         run("umount", "-l", *left[start : start + _UMOUNTS_AT_ONCE], check=False)
+
+
+def remove_trace_instances() -> None:
+    """Those of killed daemons. The kernel refuses to remove one that is in use, and may have no tracefs."""
+    script = 'mount -t tracefs tracefs "$0"; rmdir "$0"/instances/swarmd-*'
+    run("unshare", "--mount", "sh", "-c", script, "/sys/kernel/tracing", check=False)
 
 
 def hierarchies(table: str) -> list[Path]:
