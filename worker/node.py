@@ -65,6 +65,8 @@ class WorkerNode:
         )
         self.images.of_standbys = sync.standbys.images
         engine.volumes.has_standby = sync.standbys.has_volume
+        engine.volumes.standby_status = sync.standbys.volume_status
+        sync.standbys.tracks_changes = engine.options.tracks_changes
         sync.standbys.writers = self.agent.paired_tasks
         sync.standbys.has_disk_failed = lambda: bool(self.description.disk_failure)
         return sync

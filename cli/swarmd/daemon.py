@@ -253,6 +253,7 @@ def _worker_options(options: Options) -> WorkerOptions:
         generic_resources=options.generic_resources,
         cdi_directories=options.cdi_spec_dir,
         registries=options.registries,
+        tracks_changes=options.change_tracking,
         build_cache_size=options.build_cache_size,
         image_gc=options.image_gc,
         share_rate=bytes_per_second(options.share_rate),

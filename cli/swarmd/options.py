@@ -51,7 +51,7 @@ _STRINGS = (
     *("cgroup_parent", "userns_remap", "default_runtime", "bridge", "build_cache_size"),
     "metrics_addr",
 )
-_SWITCHES = ("tlsverify", "ip_forward_no_drop", "iptables")
+_SWITCHES = ("tlsverify", "ip_forward_no_drop", "iptables", "change_tracking")
 _PLURALS = {
     "cdi-spec-dirs": "cdi_spec_dir",
     "node-generic-resources": "node_generic_resource",
@@ -84,6 +84,7 @@ class Options:
     """If swarmd enables IP forwarding, whether the host also forwards packets that are not for containers."""
     iptables: bool = True
     """Whether swarmd adds rules to other firewalls on the host that accept containers' packets."""
+    change_tracking: bool = True
     default_address_pool: tuple[AddressPool, ...] = ()
     label: tuple[str, ...] = ()
     """Engine labels, ``key=value``."""
@@ -300,6 +301,10 @@ def _parser() -> argparse.ArgumentParser:
         help="rate limit in bytes per second for sharing images with other nodes (default "
         f"{DEFAULT_RATE}; 0 for no limit)",
     )
+    add(
+        "--change-tracking", type=_switch, nargs="?", const=True, metavar="true|false",
+        help="trace disk writes, so that syncs to standbys read only changed blocks (default true)",
+    )  # fmt: skip
     retention_options.add_flags(parser)
     add(
         "--metrics-addr",
@@ -396,6 +401,7 @@ def _checked(raw: Options) -> Options:
         bridge=raw.bridge,
         ip_forward_no_drop=raw.ip_forward_no_drop,
         iptables=raw.iptables,
+        change_tracking=raw.change_tracking,
         default_address_pool=tuple(
             map(_pool, _strings("default-address-pool", raw.default_address_pool))
         ),

@@ -21,6 +21,18 @@ LAST_SYNC_SECONDS_MAX: Final = 120.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ChangeTracking:
+    """That of a standby's source. Routine syncs do not change it."""
+
+    why_not: str | None = None
+    """Why syncs read the changed files completely; "" if they do not, and None before the first."""
+    has_missed_write: bool = False
+    """It is off on that node for this reason."""
+    needs_repair: bool | None = None
+    """No sync has read all data since a missed write. None: unknown, because swarmd has restarted."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class StandbyProgress:
     """What the source or the target reports about a standby."""
 
@@ -43,6 +55,8 @@ class StandbyProgress:
     """From the target: why it lacks one of the images. Syncs continue without it."""
     is_damaged: bool = False
     """From the target: it has had a complete sync, which no longer passes its checks."""
+    tracking: ChangeTracking | None = None
+    """From the source; stored as ``Standby.tracking``. None from releases before 0.5.0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,6 +175,8 @@ class Standby(Stored):
     """A user has asked for the ``deleting``, so it needs no newer data. Needs ``guards``."""
     pair: Pair | None = None
     """Needs ``pairs``."""
+    tracking: ChangeTracking = field(default_factory=ChangeTracking)
+    """Written by the dispatcher."""
 
     @property
     def is_deleting(self) -> bool:

@@ -71,6 +71,8 @@ class Code(Enum):
         "`{command}` gives them up", _RECOVER)
     AWAITS_SOURCE = Wording(
         "it waits {seconds} for node {node}, {detail}; `{command}` gives up its latest writes at once", _RECOVER)
+    NEEDS_REPAIR = Wording(
+        "the standby of {volumes} may be corrupt until its next sync: change tracking on {node} has missed a write")
     ROLLED_BACK = Wording("the swarm's state was rolled back, so the node may run tasks that it does not show")
     CLOCK_SET_BACK = Wording("the managers' clocks have been set back, so the age of the standby is unknown")
     STANDBY_DOWN = Wording("its standby is on node {node}, which is down too")

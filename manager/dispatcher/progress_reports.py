@@ -15,7 +15,7 @@ from common.model.copy import changed
 from common.model.fields import Timestamp
 from common.model.node import node_name
 from common.model.restore import RestoreProgress, VolumeRestore
-from common.model.standby import FREEZES_KEPT, StandbyProgress
+from common.model.standby import FREEZES_KEPT, ChangeTracking, StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeMove
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
@@ -100,6 +100,7 @@ def standby_updates(
         standby, report = current.standbys.get(key), bounded(reports[key])
         if standby is None:
             return None
+        after, tracking, report = standby, report.tracking, changed(report, tracking=None)
         if node_id == standby.target_id:
             if standby.pair and standby.is_complete and report.has_data:  # the pair reports it
                 report = changed(report, size_bytes=standby.target.size_bytes)
@@ -111,11 +112,22 @@ def standby_updates(
             ):
                 freezes = (*standby.freezes, report.frozen_seconds)
                 after = changed(after, freezes=freezes[-FREEZES_KEPT:])
-        else:
-            return None
+        if node_id == standby.source_id:
+            after = changed(after, tracking=_with_tracking(standby.tracking, tracking))
         return None if after == standby else Update(object=after)
 
     return effective_updates(state, {key: partial(change, key) for key in reports})
+
+
+def _with_tracking(old: ChangeTracking, new: ChangeTracking | None) -> ChangeTracking:
+    """A source that has restarted does not know whether it had repaired the standby, or reported the need."""
+    if new is None:
+        return ChangeTracking()
+    if new.needs_repair is None:
+        is_news = new.has_missed_write and not old.has_missed_write
+        new = changed(new, needs_repair=old.needs_repair or is_news)
+    why_not = new.why_not and "".join(filter(str.isprintable, new.why_not))
+    return changed(new, why_not=old.why_not if why_not is None else why_not)
 
 
 def bounded(value: Any, kind: object = None) -> Any:  # noqa: ANN401 - returns the type that it is given

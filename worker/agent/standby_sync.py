@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import cached_property, partial
 from itertools import islice
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Never
 
 from common.errors import SwarmdError
 from common.model.pair import RENEW_SECONDS, PairReport
-from common.model.standby import StandbyProgress
+from common.model.standby import ChangeTracking, StandbyProgress
 from common.protocol.volume_messages import MOVE_REPORTS_MAX, AssignedStandby, PairReports
 from common.system.clock import BootClock, Clock, SystemBootClock
 from worker.agent.attempts import Attempts
@@ -62,6 +63,7 @@ class StandbySync:
         self.writers: Callable[[], Writers | None] = lambda: None
         self.has_disk_failed: Callable[[], bool] = bool
         self.boot_clock: BootClock = SystemBootClock()
+        self.tracks_changes = True
 
     def restore(self, node_id: str) -> None:
         """Continues the pairs of an earlier agent, until a manager sends assignments."""
@@ -106,7 +108,9 @@ class StandbySync:
         """The progress of each standby that has something to report."""
         found = {key: one.progress for key, one in self._targets.active().items() if one.is_loaded}
         found |= {
-            key: one.progress for key, one in self.sources.active().items() if one.progress.ended_id
+            key: replace(source.progress, tracking=source.tracking.report())
+            for key, source in self.sources.active().items()
+            if source.progress.ended_id or source.tracking.report() != ChangeTracking()
         }
         found |= {key: StandbyProgress(ended_id=key) for key in sorted(self._deleted)}
         return dict(islice(found.items(), MOVE_REPORTS_MAX))
@@ -135,6 +139,14 @@ class StandbySync:
     def has_volume(self, name: str) -> bool:
         """Whether a standby on this node is a copy of this volume."""
         return any(name in standby.volumes for standby in self._kept.values())
+
+    def volume_status(self, name: str) -> dict[str, str]:
+        """What ``volume inspect`` adds for a volume that this node has synced to a standby."""
+        for source in self.sources.active().values():
+            why = source.tracking.report().why_not
+            if name in source.assigned.volumes and why is not None:
+                return {"ChangeTracking": f"off: {why}" if why else "on"}
+        return {}
 
     async def run(self) -> Never:
         """Follows the assignments until cancelled. Only those of a manager remove anything."""
@@ -185,7 +197,7 @@ class StandbySync:
         """The change tracking of all sources."""
         from worker.volumes.tracking.tracker import Tracker  # noqa: PLC0415 - rarely needed
 
-        return Tracker(self._clock)
+        return Tracker(self._clock, self._volumes.root.parent, is_enabled=self.tracks_changes)
 
     def _new_source(self, assigned: AssignedStandby) -> "StandbySource":
         from worker.volumes.standbys.instant import InstantReader  # noqa: PLC0415 - rarely needed

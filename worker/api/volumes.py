@@ -111,7 +111,7 @@ def render_volume(
     volume: Volume, volumes: LocalVolumes, policy: Policy = UNRESTRICTED
 ) -> dict[str, Any]:
     """Engine API ``Volume``."""
-    status = _status(volume, volumes.assigned)
+    status = _status(volume, volumes.assigned) | volumes.standby_status(volume.name)
     shown = {
         "CreatedAt": rfc3339(volume.created_at),
         "Driver": "local",

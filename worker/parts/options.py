@@ -24,6 +24,7 @@ class WorkerOptions:
     routes_for_others: bool = False
     changes_firewalls: bool = True
     """As in ``worker.network.options.NetworkOptions``."""
+    tracks_changes: bool = True
     version: str
     default_runtime: str = ""
     """The runtime of containers that name none; "" is the built-in one."""

@@ -103,6 +103,7 @@ class LocalVolumes:
         """Removes a container, and kills it if it runs."""
         self.has_service: Callable[[str], bool] = lambda _: False
         """Whether this node has a task or a container of the service with this id."""
+        self.standby_status: Callable[[str], dict[str, str]] = lambda _: {}
         self.has_standby: Callable[[str], bool] = lambda _: False
         """Whether this node keeps a standby of the volume with this name."""
 

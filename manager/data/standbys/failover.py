@@ -304,6 +304,14 @@ def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> Reason |
     return None if is_fenced else Reason(Code.NOT_FENCED, detail=lease_wait(writers))
 
 
+def why_needs_repair(state: State, standby: Standby) -> Reason | None:
+    """The accepted loss covers the latest writes, not a missing block among older ones."""
+    if not standby.tracking.needs_repair:
+        return None
+    host = name_of_node(state, standby.source_id)
+    return Reason(Code.NEEDS_REPAIR, volumes=standby.names, node=host)
+
+
 def _why_unusable(state: State, group: VolumeGroup, standby: Standby) -> Reason | None:
     if standby.data_at <= rolled_back_at(state):
         return Reason(Code.ROLLED_BACK)
@@ -311,7 +319,8 @@ def _why_unusable(state: State, group: VolumeGroup, standby: Standby) -> Reason 
         return Reason(Code.CLOCK_SET_BACK)
     if not is_available(state, standby):
         return Reason(Code.STANDBY_DOWN, node=name_of_node(state, standby.target_id))
-    if why := why_host_unfit(state, essential(group), state.nodes[standby.target_id]):
+    target = state.nodes[standby.target_id]
+    if why := why_needs_repair(state, standby) or why_host_unfit(state, essential(group), target):
         return why
     return _excessive_loss(group, _written_until(state, standby) - standby.data_at)
 

@@ -66,7 +66,8 @@ def _wanted_pair(state: State, standby: Standby, new_id: NewId) -> Pair | None:
 
 
 def _is_done(group: VolumeGroup, standby: Standby) -> bool:
-    return not (group.users or standby.joining) and standby.has_last_writes
+    has_work = group.users or standby.joining or standby.tracking.needs_repair
+    return not has_work and standby.has_last_writes
 
 
 def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> Decision:
@@ -149,7 +150,7 @@ def _due_at(state: State, standby: Standby, interval: float) -> float:
     if _is_asked(state, standby) or stops.has_stop(standby, StopStage.STOPPED):
         return standby.started_at + URGENT_SECONDS_MIN
     # A last sync that was cancelled counts no failure.
-    is_lacking = not standby.is_complete or bool(standby.joining)
+    is_lacking = not standby.is_complete or bool(standby.joining or standby.tracking.needs_repair)
     if pair := standby.pair:  # the leader counts failures, and repeats them
         is_lacking = (
             is_lacking or pair.status.is_failing or standby.data_at <= rolled_back_at(state)

@@ -1,14 +1,18 @@
-"""Tells the user who deploys a service that it will not get the standby that it asks for."""
+"""Tells the user that a service will not get the standby that it asks for, or what its syncs cost."""
 
 from itertools import islice
+from typing import Final
 
+from common.features import PAIRS, supports
 from common.model.service import Service
-from manager.data.standbys import targets
+from manager.data.standbys import syncs, targets
 from manager.store.state import State
 from manager.volumes.claims import has_options, is_node_lost
-from manager.volumes.groups import group_of
+from manager.volumes.groups import VolumeGroup, group_of
 from manager.volumes.standbys import standbys_of, wanted_interval
 from manager.volumes.warnings import WARNINGS_MAX
+
+LONG_PAUSE_SECONDS: Final = 0.5
 
 
 def unplaced_warnings(state: State, service: Service) -> list[str]:
@@ -21,3 +25,17 @@ def unplaced_warnings(state: State, service: Service) -> list[str]:
         if why and wanted_interval(group):
             return [f"service {service.spec.name} has no standby: {why}"]
     return []
+
+
+def long_pause(state: State, group: VolumeGroup) -> str:
+    """The measured pause, if the application's clients would notice it."""
+    usual = syncs.usual_freeze_seconds(state, group)
+    return f"a sync pauses the writers for about {usual:.1f}s" if usual > LONG_PAUSE_SECONDS else ""
+
+
+def why_untracked(state: State, group: VolumeGroup) -> str:
+    """Why pauses may grow with the size of the files; "" if the syncs use change tracking."""
+    reasons = (standby.tracking.why_not for standby in standbys_of(state, group.copies[0]))
+    is_old = not supports(state.nodes[group.node_id], PAIRS)
+    why = "the node runs an older release" if is_old else next(filter(None, reasons), "")
+    return why and f"syncs read each changed file completely, as change tracking is off: {why}"

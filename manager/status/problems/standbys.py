@@ -14,6 +14,7 @@ from common.text.wording import and_more, named
 from manager.cluster.quorum import keeps_quorum
 from manager.cluster.reasons import Code, Reason, swarmctl
 from manager.data.standbys import failover, idle, placement, syncs, targets
+from manager.data.standbys.warnings import long_pause, why_untracked
 from manager.orchestrator.grantors import will_be_locked
 from manager.status.problems.drill import loss
 from manager.status.problems.drill.report import NodeResult
@@ -142,6 +143,9 @@ class StandbyCheck:
             outdated = targets.outdated_source(state, group.node_id)
             others = [outdated] if outdated else map(self._progress, standbys)
             yield _problem(group, "standby-late", "standby is late", reason, *others)
+        if repair := failover.why_needs_repair(state, best):
+            reasons = [repair.text(state), self._progress(best)]
+            yield _problem(group, "standby-needs-repair", "standby needs repair", *reasons)
         why = targets.why_cannot_take_over(state, group, state.nodes[best.target_id])
         if why := why or best.target.image_error:
             reason = f"node {host} has its standby, but could not start its services: {why}"
@@ -167,6 +171,7 @@ class StandbyCheck:
         return f"a sync to {host} has been running for {exact_span(self._now - standby.started_at)}"
 
     def _slow(self, group: VolumeGroup, interval: float, shortest: float) -> Iterator[Problem]:
+        untracked = why_untracked(self._state, group)
         if shortest > SLOW_FACTOR * interval:
             usual = syncs.usual_freeze_seconds(self._state, group)
             suitable = usual / syncs.frozen_share_max(group)
@@ -184,7 +189,11 @@ class StandbyCheck:
                 "standby-slow",
                 "standby interval extended",
                 f"{cause} have lengthened the interval from {exact_span(interval)} to {exact_span(shortest)}: {advice}",
+                untracked,
             )
+        elif pause := long_pause(self._state, group):
+            problem = _problem(group, "standby-pause", "long pauses", pause, untracked)
+            yield replace(problem, is_note=True)
 
     def _impossible_failover(self, group: VolumeGroup) -> Iterator[Problem]:
         """The loss of the group's own node, or else of a manager that the quorum needs."""

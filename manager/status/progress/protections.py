@@ -12,7 +12,6 @@ from common.model.volume import VolumeCopy, VolumeMove
 from common.operation import DRILL, OperationState, Row, Status
 from common.services.disconnect import EXTENSION_SECONDS, grantor_of, is_acknowledged, is_leased
 from common.services.standby_labels import lease_of
-from common.text.sizes import size
 from common.text.spans import exact_span
 from common.text.wording import drill_advice, named
 from manager.cluster.reasons import Code
@@ -21,6 +20,7 @@ from manager.data.protection.checks import placed_groups, why_too_many_volumes
 from manager.data.protection.preview import Preview
 from manager.data.standbys import stops, targets
 from manager.data.standbys.covers import needed_names
+from manager.data.standbys.warnings import long_pause, why_untracked
 from manager.status.problems.drill.report import NodeResult
 from manager.status.problems.drill.survival import Survival, survival
 from manager.status.problems.drill.survival_text import sentence, texts
@@ -36,8 +36,6 @@ from manager.volumes.standbys import copied_group, is_available, standby_volumes
 
 STALLED_SECONDS: Final = 120.0
 """How long it may wait while nothing is being copied; after that the wait fails, and the leader keeps trying."""
-LARGE_BYTES: Final = 2_500_000_000
-"""A sync reads this much from the page cache in half a second, the freeze that the default interval allows."""
 DRILL_RETRY_SECONDS: Final = 20.0
 """A drill's failure may pass this soon, as while the standby's node fetches an image."""
 _DONE, _FAILED = OperationState.SUCCEEDED, OperationState.FAILED
@@ -64,7 +62,7 @@ def protection_status(state: State, query: Query, now: float) -> Status:
     left = [row for row in rows if row.state is not _DONE]
     if not left:
         warnings = [*disagreements(preview, preview.covered, now)]
-        warnings += (text for group in groups for text in _about_size(preview, group))
+        warnings += (text for group in groups for text in _about_syncs(preview, group))
         return status._replace(state=_DONE, warnings=tuple(warnings))
     deadline = max([query.since, *(at for one in groups for at in _progress(preview, one, now))])
     deadline += STALLED_SECONDS
@@ -108,15 +106,15 @@ def _conclusion(state: State, found: Survival) -> Iterator[str]:
         )
 
 
-def _about_size(state: State, group: VolumeGroup) -> Iterator[str]:
-    """The size is known only after the first sync, whose freeze says little about those under load."""
-    found = max((one.target.size_bytes for one in _standbys(state, group)), default=0)
-    if found > LARGE_BYTES:
-        yield (
-            f"the standby of {named('volume', group.names)} has {size(found)}: on ext4, if the files that are being "
-            f"written exceed about {size(LARGE_BYTES)}, each sync pauses the writers for over half a second and the "
-            "interval grows; XFS and Btrfs avoid that unless the writes are scattered"
-        )
+def _about_syncs(state: State, group: VolumeGroup) -> Iterator[str]:
+    """Without change tracking, the pauses of an idle database say little about those under load."""
+    pause, untracked = long_pause(state, group), why_untracked(state, group)
+    name = named("volume", group.names)
+    if error := next(filter(None, (standby.error for standby in _standbys(state, group))), ""):
+        yield f"{name}: the last sync failed and will be retried: {error}"
+    elif pause or untracked:
+        pause = pause or "writes to large files may increase the pauses, interval and data loss"
+        yield "; ".join(filter(None, (f"{name}: {pause}", untracked)))
 
 
 def _of_group(state: State, group: VolumeGroup, now: float, *, must_move: bool) -> Row:
@@ -139,6 +137,8 @@ def _of_standby(state: State, group: VolumeGroup, name: str, now: float) -> Row:
     whole = (one for one in standbys if is_available(state, one) and _is_whole(group, one))
     if best := next(whole, None):
         source, target = (name_of_node(state, one) for one in (group.node_id, best.target_id))
+        if best.tracking.needs_repair:
+            return Row(name, f"repairing the standby on {target}", error=best.error)
         if stops.unsynced_services(stops.noted(state, best, now)):
             return Row(name, f"syncing the last writes to {target}", error=best.error)
         return Row(name, f"on {source}, standby on {target}", _DONE)

@@ -111,6 +111,12 @@ def test_other_firewalls_are_left_alone_as_by_dockerd(
     assert options(tmp_path, "iptables: false", "--iptables").iptables
 
 
+def test_change_tracking_can_be_turned_off(tmp_path: Path) -> None:
+    assert options(tmp_path, "").change_tracking
+    assert not options(tmp_path, "", "--change-tracking=false").change_tracking
+    assert not options(tmp_path, "change-tracking: false").change_tracking
+
+
 REFUSED = {
     "a mirror without scheme": ("registry-mirrors: m.test", "as https://mirror.example"),
     "a mirror with a password": ("registry-mirrors: 'https://a:b@m.test'", "'https://m.test'"),

@@ -13,6 +13,8 @@ from common.aio.isolated_task import run_whole
 from common.errors import ConflictError, SwarmdError
 from common.system.clock import Clock
 from common.system.descriptors import closing_fd
+from common.system.files import replace_durably
+from common.system.quarantine import Quarantine
 from worker.kernel.fs.block_trace import BlockTrace, EventsLostError
 from worker.volumes.tracking.setups import disk_of, self_test
 from worker.volumes.tracking.write_log import Excerpt, WriteLog
@@ -21,6 +23,9 @@ DRAIN_SECONDS: Final = 2.0
 """Between syncs, so that the kernel's buffer does not overflow."""
 RETRY_SECONDS: Final = 60.0
 """After a trace could not be started, as on a full disk."""
+LOSES_EVENTS: Final = "the trace of the disk keeps losing events"
+OFF_FILE: Final = "change-tracking-off"
+"""In the data root, from a missed write until an operator deletes it."""
 _cursors = itertools.count(1)
 """Of all logs, so that a cursor from an earlier trace counts as a loss. No index outlives this process."""
 _log = logging.getLogger(__name__)
@@ -62,16 +67,43 @@ class TracedDisk:
 class Tracker:
     """The change tracking of one node. A *reader* is the source of one standby."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, data_root: Path, *, is_enabled: bool = True) -> None:
         self._clock, self._lock = clock, asyncio.Lock()
         self._disks: dict[int, TracedDisk] = {}
         self._refusals: dict[int, tuple[float, str]] = {}
         self._drained_at = clock.monotonic()
-        self.why_off = ""
+        self._off_file, self._is_enabled = data_root / OFF_FILE, is_enabled
+        self.has_missed_write, self._is_stored = os.path.lexists(self._off_file), True
+        self.missed_writes = 0
+        """Those that this process has found."""
+
+    @property
+    def why_off(self) -> str:
+        """Why no disk of this node is traced."""
+        if self.has_missed_write:
+            return f"it has missed a write; delete {self._off_file} to turn it on"
+        return "" if self._is_enabled else "swarmd runs with --change-tracking=false"
 
     async def turn_off(self, reason: str) -> None:
-        """It has missed a write."""
-        self.why_off = reason
+        """After a missed write. ``reason`` names a file, so it is not for the node's description."""
+        _log.error("%s", reason)
+        async with self._lock:
+            self.missed_writes += 1
+            self.has_missed_write, self._is_stored = True, False
+            await run_whole(asyncio.to_thread(self._store))
+
+    def _store(self) -> None:
+        """Each sync repeats it until the disk has room."""
+        Quarantine(self._off_file.parent).add(
+            "change tracking has missed a write, so a standby differed from its volume on this node (the log names "
+            f"the file); the next sync repairs it, and tracking stays off until you delete {self._off_file}"
+        )
+        try:
+            replace_durably(self._off_file, b"")
+        except OSError as error:
+            _log.warning("cannot create %s: %s", self._off_file, error.strerror)
+        else:
+            self._is_stored = True
 
     async def attach(self, reader: object, directories: Collection[str]) -> int:
         """Traces the disk of these volumes; returns the reader's cursor, which is 0 if it is new there.
@@ -90,6 +122,9 @@ class Tracker:
             raise
 
     def _disk(self, directories: Collection[str]) -> TracedDisk:
+        if not self._is_stored:
+            self._store()
+        self.has_missed_write = not self._is_stored or os.path.lexists(self._off_file)
         if self.why_off:
             raise ConflictError(self.why_off)
         parent = Path(min(directories)).parent
@@ -101,7 +136,8 @@ class Tracker:
             try:
                 self._disks[device] = TracedDisk(parent)
             except (SwarmdError, EventsLostError, OSError) as error:
-                reason = str(error)
+                # A count in the text would cause a Raft entry for each attempt.
+                reason = LOSES_EVENTS if isinstance(error, EventsLostError) else str(error)
                 if isinstance(error, OSError):
                     reason = f"cannot trace the disk: {error.strerror}"
                 self._refusals[device] = now + RETRY_SECONDS, reason

@@ -196,7 +196,7 @@ def _inputs(state: State, managers: loss.Managers) -> object:
         },
         {
             key: (
-                (one.source_id, one.target_id, one.names, one.stops, one.pair),
+                (one.source_id, one.target_id, one.names, one.stops, one.pair, one.tracking),
                 (one.is_complete, one.has_last_writes, bool(one.failures), one.activation),
             )
             for key, one in state.standbys.items()

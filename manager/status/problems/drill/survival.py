@@ -14,6 +14,7 @@ from manager.cluster.quorum import why_no_quorum
 from manager.cluster.reasons import Code, Reason
 from manager.data.protection.checks import placed_groups
 from manager.data.protection.preview import Preview
+from manager.data.standbys.failover import why_needs_repair
 from manager.orchestrator.slots import is_wanted
 from manager.services.stacks.history import services_of
 from manager.status.problems.drill import loss
@@ -144,7 +145,8 @@ def _why_no_copy(state: State, group: VolumeGroup) -> Reason | None:
         return Reason(Code.SOURCE_LOST, volumes=group.names, node=host)
     if standby is None or not is_available(state, standby):
         return Reason(Code.ONLY_COPY, volumes=group.names, node=host)
-    return why_host_unfit(state, group, state.nodes[standby.target_id])
+    target = state.nodes[standby.target_id]
+    return why_needs_repair(state, standby) or why_host_unfit(state, group, target)
 
 
 def _failed_pulls(state: State, standbys: Iterable[Standby]) -> Iterator[Reason]:

@@ -85,20 +85,6 @@ async def test_the_labels_get_the_quorum_as_a_warning():
         assert service_warnings(found.state, found.state.services["db"]) == []
 
 
-async def test_it_warns_of_volumes_that_are_too_large_for_a_short_freeze():
-    async with site(SHOP) as found:
-        await protect(found.world)
-        await found.advance(90)
-        assert (status(found).state, status(found).warnings) == (OperationState.SUCCEEDED, ())
-        [standby] = found.state.standbys.values()
-        large = replace(standby, target=replace(standby.target, size_bytes=10**10))
-        await found.world.store.propose([Update(object=large)])
-        [warning] = status(found).warnings
-        assert (
-            "has 10GB: on ext4, if the files that are being written exceed about 2.5GB" in warning
-        )
-
-
 async def test_it_plans_the_moves_and_succeeds_with_one_standby_for_all_volumes():
     async with site(SHOP | {"swarmd.volume.standby": "off"}) as found:
         await found.made.create("web", "uploads", labels=SHOP | STANDBY)

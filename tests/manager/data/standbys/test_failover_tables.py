@@ -9,7 +9,7 @@ from common.model.host_checks import CheckKind, CheckResult, HostCheck
 from common.model.protection import Protection
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
 from common.model.stack import STACK_LABEL, Stack
-from common.model.standby import FailoverOutlook, Stop, StopStage
+from common.model.standby import ChangeTracking, FailoverOutlook, Stop, StopStage
 from common.model.swarm_time import Period, SwarmTime
 from common.model.task import TaskLease, TaskState
 from common.model.volume import Failover, Staleness, StaleReason, VolumeUser
@@ -140,6 +140,7 @@ LOSSES = {  # the seconds of writes that the failover gives up, or why there is 
     "fenced before the last sync": (fenced(799), Code.CLOCK_SET_BACK),
     "synced after a rollback": (rollback(799), 100),
     "synced at a rollback": (rollback(800), Code.ROLLED_BACK),
+    "a missed write": (fenced(tracking=ChangeTracking(needs_repair=True)), Code.NEEDS_REPAIR),
     "never synced": (fenced(data_at=0), Code.NO_STANDBY),
     "a standby of other data": (fenced(history=History(id="other")), Code.NO_STANDBY),
     "the standby's node is down": (down("n2"), Code.STANDBY_DOWN),

@@ -132,7 +132,7 @@ async def test_a_sync_copies_the_instant_of_the_freeze_and_an_activation_install
 
         copied = await leader.run_sync(source_address="")
         assert copied == StandbyProgress(ended_id="p2", has_data=True, size_bytes=LARGE_BYTES + 6)
-        assert await leader.ended("p2", a) == StandbyProgress(
+        assert replace(await leader.ended("p2", a), tracking=None) == StandbyProgress(
             ended_id="p2", frozen_seconds=FakeFreezer.SECONDS
         )
         assert leader.directory.path.parent.stat().st_mode & 0o777 == 0o700

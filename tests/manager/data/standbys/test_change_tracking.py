@@ -1,0 +1,124 @@
+"""What the managers conclude from a source's change tracking and pauses."""
+
+from dataclasses import replace
+
+import pytest
+
+from common.features import PAIRS
+from common.model.standby import ChangeTracking, StandbyProgress
+from common.operation import OperationState
+from manager.cluster.reasons import Code
+from manager.dispatcher.progress_reports import standby_updates
+from manager.status.problems.drill.survival import survival
+from manager.status.problems.survey import Survey
+from tests.manager.data.protection.test_protect import downgrade, status
+from tests.support import fake_standbys
+from tests.support.protected import SHOP, protect
+from tests.support.standby_site import site
+
+ON = ChangeTracking(why_not="", needs_repair=False)
+UNTRACKED = ChangeTracking(why_not="no tracefs", needs_repair=False)
+MISSED = ChangeTracking(why_not="missed", has_missed_write=True, needs_repair=True)
+REPAIRED = replace(MISSED, needs_repair=False)
+RESTARTED = replace(MISSED, needs_repair=None)
+CAUSE = "syncs read each changed file completely, as change tracking is off: no tracefs"
+REPORTS = {
+    "a restart before the report": (ON, RESTARTED, MISSED),
+    "a restart before the repair": (MISSED, RESTARTED, MISSED),
+    "a restart after the repair": (REPAIRED, RESTARTED, REPAIRED),
+    "one on a full disk": (MISSED, ChangeTracking(why_not=""), replace(ON, needs_repair=True)),
+    "an older release": (ON, None, ChangeTracking()),
+    "control characters": (ON, ChangeTracking(why_not="no \x1btracefs\n"), UNTRACKED),
+}
+
+
+@pytest.fixture
+def report(monkeypatch):
+    """Makes the agents report this from now on."""
+
+    async def report(found, tracking):
+        def updates(state, node_id, reports):
+            sent = {key: replace(value, tracking=tracking) for key, value in reports.items()}
+            return standby_updates(state, node_id, sent)
+
+        monkeypatch.setattr(fake_standbys, "standby_updates", updates)
+        await found.change_node("w1", labels={"wakes the agent": repr(tracking)})
+        await found.advance(5)
+
+    return report
+
+
+@pytest.mark.parametrize(("first", "second", "expected"), REPORTS.values(), ids=REPORTS)
+async def test_the_stored_state_follows_only_the_source(report, first, second, expected):
+    async with site() as found:
+        await report(found, first)
+        await report(found, second)
+        [standby] = found.state.standbys.values()
+        assert standby.tracking == expected
+        for node_id, progress in (
+            (standby.source_id, StandbyProgress(tracking=second)),
+            (standby.target_id, replace(standby.target, tracking=MISSED)),
+        ):
+            assert standby_updates(found.state, node_id, {standby.id: progress}) == []
+
+
+async def test_a_stack_is_not_safe_until_its_standby_is_repaired(report):
+    async with site(SHOP) as found:
+        await protect(found.world)
+        await found.advance(90)
+        for tracking, faults in ((MISSED, [Code.NEEDS_REPAIR]), (REPAIRED, [])):
+            await report(found, tracking)
+            answer = survival(found.state, "shop", (), found.made.clock.now())
+            assert [fault.code for fault in answer.faults] == faults
+            assert ("standby-needs-repair" in found.reasons()) == bool(faults)
+            assert (status(found).state is OperationState.SUCCEEDED) == (not faults)
+
+
+async def test_a_repair_does_not_wait_for_the_interval(report):
+    async with site({"swarmd.volume.standby": "1h"}) as found:
+        count = len(found.agents.freezes)
+        await report(found, MISSED)
+        assert len(found.agents.freezes) > count
+
+
+@pytest.mark.parametrize(
+    ("tracking", "seconds", "warning"),
+    [
+        (ON, 0.5, ""),
+        (ON, 0.6, "a sync pauses the writers for about 0.6s"),
+        (UNTRACKED, 2.0, f"a sync pauses the writers for about 2.0s; {CAUSE}"),
+        (UNTRACKED, 0.0, f"writes to large files may increase the pauses, interval and data loss; {CAUSE}"),
+    ],
+)  # fmt: skip
+async def test_protect_warns_by_the_measured_pause(report, tracking, seconds, warning):
+    async with site(SHOP) as found:
+        found.agents.frozen_seconds = seconds
+        await report(found, tracking)
+        await protect(found.world)
+        await found.advance(120)
+        assert status(found).state is OperationState.SUCCEEDED
+        assert "".join(status(found).warnings) == (warning and f"volumes data and wal: {warning}")
+        assert (CAUSE in found.reasons().get("standby-slow", "")) == (seconds > 1)
+
+
+async def test_protect_warns_of_an_older_source_and_of_refused_syncs():
+    async with site(SHOP) as found:
+        await downgrade(found, "w1", PAIRS)
+        await protect(found.world)
+        await found.advance(90)
+        assert status(found).warnings[0].endswith("the node runs an older release")
+        found.agents.source_error = "the writers were not frozen"
+        await found.advance(20)
+        assert status(found).warnings[0].endswith("retried: w1: the writers were not frozen")
+
+
+async def test_a_long_pause_within_the_interval_is_only_a_note(report):
+    async with site({"swarmd.volume.standby": "5m"}) as found:
+        found.agents.frozen_seconds = 2.0
+        await report(found, UNTRACKED)
+        await found.advance(620)
+        survey = Survey(found.state, {}, found.made.clock.now(), has_quorum=True)
+        list(survey.steps())
+        [note] = (note for note in survey.notes if note.kind == "standby-pause")
+        assert note.reasons[:2] == ("a sync pauses the writers for about 2.0s", CAUSE)
+        assert found.reasons() == {}
