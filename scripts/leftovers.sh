@@ -120,7 +120,8 @@ end_leftovers() {
         find "$directory" -depth -type d -exec rmdir {} +
     done
     _unload_apparmor_profile
-    _remove_trace_instances
+    # Trace instances of a killed swarmd. The kernel refuses to remove one that is in use, and may have no tracefs.
+    unshare --mount sh -c 'mount -t tracefs tracefs /sys/kernel/tracing; rmdir /sys/kernel/tracing/instances/swarmd-*' 2>/dev/null || true
     ! has_leftovers || die "could not remove: $(leftover_processes) $(leftover_mounts) $(leftover_links) $(leftover_tables)"
 }
 
@@ -150,11 +151,6 @@ _end_processes() {
         kill -KILL $found 2>/dev/null || true # one may have ended by itself
         sleep 0.1
     done
-}
-
-# Those of a killed swarmd. The kernel refuses to remove one that is in use, and may have no tracefs.
-_remove_trace_instances() {
-    unshare --mount sh -c 'mount -t tracefs tracefs /sys/kernel/tracing; rmdir /sys/kernel/tracing/instances/swarmd-*' 2>/dev/null || true
 }
 
 _unload_apparmor_profile() {

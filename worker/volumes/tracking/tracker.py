@@ -74,8 +74,7 @@ class Tracker:
         self._drained_at = clock.monotonic()
         self._off_file, self._is_enabled = data_root / OFF_FILE, is_enabled
         self.has_missed_write, self._is_stored = os.path.lexists(self._off_file), True
-        self.missed_writes = 0
-        """Those that this process has found."""
+        self.missed_writes = 0  # since the start of this process
 
     @property
     def why_off(self) -> str:
@@ -100,10 +99,9 @@ class Tracker:
         )
         try:
             replace_durably(self._off_file, b"")
+            self._is_stored = True
         except OSError as error:
             _log.warning("cannot create %s: %s", self._off_file, error.strerror)
-        else:
-            self._is_stored = True
 
     async def attach(self, reader: object, directories: Collection[str]) -> int:
         """Traces the disk of these volumes; returns the reader's cursor, which is 0 if it is new there.
