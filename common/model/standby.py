@@ -176,7 +176,7 @@ class Standby(Stored):
     pair: Pair | None = None
     """Needs ``pairs``."""
     tracking: ChangeTracking = field(default_factory=ChangeTracking)
-    """Written by the dispatcher."""
+    """Written by the dispatcher. Needs ``pairs``."""
 
     @property
     def is_deleting(self) -> bool:

@@ -10,6 +10,7 @@ from dataclasses import fields, is_dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from common.features import PAIRS, is_enabled
 from common.model.backup import BackupPart
 from common.model.copy import changed
 from common.model.fields import Timestamp
@@ -112,7 +113,7 @@ def standby_updates(
             ):
                 freezes = (*standby.freezes, report.frozen_seconds)
                 after = changed(after, freezes=freezes[-FREEZES_KEPT:])
-        if node_id == standby.source_id:
+        if node_id == standby.source_id and is_enabled(state.cluster(), PAIRS):
             after = changed(after, tracking=_with_tracking(standby.tracking, tracking))
         return None if after == standby else Update(object=after)
 

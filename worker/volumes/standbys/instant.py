@@ -41,10 +41,11 @@ class InstantReader:
         patience = max(SHORT_FREEZE_SECONDS, 2 * median_low(self._pauses))
         while not await self._catch_up(session, names):
             if (seconds := await session.run("prepare")) > FREEZE_LIMITS.seconds:
+                why = self.tracking.why_not
                 raise SystemFailureError(
                     f"the writers were not frozen: reading the changed files takes about {seconds:.0f} s,"
                     f" and a freeze expires after {FREEZE_LIMITS.seconds:g} s",
-                    hint=FREEZE_LIMITS.expiry_hint,
+                    hint=f"change tracking is off: {why}" if why else FREEZE_LIMITS.expiry_hint,
                 )
             may_retry = session.can_thaw and len(self.freezes) < SHORT_FREEZES_MAX
             self.freezes.append(0.0)
