@@ -148,7 +148,8 @@ class _Freeze:
         raise self._error()
 
     async def finish(self) -> None:
-        await self.release()
+        if self._process is not None:
+            self._process.thaw()
         await self.expect("intact")
 
     async def interrupt(self, name: str) -> None:

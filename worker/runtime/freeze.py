@@ -24,10 +24,14 @@ class FreezeProcess:
         output = self.process.stdout
         return output is not None and await output.readline() == f"{word}\n".encode()
 
-    async def release(self) -> bool:
-        """Makes it thaw the containers; returns False if it died without doing so. Idempotent."""
+    def thaw(self) -> None:
+        """Makes it thaw the containers. Idempotent."""
         if self.process.stdin is not None:
             self.process.stdin.close()
+
+    async def release(self) -> bool:
+        """Calls ``thaw`` and waits for its exit; returns False if it died without thawing."""
+        self.thaw()
         return await self.process.wait() == 0
 
 

@@ -7,17 +7,16 @@ prints "intact" if standard input closed in time and all were still frozen.
 
 import os
 import select
-import signal
 import sys
 import time
+from _signal import SIGTERM, signal  # type: ignore[import-not-found]
 from contextlib import ExitStack, suppress
-from pathlib import Path
-from typing import TYPE_CHECKING
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
+sys.path.append(os.path.realpath(__file__).rsplit("/", 3)[0])
 
 from worker.kernel.cgroup.detect import open_cgroups
 
+TYPE_CHECKING = False  # typing, pathlib and signal would double the time to start
 if TYPE_CHECKING:
     from worker.kernel.cgroup.interface import Cgroups
 
@@ -62,10 +61,11 @@ def _say(word: str) -> None:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    signal(SIGTERM, lambda *_: sys.exit(1))
     parent, links, limit, *lists = sys.argv[1:]
     running, already_paused = ([one for one in text.split(",") if one] for text in lists)
     if freeze_until_released(
         open_cgroups(parent, links=links), float(limit), running, already_paused
     ):
         _say("intact")
+    os._exit(0)

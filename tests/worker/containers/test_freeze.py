@@ -32,6 +32,9 @@ class Holder:
     async def expect(self, _word):
         return True
 
+    def thaw(self):
+        self.ended.set()
+
     async def release(self):
         self.ended.set()
         return True
@@ -48,6 +51,18 @@ async def start_checked(engine: LocalEngine, check: HealthConfig = CHECK) -> str
 @pytest.fixture
 async def one(engine: LocalEngine) -> str:
     return await start_checked(engine)
+
+
+async def test_the_reported_freeze_ends_at_the_thaw(machine, engine, one):
+    class SlowToExit(Holder):
+        async def release(self):
+            await machine.clock.advance(3)
+            return await super().release()
+
+    reported = []
+    async with engine.files.freezer.frozen([one], 10, SlowToExit(), reported.append):
+        await machine.clock.advance(1)
+    assert reported == [1]
 
 
 async def test_a_freeze_extends_the_start_period(machine, engine):
