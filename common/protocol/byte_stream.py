@@ -17,6 +17,7 @@ BOUNDS: Final = StreamBounds(
     frame_bytes_max=PIECE_BYTES_MAX + 1,
     buffer_bytes_max=AHEAD_BYTES_MAX,
     silence_seconds=SILENCE_SECONDS,
+    is_bulk=True,
 )
 _DATA: Final = 0
 _END: Final = b"\1"

@@ -31,6 +31,7 @@ STUCK_SILENCES: Final = 4
 """The stream is closed if the peer reads nothing for this many ``silence_seconds``."""
 CLOSE_SECONDS: Final = 2.0
 """Timeout for flushing the output on ``close``."""
+_missing_algorithms: set[bytes] = set()
 
 
 class FrameTooLargeError(UnavailableError):
@@ -114,6 +115,7 @@ class StreamBounds:
     """The connection counts as lost after this long without data."""
     stall_seconds: float = 0.0
     """A longer limit for a peer whose kernel still acknowledges the keepalives: it may only lack CPU time."""
+    is_bulk: bool = False
 
 
 class FramedStream(asyncio.BufferedProtocol):
@@ -251,6 +253,8 @@ class FramedStream(asyncio.BufferedProtocol):
         self._transport = cast(asyncio.Transport, transport)
         self._transport.set_write_buffer_limits(high=WRITE_BYTES)
         prepare_socket(self._transport, self._bounds.silence_seconds)
+        if self._bounds.is_bulk:
+            prefer_bbr(transport.get_extra_info("socket"))
         self.pause_reading()
         self._tick = self._loop.call_later(
             self._bounds.silence_seconds / TICKS_PER_SILENCE, self._on_tick
@@ -382,3 +386,13 @@ def prepare_socket(transport: asyncio.BaseTransport, silence_seconds: float) -> 
     with contextlib.suppress(OSError):  # the connection may be gone already
         found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         found.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, milliseconds)
+
+
+def prefer_bbr(connection: socket.socket | None) -> None:
+    """Sends with BBR if the kernel has it. CUBIC, the usual default, slows down at every lost packet."""
+    if connection is not None and b"bbr" not in _missing_algorithms:
+        with contextlib.suppress(OSError):  # not permitted, or the connection is gone
+            try:
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"bbr")
+            except FileNotFoundError:  # each attempt would wait for modprobe
+                _missing_algorithms.add(b"bbr")

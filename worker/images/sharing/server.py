@@ -19,6 +19,7 @@ from common.errors import (
 )
 from common.images.reference import is_digest
 from common.protocol.byte_stream import ByteStream
+from common.protocol.stream import prefer_bbr
 from common.system.clock import Clock
 from worker.images.readable import ReadableBlob, ReadableBlobs
 from worker.images.sharing.client import AVAILABLE, DIGEST
@@ -106,6 +107,7 @@ class BlobServer:
         )
         response.content_length = stop - start
         _go_last(request)
+        prefer_bbr(request.get_extra_info("socket"))
         try:
             await response.prepare(request)
             await self._copy(blob, start, stop, response.write)

@@ -34,6 +34,7 @@ from worker.images.unpacker.process import DownloadProgress
 
 pytestmark = pytest.mark.usefixtures("idle_time")
 
+ALLOWED_ALGORITHMS = Path("/proc/sys/net/ipv4/tcp_allowed_congestion_control")
 DATA = random.Random(1).randbytes(3 * PIECE_BYTES + 77)
 BLOB = digest(DATA)
 Handler = Callable[[web.Request, Caller], Awaitable[web.StreamResponse]]
@@ -120,6 +121,26 @@ async def test_packets_of_containers_go_first(giver: Giver, reader: NodeBlobsCli
     await reader.piece(giver.source(), BLOB, 0, 9, 5.0)
 
     assert priorities == [server_module.BULK_PRIORITY]
+
+
+async def test_blobs_are_sent_with_bbr(giver: Giver, reader: NodeBlobsClient) -> None:
+    option, names = (socket.IPPROTO_TCP, socket.TCP_CONGESTION), []
+    if "bbr" not in ALLOWED_ALGORITHMS.read_text().split():
+        pytest.skip("BBR is not available")
+
+    async def handle(request: web.Request, caller: Caller) -> web.StreamResponse:
+        used = request.get_extra_info("socket")
+        used.setsockopt(*option, b"reno")
+        response = await giver.server.answer(request, caller.identity.node_id)
+        names.append(used.getsockopt(*option, 4))
+        return response
+
+    giver.handler = handle
+    giver.add()
+
+    await reader.piece(giver.source(), BLOB, 0, 9, 5.0)
+
+    assert names == [b"bbr\0"]
 
 
 async def test_a_blob_is_sent_through_a_manager(giver: Giver) -> None:
