@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final, Never
 
 from common.aio.background import BackgroundTasks
+from common.aio.readable import until_readable
 from common.system.lag import NORMAL_SECONDS
 
 SEGMENT_BYTES_MAX: Final = 1220
@@ -81,7 +82,7 @@ class Acceptor:
             except BlockingIOError:
                 # Wait only when the backlog is empty: a busy loop accepts pending connections together.
                 handshake_slots.release()
-                await _until_readable(bound)
+                await until_readable(bound)
                 continue
             except OSError as error:
                 handshake_slots.release()
@@ -164,17 +165,6 @@ def _has_hung_up(connection: socket.socket) -> bool:
     poll = select.poll()
     poll.register(connection, select.POLLRDHUP)
     return bool(poll.poll(0))
-
-
-async def _until_readable(bound: socket.socket) -> None:
-    """Waits for a connection. Cancelling ``sock_accept`` could lose an accepted one."""
-    loop = asyncio.get_running_loop()
-    readable = asyncio.Event()
-    loop.add_reader(bound, readable.set)
-    try:
-        await readable.wait()
-    finally:
-        loop.remove_reader(bound)
 
 
 def bound_tcp(address: str, *, may_be_missing: bool = False) -> socket.socket:

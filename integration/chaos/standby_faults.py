@@ -59,11 +59,17 @@ def _power_cut(scene: Scene, *roles: str) -> Iterator[None]:
 def _halt(host: Host) -> None:
     """Stops swarmd and its helpers. That fixes the moment: a power cut takes longer than most steps of a sync."""
     host.pause()
-    for thread in Path(f"/proc/{host.process.pid}/task").iterdir():
+    _halt_helpers(host.process.pid)
+
+
+def _halt_helpers(parent: int) -> None:
+    """The helpers are children of the fork server, and have its command line."""
+    for thread in Path(f"/proc/{parent}/task").iterdir():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             for child in map(int, (thread / "children").read_text().split()):
                 if any(HELPER in word for word in arguments_of(child)):
                     os.kill(child, signal.SIGSTOP)
+                    _halt_helpers(child)
 
 
 def cut_power(scene: Scene, name: str) -> None:

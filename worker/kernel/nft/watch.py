@@ -1,12 +1,12 @@
 """Watches nftables for changes by other programs, such as a reload of the host's firewall."""
 
-import asyncio
 import errno
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from itertools import takewhile
 
+from common.aio.readable import until_readable
 from worker.kernel.net.netlink_socket import (
     SOL_NETLINK,
     Received,
@@ -61,13 +61,12 @@ def forward_changes(
 async def _changes(
     own_ports: Collection[int], matters: Callable[[Received], bool]
 ) -> AsyncIterator[None]:
-    loop = asyncio.get_running_loop()
     with open_socket(socket.SOCK_NONBLOCK) as kernel:
         kernel.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, BUFFER_BYTES)
         kernel.setsockopt(SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_OF_RULES)
         yield
         while True:
-            await _readable(loop, kernel)
+            await until_readable(kernel)
             if _read(kernel, own_ports, matters):
                 yield
 
@@ -97,15 +96,6 @@ def foreign_messages(datagram: bytes, own_ports: Collection[int]) -> Iterator[Re
     A datagram belongs to one transaction, so its first message decides. Ours have one for each backend of a port.
     """
     return takewhile(lambda message: message.port not in own_ports, messages(datagram))
-
-
-async def _readable(loop: asyncio.AbstractEventLoop, kernel: socket.socket) -> None:
-    came = asyncio.Event()
-    loop.add_reader(kernel, came.set)
-    try:
-        await came.wait()
-    finally:
-        loop.remove_reader(kernel)
 
 
 def is_loss(message: Received) -> bool:

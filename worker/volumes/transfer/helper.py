@@ -6,13 +6,14 @@ import socket
 import sys
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 from common.aio.isolated_task import run_whole
 from common.encoding.error_lines import error_of_text
 from common.errors import SwarmdError, UnavailableError
+from worker.volumes.transfer.fork_client import ForkedProcess, fork, fork_server
 from worker.volumes.transfer.space import DISK_FULL_EXIT_CODE, DiskFullError
 
 _PIECE_BYTES: Final = 256 * 1024
@@ -46,7 +47,9 @@ class Stream(Protocol):
 class Helper:
     """A helper process. One socket carries the data of the other node, and one carries lines of JSON."""
 
-    def __init__(self, process: Process, data: socket.socket, control: socket.socket) -> None:
+    def __init__(
+        self, process: Process | ForkedProcess, data: socket.socket, control: socket.socket
+    ) -> None:
         self._process, self._data, self._control = process, data, control
         self._loop = asyncio.get_running_loop()
         self._unread = b""
@@ -116,16 +119,23 @@ class Helper:
 
 
 @asynccontextmanager
-async def start_helper(program: Path, *arguments: str, scratch: Path) -> AsyncIterator[Helper]:
+async def start_helper(
+    program: Path, *arguments: str, scratch: Path, is_forked: bool = False
+) -> AsyncIterator[Helper]:
     """Runs a helper until the context ends, and then kills it. Its unlinked files are in ``scratch``."""
+    command, forked = (sys.executable, "-E", "-P", "-X", "utf8", str(program)), None
     (data, their_data), (control, their_control) = socket.socketpair(), socket.socketpair()
-    with data, control:
+    with data, control, ExitStack() as cleanup:
         with their_data, their_control:
             for end in (data, their_data):
                 with suppress(PermissionError):  # the default size is only slower
                     end.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _SOCKET_BUFFER_BYTES)
-            process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-E", "-P", "-X", "utf8", str(program), *arguments),
+            if is_forked:
+                server = fork_server((*command, "serve"), MALLOC)
+                streams = their_data.fileno(), their_control.fileno()
+                forked = await fork(server, (str(scratch), *arguments), streams, cleanup)
+            process = forked or await asyncio.create_subprocess_exec(
+                *(command + arguments),
                 stdin=their_data.fileno(),
                 stdout=their_control.fileno(),
                 stderr=PIPE,

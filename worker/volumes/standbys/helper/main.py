@@ -1,4 +1,4 @@
-"""The helper process of one sync: ``main.py send|receive|replay INDEX_DIRECTORY``.
+"""The helper process of one sync: ``main.py send|receive|replay INDEX_DIRECTORY``. ``main.py serve`` forks them.
 
 The daemon sends the job as a line of JSON. It then sends the source one line for each step, which that answers. The
 other roles answer once they are done. See ``transfer.process`` for the sockets and errors.
@@ -27,6 +27,7 @@ from worker.volumes.standbys.helper.tracked import MissedWriteError, Tracking
 from worker.volumes.standbys.helper.trees import Trees, open_indexes
 from worker.volumes.tracking.comparison import Slices
 from worker.volumes.tracking.write_log import Excerpt
+from worker.volumes.transfer.fork_server import serve_forks
 from worker.volumes.transfer.inodes import DIRECTORY
 from worker.volumes.transfer.process import CONTROL, run_helper, say
 from worker.volumes.transfer.space import SpaceGuard
@@ -88,4 +89,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(serve_forks(main) if sys.argv[1:] == ["serve"] else main())
