@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -21,6 +22,7 @@ Step = Literal[
     "begin", "copy", "prepare", "spool", "try_spool", "resume", "pause", "finish", "commit"
 ]
 _PROGRAM: Final = Path(__file__).with_name("helper") / "main.py"
+_fork_helper = partial(start_helper, _PROGRAM, is_forked=True)
 
 
 class SourceSession:
@@ -99,7 +101,7 @@ async def receive_sync(
 
 async def replay_journal(directory: StandbyDirectory, indexes: Path) -> None:
     """Runs ``journal.replay``, and raises its errors as ``SwarmdError``."""
-    async with start_helper(_PROGRAM, "replay", str(indexes), scratch=indexes.parent) as helper:
+    async with _fork_helper("replay", str(indexes), scratch=indexes.parent) as helper:
         await helper.send_line(directory=str(directory.path))
         await helper.next_line()
 
@@ -112,7 +114,7 @@ async def _connected(role: str, indexes: Path, stream: Stream) -> AsyncIterator[
         await helper.relay_output(stream)
 
     async with (
-        start_helper(_PROGRAM, role, str(indexes), scratch=indexes.parent) as helper,
+        _fork_helper(role, str(indexes), scratch=indexes.parent) as helper,
         run_alongside(helper.relay_input(stream)),
         run_alongside(relay_output(helper)),
     ):
