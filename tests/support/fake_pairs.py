@@ -58,7 +58,9 @@ class FakePair:
 
     def _due_at(self, now):
         interval = self.assigned.pair.interval_seconds
-        return max(self._began_at + interval, now + round(self.source.wait_seconds(interval), 3))
+        return max(
+            self._began_at + interval, now + round(self.source.wait_seconds(self.assigned.pair), 3)
+        )
 
     def _sync(self, now, *, is_connected):
         agents, assigned = self._agents, self.assigned

@@ -36,8 +36,9 @@ EXTRA_REST_FACTOR = 3
 """The pause before an extra probe is at least this many times as long as the previous probe took."""
 EXTRA_PER_SECOND_MAX, EXTRA_AT_ONCE_MAX = 10, 4
 """Extra probes of all tasks on a node."""
-THAW_SECONDS = 2.0
-"""After a freeze, a container has this long for its backlog before a probe whose failure would count."""
+THAW_SECONDS, THAW_FACTOR = 2.0, 4
+"""After a freeze, a container has this long for its backlog before a probe whose failure would count, but at most this
+many times as long as it was frozen: short freezes may be only seconds apart."""
 FROZEN_SHARE_MAX = 0.1
 """A failed probe does not count if the container was frozen for this share of its duration."""
 BATCH_SECONDS, BATCHED_INTERVAL_SECONDS_MIN = 1 / 16, 1.0
@@ -196,7 +197,7 @@ class HealthMonitor:
         self._thawed = asyncio.Event()
         self._thawed.set()
         self._frozen_at = self._frozen_before = 0.0
-        self._thawed_at = -math.inf
+        self._recovered_at = -math.inf
 
     def suspend(self) -> None:
         """Until ``resume``, no probe starts and the start period stands still.
@@ -210,7 +211,9 @@ class HealthMonitor:
     def resume(self) -> None:
         """The container runs again."""
         if not self._thawed.is_set():
-            self._frozen_before, self._thawed_at = self._frozen_seconds(), self._clock.monotonic()
+            self._frozen_before, now = self._frozen_seconds(), self._clock.monotonic()
+            rest = min(THAW_SECONDS, THAW_FACTOR * (now - self._frozen_at))
+            self._recovered_at = max(self._recovered_at, now + rest)
             self._thawed.set()
 
     def _frozen_seconds(self) -> float:
@@ -254,7 +257,7 @@ class HealthMonitor:
         """Repeats a probe that may have failed because of a freeze."""
         while True:
             await self._thawed.wait()
-            rest = self._thawed_at + THAW_SECONDS - self._clock.monotonic()
+            rest = self._recovered_at - self._clock.monotonic()
             if rest > 0 and not self._is_in_start_period():
                 await self._clock.sleep(rest)
                 await self._thawed.wait()

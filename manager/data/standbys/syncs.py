@@ -9,6 +9,7 @@ from common.features import PAIRS, PROTECTION, is_enabled, supports
 from common.model.node import NodeState
 from common.model.pair import PROTECTED_FROZEN_SHARE_MAX, Pair, PairTerms
 from common.model.standby import FREEZES_KEPT, Standby, StopStage
+from common.services.standby_labels import standby_seconds
 from manager.data.standbys import stops
 from manager.data.standbys.targets import FAILURES_MAX
 from manager.store.changes import Update
@@ -62,7 +63,9 @@ def _wanted_pair(state: State, standby: Standby, new_id: NewId) -> Pair | None:
     elif pair.terms.is_revoked and group:
         pair = Pair(terms=PairTerms(id=new_id()), status=pair.status)
     interval = wanted_interval(group) if group and not _is_done(group, standby) else None
-    return replace(pair, terms=replace(pair.terms, interval_seconds=interval or 0.0))
+    is_fixed = any(standby_seconds(service.spec.labels) for service in services)
+    terms = replace(pair.terms, interval_seconds=interval or 0.0, is_fixed=is_fixed)
+    return replace(pair, terms=terms)
 
 
 def _is_done(group: VolumeGroup, standby: Standby) -> bool:

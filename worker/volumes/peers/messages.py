@@ -69,6 +69,8 @@ class SourceStatus:
     """As in ``LatestSync``."""
     wish: float = 0.0
     """The ``Renewal.wish`` that this sync fulfills."""
+    frozen_seconds: float = 0.0
+    """The mean of a pair's latest syncs."""
 
     def check_records(self, names: Iterable[str]) -> None:
         """Raises ``SystemFailureError`` unless the records are those of these volumes."""

@@ -5,11 +5,18 @@ import math
 from collections.abc import Callable, Collection
 from typing import Final, Protocol
 
-from common.model.pair import PROTECTED_FROZEN_SHARE_MAX, RENEW_SECONDS, Grantor, SwarmMoment
+from common.model.pair import (
+    PROTECTED_FROZEN_SHARE_MAX,
+    RENEW_SECONDS,
+    Grantor,
+    PairTerms,
+    SwarmMoment,
+)
 from common.model.standby import FREEZES_KEPT
 from common.protocol.byte_stream import ByteStream
 from common.system.clock import Clock
 from worker.volumes.peers.messages import Grant, Renewal, receive, send
+from worker.volumes.standbys.pair_interval import shortest_interval
 
 RETURN_SECONDS: Final = 8.0
 """A source that has just regained its standby may regain a leader too, and then needs no handover."""
@@ -66,9 +73,15 @@ class PairSource:
         """Asks the target for a sync at once."""
         self.wish = self._clock.monotonic()
 
-    def wait_seconds(self, interval: float) -> float:
+    @property
+    def frozen_seconds(self) -> float:
+        """As in ``SourceStatus``."""
+        return sum(self.freezes) / FREEZES_KEPT
+
+    def wait_seconds(self, terms: PairTerms | None) -> float:
         """Until a routine sync may begin. So a hostile target cannot keep the writers frozen."""
-        shortest = sum(self.freezes) / FREEZES_KEPT / PROTECTED_FROZEN_SHARE_MAX
+        interval = shortest_interval(terms) if terms else 0.0
+        shortest = self.frozen_seconds / PROTECTED_FROZEN_SHARE_MAX
         pause = 0.0 if self.wish and self._began_at < self.wish else max(interval / 2, shortest)
         return max(0.0, self._began_at + pause - self._clock.monotonic())
 

@@ -2,6 +2,7 @@
 
 import logging
 import math
+from collections import deque
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
@@ -29,6 +30,7 @@ from worker.volumes.records import on_disk
 from worker.volumes.standby_directory import Generation
 from worker.volumes.standbys.grants import FENCE_SECONDS, Grants
 from worker.volumes.standbys.pair_file import PairFile
+from worker.volumes.standbys.pair_interval import SYNCS_KEPT, SyncCost, next_interval
 from worker.volumes.standbys.pair_source import Writers
 
 LOOK_SECONDS: Final = 0.25
@@ -63,6 +65,11 @@ class PairTarget:
         self._loaded: SwarmMoment | None = None
         """The time of the data that was on the disk at first."""
         self._is_activated = self._has_link = False
+        self._costs: deque[SyncCost] = deque(maxlen=SYNCS_KEPT)
+        self._frozen_seconds = 0.0
+        self._trees: object = None
+        self._former_trees: object = None
+        """Of the generation on the disk, and of that before the present sync."""
 
     @property
     def _terms(self) -> PairTerms:
@@ -177,7 +184,7 @@ class PairTarget:
         return (
             self._allowed_at
             if self._allowed_at > self._began_at
-            else self._began_at + self._terms.interval_seconds
+            else self._began_at + next_interval(self._terms, self._costs, self._frozen_seconds)
         )
 
     def note_disk(self, generation: Generation | None, *, is_activated: bool) -> None:
@@ -189,7 +196,7 @@ class PairTarget:
             _log.warning("the time of standby %s is unknown: %s", self.assigned.id, error)
             sync = None
         self._loaded = self._loaded or (sync.began if sync else SwarmMoment())
-        self._is_activated = is_activated
+        self._is_activated, self._trees = is_activated, generation and generation.trees
         self._report = replace(
             self._report, sync=sync, size_bytes=generation.size_bytes if generation else 0
         )
@@ -197,6 +204,7 @@ class PairTarget:
     def begin_sync(self) -> SwarmMoment:
         """Call it before each request to the source."""
         self._began_at, writers = self._now(), self._writers()
+        self._former_trees = self._trees
         if told := writers.swarm_moment() if writers else None:
             return told
         loaded = self._loaded or SwarmMoment()
@@ -209,13 +217,18 @@ class PairTarget:
     def end_sync(self, status: SourceStatus | None) -> None:
         """Call it after ``note_disk``; None: the sync has failed."""
         self._is_failing = status is None
-        if status is not None:
+        if status is None:
+            self._costs.clear()
+        else:
             self._grants.fulfilled_wish, self._synced_at = status.wish, self._began_at
             limit = self._terms.interval_seconds + LATE_SECONDS
             if self._now() <= self._synced_at + limit:
                 self._file.set_limit(self.assigned.id, self._file.limit(self.assigned.id) or limit)
             self._file.note_contact(self.assigned.id)
             self._report = replace(self._report, sync_seconds=self._now() - self._began_at)
+            has_changes = self._trees != self._former_trees
+            self._costs.append(SyncCost(self._report.sync_seconds, has_changes))
+            self._frozen_seconds = status.frozen_seconds
 
 
 def record_of(began: SwarmMoment, status: SourceStatus) -> bytes:

@@ -100,7 +100,7 @@ class StandbySource(StandbyAttempt):
         elif self.progress.ended_id == sync_id:
             error = self.progress.error or "the connection to the target node was lost"
             await send(stream, SourceStatus(error=error))
-        elif request.is_routine and (seconds := self.pair.wait_seconds(self._interval)):
+        elif request.is_routine and (seconds := self.pair.wait_seconds(self.assigned.pair)):
             await send(stream, SourceStatus(is_busy=True, wait_seconds=seconds))
         elif self._serving.locked() or not self._slots.has_room(is_first=request.is_first):
             await send(stream, SourceStatus(is_busy=True))
@@ -145,7 +145,10 @@ class StandbySource(StandbyAttempt):
         await volumes.contents([name for name in names if not volumes.options(name)])
         check_sources(volumes, self.assigned.volumes)
         records = records_of(map(volumes.get, names))
-        await send(stream, SourceStatus(records=records, ended_tasks=ended, wish=wish))
+        status = SourceStatus(
+            records=records, ended_tasks=ended, wish=wish, frozen_seconds=self.pair.frozen_seconds
+        )
+        await send(stream, status)
         paths = {name: volumes.path(name) for name in names}
         roots = await on_disk(identities, paths.values())
         due = self.tracking.schedule.due(self._clock.monotonic(), is_pair=bool(self.assigned.pair))

@@ -244,6 +244,7 @@ TERMS = {
     "a protected stack": (standby(), new_pair()),
     "it has its pair": (pair(),),
     "another interval": (protected(DATABASE, standby_seconds=30), pair(30)),
+    "its own interval": (protected(LABELLED), replace(pair(), terms=replace(pair().terms, is_fixed=True))),
     "only a label": (standby(), LABELLED, None),
     "no longer protected": (LABELLED, None),
     "old managers": (standby(), replace(TRACKING, features=WITHOUT_PAIRS), None),

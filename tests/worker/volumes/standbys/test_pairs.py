@@ -11,7 +11,7 @@ from tests.support.volume_nodes import eventually
 from tests.worker.volumes.standbys.test_standbys import NAMES, swarm
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 
-TERMS = PairTerms(id="p", interval_seconds=2)
+TERMS = PairTerms(id="p", interval_seconds=2, is_fixed=True)
 RATE = 4
 
 
@@ -64,6 +64,15 @@ async def test_syncs_and_grants_continue_after_restarts_without_a_leader(tmp_pat
         await eventually(lambda: (sync := report(leader).sync) and sync.began.at > 1000 + count)
         assert await copied(leader) == {"new"}
         assert set(tasks.grants) == {Grantor(standby_id="s1", pair_id="p")}
+
+
+async def test_a_cheap_sync_with_changes_shortens_the_interval(tmp_path):
+    async with swarm(tmp_path, rate=RATE) as leader:
+        leader.write("two")
+        leader.assign(sync_id="", pair=PairTerms(id="p", interval_seconds=1000))
+        await eventually(lambda: report(leader).sync_seconds)
+        pair = leader.b.sync.standbys._pairs.by_id["s1"]
+        assert pair._due_at() - pair._began_at == pytest.approx(300)
 
 
 async def test_a_revocation_outlasts_a_restart_and_ends_with_a_last_sync(tmp_path):
