@@ -1,14 +1,20 @@
 """The files of one standby on its target. Everything here blocks."""
 
+import os
+import struct
+import zlib
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from common.encoding.codec import CodecError, decode, encode
+from common.model.pair import SwarmMoment
+from common.system.descriptors import closing_fd
 from common.system.files import replace_durably, sync_directory
 
 RECORD: Final = "generation"
+_TIMES: Final = struct.Struct(">3d")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,6 +35,8 @@ class Generation:
     size_bytes: int = 0
     pair_record: bytes = b""
     """In a pair, the encoded ``LatestSync``: the managers do not store it."""
+    unchanged_at: SwarmMoment | None = None
+    """A later time at which the source still had this data. It is not in the record, but in ``unchanged``."""
 
 
 class StandbyDirectory:
@@ -43,6 +51,7 @@ class StandbyDirectory:
         self.damaged = path / "damaged"
         self.draft = path / "draft"
         """The record of an early sync without its digests. It has the labels if no other record can be read."""
+        self.unchanged = path / "unchanged"
         self.trees = path / "trees"
         self.incoming = path / "incoming"
         """The journal before its commit."""
@@ -73,7 +82,22 @@ class StandbyDirectory:
         if not self.was_complete():
             return None
         newer = self.journal / RECORD
-        return _read(newer if newer.exists() else self.record)
+        found = _read(newer if newer.exists() else self.record)
+        note = self.unchanged.read_bytes() if found and self.unchanged.exists() else b""
+        if found is None or note != _sealed(found, note[: _TIMES.size]):
+            return found
+        started_at, at, last_gap_at = _TIMES.unpack_from(note)
+        moment = SwarmMoment(at=at, last_gap_at=last_gap_at)
+        return replace(found, started_at=started_at, unchanged_at=moment)
+
+    def note_unchanged(self, found: Generation, started_at: float, began: SwarmMoment) -> None:
+        """Advances the times of a generation, durably. Overwriting one sector needs no commit of the file system."""
+        is_new = not self.unchanged.exists()
+        flags = os.O_WRONLY | os.O_CREAT | os.O_DSYNC
+        with closing_fd(os.open(self.unchanged, flags, 0o600)) as file:
+            os.write(file, _sealed(found, _TIMES.pack(started_at, began.at, began.last_gap_at)))
+        if is_new:
+            sync_directory(self.path)
 
     def last_known(self) -> Generation | None:
         """What can still be read about the trees of a standby without a generation."""
@@ -105,6 +129,13 @@ class StandbyDirectory:
         if (self.journal / RECORD).exists():
             (self.journal / RECORD).unlink()
             sync_directory(self.journal)
+
+
+def _sealed(generation: Generation, times: bytes) -> bytes:
+    """With a checksum that fits no other generation."""
+    return times + zlib.crc32(
+        generation.sync_id.encode() + generation.pair_record + times
+    ).to_bytes(4)
 
 
 def _read(path: Path) -> Generation | None:

@@ -29,6 +29,7 @@ from worker.agent.volume_sync import VolumeSync
 from worker.containers.record import ContainerState
 from worker.parts.agent import AgentParts
 from worker.volumes.local import LocalVolumes
+from worker.volumes.standbys.helper.results import Committed
 
 IMAGE, ROWS = "hello:1", "rows"
 STOP_SECONDS, TRANSFER_SECONDS = 1.0, 0.4
@@ -52,8 +53,14 @@ async def send_sync(stream, paths, _indexes, _tracked):
     async def commit():
         await stream.write(contents)
         await stream.read()
+        return Committed({}, 0, is_settled=True)
 
     yield SimpleNamespace(catch_up=catch_up, commit=commit)
+
+
+def digest_of(trees):
+    """Change times are not in virtual time."""
+    return repr([*map(_read_rows, trees)]).encode()
 
 
 async def is_tracked(*_arguments):
@@ -67,6 +74,7 @@ async def receive_sync(stream, directory, _indexes, draft, _on_caught_up, _slice
         directory.tree(name).mkdir(parents=True, exist_ok=True)
         (directory.tree(name) / ROWS).write_text(content)
         stream.on_copied(set(map(int, content.split())))
+        draft.trees[name] = replace(draft.trees[name], digest=b"%d" % len(content))
     directory.record.write_bytes(encode(draft))
     await stream.write(b"committed")
 

@@ -39,6 +39,8 @@ class Request:
     """The standby has no complete copy yet."""
     is_routine: bool = False
     """The target of a pair has chosen the ``sync_id``."""
+    intact_id: str = ""
+    """The sync whose files the target still has. The source may then answer ``is_unchanged``."""
     is_link: bool = False
     """Opens the link of a pair: the source repeats ``Renewal``, and the target answers each with ``Grant``."""
 
@@ -71,6 +73,8 @@ class SourceStatus:
     """The ``Renewal.wish`` that this sync fulfills."""
     frozen_seconds: float = 0.0
     """The mean of a pair's latest syncs."""
+    is_unchanged: bool = False
+    """The volumes are as in ``Request.intact_id``, so nothing follows."""
 
     def check_records(self, names: Iterable[str]) -> None:
         """Raises ``SystemFailureError`` unless the records are those of these volumes."""

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final, Never
 
 from common.aio.gather import run_alongside
+from common.aio.isolated_task import run_whole
 from common.encoding.codec import CodecError, decode, encode
 from common.errors import SwarmdError
 from common.model.pair import (
@@ -41,6 +42,8 @@ WAIT_SECONDS_MAX: Final = 300.0
 """The longest that a source can put a routine sync off."""
 LATE_SECONDS: Final = 30.0
 """Beyond the interval: until then, a grant needs no write to the disk."""
+NOTE_SECONDS: Final = LATE_SECONDS - 5
+"""A sync without changes stores its time only if that on the disk is this old."""
 _ID_CHARACTERS_MAX: Final = 64
 _log = logging.getLogger(__name__)
 
@@ -62,14 +65,15 @@ class PairTarget:
         self._grants = Grants(assigned.source_id, self._now())
         self._report, self._is_failing = PairReport(), False
         self._began_at = self._allowed_at = self._synced_at = -math.inf
+        """The last is the start of the latest sync whose time is on the disk."""
         self._loaded: SwarmMoment | None = None
         """The time of the data that was on the disk at first."""
         self._is_activated = self._has_link = False
         self._costs: deque[SyncCost] = deque(maxlen=SYNCS_KEPT)
         self._frozen_seconds = 0.0
-        self._trees: object = None
+        self.generation: Generation | None = None
         self._former_trees: object = None
-        """Of the generation on the disk, and of that before the present sync."""
+        """Of the generation before the present sync."""
 
     @property
     def _terms(self) -> PairTerms:
@@ -189,14 +193,19 @@ class PairTarget:
 
     def note_disk(self, generation: Generation | None, *, is_activated: bool) -> None:
         """Takes what the standby has. Once it is activated it grants nothing, whatever a manager has forgotten."""
+        self._is_activated = is_activated
+        if generation and generation == self.generation:
+            return  # the report may have a later time than the disk
+        self.generation = generation
         record = generation.pair_record if generation else b""
         try:
             sync = decode(LatestSync, record) if record else None
         except CodecError as error:
             _log.warning("the time of standby %s is unknown: %s", self.assigned.id, error)
             sync = None
+        if sync and generation and generation.unchanged_at:
+            sync = replace(sync, began=generation.unchanged_at)
         self._loaded = self._loaded or (sync.began if sync else SwarmMoment())
-        self._is_activated, self._trees = is_activated, generation and generation.trees
         self._report = replace(
             self._report, sync=sync, size_bytes=generation.size_bytes if generation else 0
         )
@@ -204,7 +213,7 @@ class PairTarget:
     def begin_sync(self) -> SwarmMoment:
         """Call it before each request to the source."""
         self._began_at, writers = self._now(), self._writers()
-        self._former_trees = self._trees
+        self._former_trees = self.generation and self.generation.trees
         if told := writers.swarm_moment() if writers else None:
             return told
         loaded = self._loaded or SwarmMoment()
@@ -214,19 +223,31 @@ class PairTarget:
         """The source is busy."""
         self._allowed_at = self._now() + min(WAIT_SECONDS_MAX, max(RENEW_SECONDS, seconds))
 
+    async def note_unchanged(self, began: SwarmMoment) -> None:
+        """The source still had the standby's data after that time."""
+        if not (self.generation and (sync := self._report.sync)):
+            return
+        if self._began_at >= self._synced_at + NOTE_SECONDS:
+            directory = self._deps.volumes.standbys.directory(self.assigned.id)
+            started_at = self._deps.clock.now() - (self._now() - self._began_at)
+            await run_whole(on_disk(directory.note_unchanged, self.generation, started_at, began))
+            self._synced_at = self._began_at
+        self._report = replace(self._report, sync=replace(sync, began=began))
+
     def end_sync(self, status: SourceStatus | None) -> None:
         """Call it after ``note_disk``; None: the sync has failed."""
         self._is_failing = status is None
         if status is None:
             self._costs.clear()
         else:
-            self._grants.fulfilled_wish, self._synced_at = status.wish, self._began_at
+            if not status.is_unchanged:
+                self._grants.fulfilled_wish, self._synced_at = status.wish, self._began_at
             limit = self._terms.interval_seconds + LATE_SECONDS
             if self._now() <= self._synced_at + limit:
                 self._file.set_limit(self.assigned.id, self._file.limit(self.assigned.id) or limit)
             self._file.note_contact(self.assigned.id)
             self._report = replace(self._report, sync_seconds=self._now() - self._began_at)
-            has_changes = self._trees != self._former_trees
+            has_changes = self._former_trees != (self.generation and self.generation.trees)
             self._costs.append(SyncCost(self._report.sync_seconds, has_changes))
             self._frozen_seconds = status.frozen_seconds
 

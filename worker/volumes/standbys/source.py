@@ -2,7 +2,9 @@
 
 import asyncio
 import logging
+import sys
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from common.aio.isolated_task import run_whole
@@ -22,6 +24,7 @@ from worker.volumes.standbys.instant import InstantReader
 from worker.volumes.standbys.pair_source import PairSource
 from worker.volumes.standbys.session import send_sync
 from worker.volumes.standbys.slots import SyncSlots
+from worker.volumes.standbys.unchanged import Baseline, Fingerprint, fingerprint
 from worker.volumes.tracking.comparison import Slices
 
 _log = logging.getLogger(__name__)
@@ -44,6 +47,7 @@ class StandbySource(StandbyAttempt):
         self.tracking = instant.tracking
         self._serving = asyncio.Lock()
         self._is_withdrawn = False
+        self._baseline = Baseline()
 
     async def run(self) -> None:
         """Waits until it is cancelled; then ends the sync and removes the indexes."""
@@ -107,28 +111,27 @@ class StandbySource(StandbyAttempt):
         else:
             with self._slots.taken(is_first=request.is_first):
                 async with self._serving:
-                    await self._serve_sync(
-                        stream, "" if request.is_routine else sync_id, is_requested
-                    )
+                    await self._serve_sync(stream, request, is_requested)
 
     @property
     def _interval(self) -> float:
         return self.assigned.pair.interval_seconds if self.assigned.pair else 0.0
 
-    def _end(self, sync_id: str, failure: Exception | None) -> None:
-        """A routine sync has no id here. If it fails, the leader requests one, and learns the cause from that."""
-        if sync_id:
-            self._report_end(sync_id, failure, frozen_seconds=sum(self._instant.freezes, 0.0))
+    def _end(self, request: Request, failure: Exception | None) -> None:
+        """If a routine sync fails, the leader requests one, and learns the cause from that."""
+        if not request.is_routine:
+            frozen_seconds = sum(self._instant.freezes, 0.0)
+            self._report_end(request.sync_id, failure, frozen_seconds=frozen_seconds)
         elif failure:
             log_failure(f"standby {self.assigned.id}", failure)
 
     async def _serve_sync(
-        self, stream: ByteStream, sync_id: str, is_requested: Callable[[], bool]
+        self, stream: ByteStream, request: Request, is_requested: Callable[[], bool]
     ) -> None:
         self._instant.freezes.clear()
         failure: Exception | None = None
         try:
-            await self._while_requested(self._send(stream, sync_id), is_requested)
+            await self._while_requested(self._send(stream, request), is_requested)
         except (SyncCancelledError, UnavailableError):
             raise  # the target reports it, and may know the cause
         except Exception as error:  # noqa: BLE001 - reported below
@@ -137,9 +140,9 @@ class StandbySource(StandbyAttempt):
             self.pair.end_sync(sum(self._instant.freezes, 0.0))
             self._volumes.changed.notify()
             if failure or self._instant.freezes:
-                self._end(sync_id, failure)
+                self._end(request, failure)
 
-    async def _send(self, stream: ByteStream, sync_id: str) -> None:
+    async def _send(self, stream: ByteStream, request: Request) -> None:
         volumes, names = self._volumes, sorted(self.assigned.volumes)
         wish, ended = self.pair.wish, self.pair.begin_sync(names) if self.assigned.pair else ()
         await volumes.contents([name for name in names if not volumes.options(name)])
@@ -148,8 +151,14 @@ class StandbySource(StandbyAttempt):
         status = SourceStatus(
             records=records, ended_tasks=ended, wish=wish, frozen_seconds=self.pair.frozen_seconds
         )
+        paths, found = {name: volumes.path(name) for name in names}, None
+        if request.is_routine and not wish:
+            found, is_unchanged = await self._look(paths.values(), request, (records, ended))
+            if is_unchanged:
+                await send(stream, replace(status, is_unchanged=True))
+                return
+        self._baseline = Baseline()
         await send(stream, status)
-        paths = {name: volumes.path(name) for name in names}
         roots = await on_disk(identities, paths.values())
         due = self.tracking.schedule.due(self._clock.monotonic(), is_pair=bool(self.assigned.pair))
         # A handover or a shutdown waits for the sync that was wished for.
@@ -162,8 +171,26 @@ class StandbySource(StandbyAttempt):
             check_sources(volumes, self.assigned.volumes)
             if roots != await on_disk(identities, paths.values()):
                 raise ConflictError("a volume was replaced or populated during the sync")
-            self._end(sync_id, None)
-            await session.commit()
+            self._end(request, None)
+            if (await session.commit()).is_settled:
+                self._baseline = Baseline(request.sync_id, found)
+
+    async def _look(
+        self, paths: Iterable[str], request: Request, context: object
+    ) -> tuple[Fingerprint | None, bool]:
+        """Returns the fingerprint of the volumes, and whether the target has them as they are."""
+        tracking, cursor = self.tracking, 0
+        if self._baseline.before and tracking.why_not == "":
+            cursor = (
+                await tracking.excerpt(sys.maxsize)
+            ).cursor  # the walk vouches for no later write
+        found = await fingerprint(
+            paths, (context, tracking.tracker.why_off), self._clock.monotonic()
+        )
+        is_unchanged = self._baseline.holds(request.intact_id, found)
+        if is_unchanged and cursor:  # the writes of other volumes would fill the log
+            await tracking.tracker.advance(tracking, cursor)
+        return found, is_unchanged
 
 
 def check_sources(volumes: LocalVolumes, created: Mapping[str, float]) -> None:

@@ -20,6 +20,7 @@ from worker.volumes.standbys.copy import StandbyCopy
 from worker.volumes.standbys.pair_target import PairTarget, record_of
 from worker.volumes.standbys.removal import keep_other_trees
 from worker.volumes.standbys.slots import SyncSlots
+from worker.volumes.standbys.unchanged import Baseline, fingerprint
 
 CONNECTIONS_MAX: Final = 2
 """For one sync. A source that has failed closes the first, and gives the reason on the second."""
@@ -48,6 +49,7 @@ class StandbyTarget(StandbyAttempt):
         super().__init__(assigned, StandbyProgress(), deps.volumes, deps.clock)
         self._deps, self._slots, self._pair, self._is_current = deps, slots, pair, is_current
         self._copy = StandbyCopy(assigned.id, deps.volumes, deps.clock)
+        self._baseline, self._was_unchanged = Baseline(), False
         self.is_loaded = False
         """Whether ``progress`` describes the disk yet."""
 
@@ -55,14 +57,16 @@ class StandbyTarget(StandbyAttempt):
         """Follows the assignment until it is cancelled, which leaves the copy on disk."""
         async with run_alongside(self._keep_images()):
             while True:
-                seen, seconds = self._inputs(), None
+                seen, due, seconds = self._inputs(), self._due_sync(), None
                 try:
                     async with self._volumes.standbys.lock(self.assigned.id):
                         await self._step()
                 except Exception as error:  # noqa: BLE001 - one standby must not end the agent
                     log_failure(f"standby {self.assigned.id}", error)
                     seconds = RETRY_SECONDS
-                await self._volumes.changed.until(partial(self._differs_from, seen), seconds)
+                if self._was_unchanged:  # no step needs to look at the disk again
+                    due, self._was_unchanged = "", False
+                await self._volumes.changed.until(partial(self._differs_from, seen, due), seconds)
 
     def _inputs(self) -> tuple[object, ...]:
         """What ``_step`` reacts to. A move changes the copy too."""
@@ -70,11 +74,14 @@ class StandbyTarget(StandbyAttempt):
         moves = [self._volumes.assigned.move_of(name) is None for name in assigned.volumes]
         installed = list(map(self._copy.is_installed, assigned.volumes))
         pair = self._pair()
-        of_pair = pair and (pair, pair.is_fenced, pair.due_sync, self._is_current())
+        of_pair = pair and (pair, pair.is_fenced, self._is_current())
         return assigned.sync_id, assigned.activation, assigned.source_id, moves, installed, of_pair
 
-    def _differs_from(self, inputs: tuple[object, ...]) -> bool:
-        return self._inputs() != inputs
+    def _due_sync(self) -> str:
+        return pair.due_sync if (pair := self._pair()) else ""
+
+    def _differs_from(self, inputs: tuple[object, ...], due: str) -> bool:
+        return (self._inputs(), self._due_sync()) != (inputs, due)
 
     async def _step(self) -> None:
         self._report(**await self._disk_state())
@@ -89,6 +96,8 @@ class StandbyTarget(StandbyAttempt):
                 await self._once(sync_id, partial(self._run_sync, self.assigned))
             elif pair and pair.due_sync and self.progress.has_data:
                 await self._routine_sync(pair, self.assigned)
+                if self._was_unchanged:
+                    return
         except SyncCancelledError:
             return  # the next step follows at once, and may be an urgent activation
         try:
@@ -159,18 +168,29 @@ class StandbyTarget(StandbyAttempt):
             await self._copy.forget_departed(_synced_volumes(requested))
 
     async def _routine_sync(self, pair: PairTarget, began: AssignedStandby) -> None:
-        request = Request(move_id=began.id, sync_id=pair.due_sync, is_routine=True)
+        sync_id = pair.due_sync
 
         def is_wanted() -> bool:
             now = self.assigned
             is_same = (now.volumes, now.source_id) == (began.volumes, began.source_id)
             return is_same and now.pair is not None and pair.may_sync
 
+        async def sync() -> None:
+            trees = map(self._volumes.standbys.directory(began.id).tree, sorted(began.volumes))
+            found = await fingerprint(trees, began.volumes, self._clock.monotonic())
+            last_id = pair.generation.sync_id if pair.generation else ""
+            intact_id = last_id if self._baseline.holds(last_id, found) else ""
+            request = Request(
+                move_id=began.id, sync_id=sync_id, is_routine=True, intact_id=intact_id
+            )
+            if await self._connect(request) and not self._was_unchanged:
+                self._baseline = Baseline(sync_id, found)
+
         pair.begin_sync()
         try:
             await self._prepare(began)
             await self._copy.recover()
-            await self._while_requested(self._connect(request), is_wanted)
+            await self._while_requested(sync(), is_wanted)
         except SyncCancelledError:
             raise
         except Exception as error:  # noqa: BLE001 - the pair reports it
@@ -213,6 +233,13 @@ class StandbyTarget(StandbyAttempt):
                     pair.put_off(status.wait_seconds)
                 return False
             status.check_records(self.assigned.volumes)
+            if status.is_unchanged:
+                if not (pair and began and request.intact_id):
+                    raise ConflictError("the source node has skipped a sync that is needed")
+                await pair.note_unchanged(began)
+                pair.end_sync(status)
+                self._was_unchanged = True
+                return True
             record = record_of(began, status) if began else b""
             await self._copy.receive(stream, request.sync_id, status.records, pair_record=record)
         if pair:

@@ -121,7 +121,7 @@ class Sender:
         self._pending_open: wire.Open | None = None
         self._tree = xxh3_128()
         self._settled_before_ns: float = 0
-        self._is_all_settled = False
+        self._is_all_settled = self._has_provisional = False
         self._scanned = wire.Scanned(0, 0)
         self._steps, self._reported_at = 0, 0.0
         self._is_first_pass, self._spare_bytes = True, 0
@@ -169,6 +169,11 @@ class Sender:
         self._index.begin_pass()
         self._visit(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
         return self._tree.digest(), self._scanned
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the next sync would read no file whose stamp is unchanged."""
+        return self._is_all_settled and not self._has_provisional
 
     def is_unchanged(self) -> bool:
         """Whether the tree has certainly been what the last pass read, from the end of that pass until this call."""
@@ -218,6 +223,7 @@ class Sender:
         is_recent = status.st_ctime_ns >= self._settled_before_ns - SLOW_WRITE_NS
         if is_recent and self.writes.may_have_missed(name, status):
             self._index.mark_provisional(parent.id, name)
+            self._has_provisional = True
         return True
 
     def _measure(self, parent: int, name: bytes, totals: wire.Totals, depth: int) -> None:

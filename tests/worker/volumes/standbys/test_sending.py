@@ -54,6 +54,20 @@ def test_a_mapped_file_is_read_once_in_each_sync_until_it_is_old(
     assert [reads_of_a_sync() for _ in range(2)] == [1, 0]
 
 
+@pytest.mark.parametrize("case", ["at rest", "mapped", "frozen"])
+def test_only_a_sync_that_leaves_nothing_to_read_again_is_settled(pair, settle, writers, case):
+    (pair.db / "file").write_text("data")
+    if case == "mapped":
+        writers.mapped.add((pair.db / "file").stat().st_ino)
+    settle()
+    with pair.connected() as source:
+        assert source.copy()
+        if case == "frozen":
+            source.spool()
+        committed, source.commit = source.commit(), lambda: None
+    assert committed.is_settled == (case == "at rest")
+
+
 def test_a_write_to_a_volume_that_was_already_read_fails_the_freeze(pair, writers, monkeypatch):
     (pair.db / "table").write_text("old")
     writers.has_rings = True

@@ -14,3 +14,5 @@ class Committed(NamedTuple):
     """Of each volume's tree."""
     cursor: int
     """With change tracking: the indexes have all writes up to this one."""
+    is_settled: bool
+    """Each write that it has not read changes a stamp."""

@@ -111,6 +111,9 @@ class SyncSender(Rounds):
 
     def commit(self) -> Committed:
         """Sends the spool and the snapshots. Until the target confirms it, the stored indexes are unchanged."""
+        is_settled = self._spool is None and all(
+            sender.is_settled for sender in self._senders.values()
+        )
         if self._spool is not None:
             self.resume()
             self._run_thawed_round()
@@ -122,7 +125,7 @@ class SyncSender(Rounds):
             sender.cursor for sender in self._senders.values() if isinstance(sender, TrackedSender)
         )
         digests = {name: digest.hex() for name, digest in self._digests.items()}
-        return Committed(digests, min(cursors, default=0))
+        return Committed(digests, min(cursors, default=0), is_settled)
 
     @override
     def _round(self) -> Iterator[tuple[str, FreezeSender]]:
