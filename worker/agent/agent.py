@@ -4,6 +4,7 @@ import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
@@ -37,7 +38,7 @@ from worker.agent.interfaces import (
     Images,
     PublishedPorts,
 )
-from worker.agent.lease import LOOK_SECONDS, NEVER, Lease, lease_file
+from worker.agent.lease import LATE_SECONDS, LOOK_SECONDS, NEVER, Lease, lease_file
 from worker.agent.network_attachments import (
     AttachmentReports,
     NetworkAttachments,
@@ -82,6 +83,7 @@ class AgentDependencies:
     """Rung when the description must be sent to the managers at once."""
     state_path: Path
     """The file where assignments are kept: ``<data-root>/agent/assignments``; the lease is beside it."""
+    exec_root: Path | None = None
     clock: Clock
     rng: random.Random
     boot_clock: BootClock = field(default_factory=SystemBootClock)
@@ -112,7 +114,7 @@ class Agent:
         self._write_retry = WriteRetry("the agent's state file", deps.clock)
         self._state_file = StateFile(deps.state_path, self._write_retry.failed)
         self._records: Mapping[str, Record] = {}
-        self._lease = Lease(lease_file(deps.state_path), deps.boot_clock)
+        self._lease = Lease(lease_file(deps.state_path), deps.boot_clock, deps.exec_root)
         self._lease.before_renewal = self._stop_expired_tasks
         self._lease.tasks = lambda: (one.task for one in self._runners.values() if one.is_leased)
         self._limits: Mapping[str, tuple[float, float]] = {}
@@ -271,10 +273,16 @@ class Agent:
                 steps = self._state_file.save_refused()
 
     async def _save_contacts(self) -> Never:
-        while True:
-            await self._has_unsaved_contact.wait()
-            self._has_unsaved_contact.clear()
-            await self._deps.run_blocking(self._lease.save)
+        try:
+            while True:
+                await self._has_unsaved_contact.wait()
+                self._has_unsaved_contact.clear()
+                await self._deps.run_blocking(self._lease.save)
+        finally:
+            if self._lease.is_volatile:
+                with suppress(TimeoutError):  # a disk that hangs must not hold up the exit
+                    async with asyncio.timeout(LATE_SECONDS):
+                        await self._deps.run_blocking(partial(self._lease.save, is_last=True))
 
     async def _end_leases(self) -> Never:
         """Stops the tasks whose lease has expired, and keeps the time of the last contact on disk."""

@@ -8,6 +8,7 @@ import threading
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, Never, TypeVar
 
@@ -16,6 +17,7 @@ from common.aio.doorbell import Doorbell
 from common.aio.gather import run_alongside
 from common.system.clock import Clock
 from common.system.descriptors import closing_fd
+from common.system.files import sync_directory
 from worker.kernel.fs.reserve import Reserve
 
 T = TypeVar("T")
@@ -66,6 +68,9 @@ class Disk:
         self.failure = ""
         """Why its data counts as lost; "" if it does not."""
         self.interval_seconds = LOOK_SECONDS
+        self.is_at_rest = False
+        """Only every ``LOOK_SECONDS`` does a probe write. The others flush, which a failed file system refuses."""
+        self._write_at = 0.0
         self._due, self._probed = Doorbell(clock), Broadcast(clock)
         self._started = self._ended = self._streak = 0
         self._device: int | None = None
@@ -81,8 +86,13 @@ class Disk:
         """Checks the disk until cancelled. A probe that hangs is waited for: there is never more than one."""
         while True:
             self._started += 1
+            now = self._clock.monotonic()
+            writes = (
+                bool(self.fault or self.failure) or not self.is_at_rest or now >= self._write_at
+            )
+            self._write_at = now + LOOK_SECONDS if writes else self._write_at
             async with run_alongside(self._await_answer()):
-                found, self._is_suspect = await in_own_thread(self._look)
+                found, self._is_suspect = await in_own_thread(partial(self._look, writes=writes))
             self._ended = self._started
             self._streak = self._streak + 1 if self._is_suspect != bool(self.failure) else 0
             self._note(found, flips=self._streak >= CONFIRMATIONS)
@@ -93,12 +103,12 @@ class Disk:
 
     async def check(self) -> str:
         """The error of a probe that begins after this call, even an unconfirmed one; "" if it has none."""
-        wanted = self._started + 1
+        wanted, self._write_at = self._started + 1, 0.0
         self._due.ring()
         await self._probed.until(lambda: self._ended >= wanted or bool(self.failure))
         return self.failure or (self.fault if self._is_suspect else "")
 
-    def _look(self) -> tuple[str, bool]:
+    def _look(self, *, writes: bool) -> tuple[str, bool]:
         """Blocks. An unmounted or replaced file system takes writes, so it must show some content too."""
         with suppress(OSError):  # the probe meets the same error
             device = self.directory.stat().st_dev
@@ -106,6 +116,9 @@ class Disk:
             if may_be_other and all(one.name == "lost+found" for one in self.directory.iterdir()):
                 return EMPTIED, True
             self._device = device
+            if not (writes or os.statvfs(self.directory).f_flag & os.ST_RDONLY):
+                sync_directory(self.directory)
+                return "", False
         try:
             return self._probe(self.directory, bool(self.fault)), False
         except DiskError as error:

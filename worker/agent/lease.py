@@ -2,7 +2,7 @@
 
 The time of the last contact is kept in a file for the next agent. The file is valid for one boot: after a reboot no
 container runs, and leases count as expired until a manager answers. The file is replaced without fsync, since a crash
-of the machine ends the boot, too.
+of the machine ends the boot, too. Grants change it every second, so with those it is in the exec root, a tmpfs.
 """
 
 import logging
@@ -60,8 +60,9 @@ def lease_file(state_path: Path) -> Path:
 class Lease:
     """The time of the last contact, from which all leases of this node count."""
 
-    def __init__(self, file: Path, clock: BootClock) -> None:
+    def __init__(self, file: Path, clock: BootClock, exec_root: Path | None = None) -> None:
         self._file, self._clock = file, clock
+        self._volatile = exec_root / file.name if exec_root else None
         self._boot_id = ""
         self._last_contact: float | None = None
         self._grants: Mapping[Grantor, float] = {}
@@ -84,14 +85,19 @@ class Lease:
         """
         self._boot_id = self._clock.boot_id()
         self._last_contact, self._grants = self._written = None, {}
+        for file in filter(None, (self._file, self._volatile)):
+            self._load(file)
+
+    def _load(self, file: Path) -> None:
         try:
-            known = decode(Answered, self._file.read_bytes())
+            known = decode(Answered, file.read_bytes())
         except FileNotFoundError:
             return
         except CodecError as error:
             _log.warning("cannot read the time of the last contact with a manager: %s", error)
             return
-        if known.boot_id == self._boot_id and known.at <= self._clock.seconds():
+        is_later = self._last_contact is None or known.at >= self._last_contact
+        if known.boot_id == self._boot_id and known.at <= self._clock.seconds() and is_later:
             grants = {grant.grantor: grant.at for grant in known.grants}
             self._last_contact, self._grants = self._written = known.at, grants
 
@@ -139,24 +145,33 @@ class Lease:
         return replace(sent, at=sent.at + (self.now() - received_at) * (1 - CLOCK_DRIFT))
 
     @property
+    def is_volatile(self) -> bool:
+        """Whether ``save`` has last written to the exec root."""
+        return bool(self._volatile and self._written[1])
+
+    @property
     def is_saved(self) -> bool:
         """Whether the disk has the time of the last contact."""
         return self._last_contact is None or (self._last_contact, self._grants) == self._written
 
-    def save(self) -> None:
+    def save(self, *, is_last: bool = False) -> None:
         """Writes the time to disk. It may run in another thread.
 
         If the disk is full, the next agent reads an older time and stops its tasks sooner.
+        ``is_last``: the next agent may be of a release that does not read the exec root.
         """
-        if self._last_contact is None or self.is_saved:
+        if self._last_contact is None or (self.is_saved and not is_last):
             return
         grants = self._grants
         granted = tuple(Granted(grantor=key, at=at) for key, at in grants.items())
         answered = Answered(boot_id=self._boot_id, at=self._last_contact, grants=granted)
-        fresh = self._file.with_name(self._file.name + NEW_SUFFIX)
+        file = self._volatile if self._volatile and grants and not is_last else self._file
+        fresh = file.with_name(file.name + NEW_SUFFIX)
         try:
             fresh.write_bytes(encode(answered))
-            fresh.replace(self._file)
+            fresh.replace(file)
+            if self._volatile and file != self._volatile:
+                self._volatile.unlink(missing_ok=True)
         except OSError:
             if not self._has_logged_failure:
                 _log.exception("cannot save the time of the last contact with a manager")

@@ -142,6 +142,8 @@ class VolumeDisks:
             disk.interval_seconds = URGENT_SECONDS if disk in urgent else LOOK_SECONDS
         if urgent:  # its containers are there
             root.interval_seconds = URGENT_SECONDS
+        changing = set(self._deps.with_standby()).difference(*volumes.standbys.at_rest.values())
+        root.is_at_rest = self._shared.is_at_rest = bool(urgent) and not changing
         if volumes.failures or self._shared.failure:  # other volumes may be claimed by now
             self.publish()
 

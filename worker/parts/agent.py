@@ -107,6 +107,7 @@ class AgentParts:
                 describe=self._description.describe,
                 description_changed=self._description.changed,
                 state_path=self.state_path,
+                exec_root=self._engine.options.exec_root,
                 clock=self._clock,
                 rng=self._rng,
                 dataplane=dataplane,
@@ -210,7 +211,8 @@ class AgentParts:
         await self._networks.routes.clear()
         await self._networks.cluster.forget_cluster()
         StateFile(self.state_path).clear()
-        lease_file(self.state_path).unlink(missing_ok=True)
+        (lease := lease_file(self.state_path)).unlink(missing_ok=True)
+        (self._engine.options.exec_root / lease.name).unlink(missing_ok=True)
         self.state_path.with_name(PAIRS_FILE).unlink(missing_ok=True)
         await self._leave_volumes(is_removed=False)
         with os_errors("cannot remove the logs of removed tasks"):

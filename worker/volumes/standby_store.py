@@ -16,6 +16,8 @@ class StandbyStore:
 
     def __init__(self, volumes_root: Path) -> None:
         self.root, self._locks = volumes_root, KeyLocks()
+        self.at_rest: dict[str, list[str]] = {}
+        """The volumes of each source whose latest sync has found no change."""
 
     def lock(self, standby_id: str) -> AbstractAsyncContextManager[None]:
         """Held by a sync, a move, an activation or a removal."""

@@ -89,6 +89,29 @@ async def test_tells_of_a_fault_once_and_when_it_is_over() -> None:
     assert asked == [False, True, True, False]
 
 
+async def test_at_rest_it_writes_rarely_unless_it_is_asked_or_a_flush_fails(tmp_path: Path) -> None:
+    clock, written = FakeClock(), list[float]()
+
+    def probe(_directory: Path, _had_fault: bool) -> str:
+        written.append(clock.now() - began)
+        return ""
+
+    async def next_probe() -> None:
+        await until(lambda: clock.next_at == clock.now() + 2)
+        await clock.advance(2)
+        await until(lambda: clock.next_at == clock.now() + 2)
+
+    disk, began = Disk(tmp_path, clock, lambda: None, probe), clock.now()
+    disk.is_at_rest, disk.interval_seconds = True, 2
+    async with disk.watched():
+        for _ in range(11):
+            await next_probe()
+        await disk.check()
+        tmp_path.rmdir()
+        await next_probe()
+    assert written == [0, 20, 22, 24]
+
+
 async def test_a_disk_that_does_not_answer_is_faulty_until_it_does() -> None:
     clock, gate, told = FakeClock(), threading.Event(), list[str]()
 

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from common.model.container_spec import ContainerSpec
-from common.model.task import Task, TaskSpec
+from common.model.pair import Grantor
+from common.model.task import Task, TaskLease, TaskSpec
 from common.services.disconnect import KILL_LATE_SECONDS, STOP_AFTER_LABEL
 from tests.support.fake_clock import FakeBootClock, FakeClock
 from worker.agent.lease import LATE_SECONDS, Lease
@@ -69,6 +70,34 @@ async def test_a_later_agent_knows_it_but_not_after_a_reboot(world: World) -> No
     assert world.again().left_seconds(LEASED) == 18.0
     world.boot.boots += 1
     assert world.again().is_over(LEASED)
+
+
+async def test_grants_reach_the_data_root_only_at_the_exit(world: World, tmp_path: Path) -> None:
+    def start() -> Lease:
+        lease = Lease(world.file, world.boot, tmp_path / "run")
+        lease.load()
+        return lease
+
+    (tmp_path / "run").mkdir()
+    lease, grantor = start(), Grantor(standby_id="s", pair_id="p")
+    lease.tasks = lambda: [
+        Task(id="t", spec=SPEC, lease=TaskLease(number=1, seconds=20, grantor=grantor))
+    ]
+    lease.renew(lease.now())
+    lease.save()
+    await world.clock.advance(5)
+    lease.renew(lease.now())
+    lease.grant(grantor, lease.now())
+    lease.save()
+    assert (start().grantor_silence(grantor), world.again().leader_silence()) == (0, 5)
+    lease.save(is_last=True)
+    assert world.again().leader_silence() == 0
+    await world.clock.advance(1)
+    lease.grant(grantor, lease.now())
+    lease.save()
+    lease.give_up_grants("s")
+    lease.save()
+    assert start().grantor_silence(grantor) == float("inf")
 
 
 def test_a_moment_that_has_not_come_yet_is_not_believed(world: World) -> None:

@@ -62,16 +62,19 @@ async def test_a_freeze_extends_the_start_period(machine, engine):
     assert engine.get(web).health.state is Health.UNHEALTHY
 
 
-@pytest.mark.parametrize(("period", "health"), [(30, Health.HEALTHY), (2, Health.STARTING)])
+@pytest.mark.parametrize(
+    ("period", "frozen_seconds", "health"),
+    [(30, 0.4, Health.HEALTHY), (2, 0.4, Health.STARTING), (2, 0.1, Health.HEALTHY)],
+)
 async def test_a_freeze_delays_only_a_probe_whose_failure_would_count(
-    machine, engine, period, health
+    machine, engine, period, frozen_seconds, health
 ):
     machine.runtime.probe = ExecResult(code=1, output=b"")
     check = replace(CHECK, interval_seconds=1, start_interval_seconds=1, retries=9)
     web = await start_checked(engine, replace(check, start_period_seconds=period))
     await machine.clock.advance(3.5)
     async with engine.files.freezer.frozen([web], 10, Holder()):
-        await machine.clock.advance(0.1)
+        await machine.clock.advance(frozen_seconds)
     machine.runtime.probe = ExecResult(code=0, output=b"")
     await machine.clock.advance(1)
     assert engine.get(web).health.state is health

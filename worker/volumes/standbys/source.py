@@ -65,6 +65,7 @@ class StandbySource(StandbyAttempt):
     async def _remove_indexes(self) -> None:
         try:
             async with self._serving:
+                self._volumes.standbys.at_rest.pop(self.assigned.id, None)
                 await self.tracking.tracker.detach(self.tracking)
                 await on_disk(remove_tree, str(self._indexes))
         except (SwarmdError, OSError) as error:
@@ -155,9 +156,11 @@ class StandbySource(StandbyAttempt):
         if request.is_routine and not wish:
             found, is_unchanged = await self._look(paths.values(), request, (records, ended))
             if is_unchanged:
+                volumes.standbys.at_rest[self.assigned.id] = names
                 await send(stream, replace(status, is_unchanged=True))
                 return
         self._baseline = Baseline()
+        volumes.standbys.at_rest.pop(self.assigned.id, None)
         await send(stream, status)
         roots = await on_disk(identities, paths.values())
         due = self.tracking.schedule.due(self._clock.monotonic(), is_pair=bool(self.assigned.pair))
@@ -174,19 +177,19 @@ class StandbySource(StandbyAttempt):
             self._end(request, None)
             if (await session.commit()).is_settled:
                 self._baseline = Baseline(request.sync_id, found)
+            self.tracking.note_synced()
 
     async def _look(
         self, paths: Iterable[str], request: Request, context: object
     ) -> tuple[Fingerprint | None, bool]:
         """Returns the fingerprint of the volumes, and whether the target has them as they are."""
         tracking, cursor = self.tracking, 0
+        if tracking.needs_repair or tracking.tracker.has_missed_write:
+            return None, False
         if self._baseline.before and tracking.why_not == "":
-            cursor = (
-                await tracking.excerpt(sys.maxsize)
-            ).cursor  # the walk vouches for no later write
-        found = await fingerprint(
-            paths, (context, tracking.tracker.why_off), self._clock.monotonic()
-        )
+            # First, since the walk vouches for no later write.
+            cursor = (await tracking.excerpt(sys.maxsize)).cursor
+        found = await fingerprint(paths, context, self._clock.monotonic())
         is_unchanged = self._baseline.holds(request.intact_id, found)
         if is_unchanged and cursor:  # the writes of other volumes would fill the log
             await tracking.tracker.advance(tracking, cursor)
