@@ -5,6 +5,7 @@ If it is contained, it has DIRECTORY as a mount in a namespace of its own.
 """
 
 import ctypes
+import functools
 import mmap
 import os
 import platform
@@ -45,7 +46,7 @@ class Ring:
     def register(self, kind, item):
         _syscall(_IO_URING_REGISTER, self.descriptor, kind, item, 1)
 
-    def write(self, data, *files):
+    def write(self, data, *files, offset=0):
         """Takes a descriptor and request flags for each file."""
         tail, array, results = (
             struct.unpack_from("I", self._parameters, at)[0] for at in (44, 64, 100)
@@ -53,7 +54,7 @@ class Ring:
         rings = mmap.mmap(self.descriptor, array + 8)
         requests = mmap.mmap(self.descriptor, 128, offset=0x10000000)
         for number, (file, flags) in enumerate(files):
-            write = (23, flags, 0, file, 0, address_of(data), SIZE)
+            write = (23, flags, 0, file, offset, address_of(data), len(data))
             struct.pack_into("BBHiQQI", requests, 64 * number, *write)
             struct.pack_into("I", rings, array + 4 * number, number)
         struct.pack_into("I", rings, tail, len(files))
@@ -63,10 +64,17 @@ class Ring:
         )
 
 
-def _write_with_aio(file, data, *, closes=False):
-    context, event = ctypes.c_ulong(), ctypes.create_string_buffer(32)
+@functools.cache
+def _aio_context():
+    context = ctypes.c_ulong()
     _syscall(_IO_SETUP, 1, ctypes.byref(context))
-    request = bytearray(struct.pack("QIIHhIQQq16x", 0, 0, 0, 1, 0, file, address_of(data), SIZE, 0))
+    return context
+
+
+def write_with_aio(file, data, offset=0, *, closes=False):
+    context, event = _aio_context(), ctypes.create_string_buffer(32)
+    write = (1, 0, file, address_of(data), len(data), offset)
+    request = bytearray(struct.pack("16xHhIQQq16x", *write))
     _syscall(_IO_SUBMIT, context, 1, struct.pack("P", address_of(request)))
     if closes:
         os.close(file)
@@ -89,7 +97,7 @@ def _prepare(kind):
     if kind == "direct":
         return lambda: os.write(file, data)
     if kind.startswith("aio"):
-        return lambda: _write_with_aio(file, data, closes=kind == "aio-closed")
+        return lambda: write_with_aio(file, data, closes=kind == "aio-closed")
     ring, files = Ring(), [(file, 0)]
     if kind == "io_uring-registered":
         ring.register(_REGISTER_FILES, struct.pack("i", file))
