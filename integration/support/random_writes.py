@@ -17,7 +17,7 @@ from worker.volumes.standbys.helper.tracked import FILE_BYTES_MIN
 from worker.volumes.transfer.content import BLOCK_BYTES, SEGMENT_BYTES
 
 PAGE = 4096
-FILE_BYTES = 5 * SEGMENT_BYTES
+FILE_BYTES = FILE_BYTES_MIN + SEGMENT_BYTES // 2
 NAMES = ("a", "b", "c")
 ALLOCATIONS = {
     "allocate": 0x00,
@@ -53,6 +53,8 @@ class RandomWriter:
         self._templates = [outside / "template-1", outside / "template-2"]
         self._mapping = None
         self.is_disk_full = False
+        self.excluded = ""
+        """A kind of change."""
         self.done = Counter()
         for path in (*self._templates, *(volume / NAMES[0] for volume in volumes)):
             path.write_bytes(self._data(FILE_BYTES))
@@ -91,6 +93,8 @@ class RandomWriter:
         paths = self._paths()
         path = self._rng.choice([path for path in paths if path.stat().st_ino == inode] or paths)
         (kind,) = self._rng.choices([*self._kinds], [weight for weight, _ in self._kinds.values()])
+        if kind == self.excluded:
+            return
         try:
             with closing_fd(os.open(path, os.O_RDWR)) as file:
                 if _size(file) < FILE_BYTES_MIN and self._rng.random() < 0.3:
