@@ -41,16 +41,19 @@ def plans(
     """For the ``wanted`` ranges of a file, which has holes outside of ``data``."""
     blocks = merged(wanted, BLOCK_BYTES)
     for start, end in merged(blocks, SEGMENT_BYTES):
-        for offset in range(start, end, SEGMENT_BYTES):
+        offset = start
+        while offset < end:
             plan = Plan(offset, _in_segment(data, offset), *index.segment(file_id, offset))
-            count = -(-min(SEGMENT_BYTES, size - offset) // BLOCK_BYTES)
-            if (plan.layout, len(plan.checksums)) == (
-                layout_of(plan.extents),
-                count * DIGEST_BYTES,
-            ):
-                yield plan._replace(blocks=_in_segment(blocks, offset))
+            length = -(-min(SEGMENT_BYTES, size - offset) // BLOCK_BYTES) * DIGEST_BYTES
+            offset += SEGMENT_BYTES
+            if plan.layout == layout_of(plan.extents) and len(plan.checksums) == length:
+                yield plan._replace(blocks=_in_segment(blocks, plan.offset))
             elif plan.extents or plan.layout:
                 yield plan
+            else:  # a hole costs the other node nothing, so it must take no time here
+                hole_end, _ = next(within(data, offset, end), (end, end))
+                offset = index.next_segment(file_id, offset, hole_end)
+                offset -= offset % SEGMENT_BYTES
 
 
 def _in_segment(ranges: Sequence[Range], offset: int) -> list[Range]:

@@ -213,6 +213,12 @@ class Index:
         query = "SELECT layout, checksums FROM segments WHERE file = ? AND offset = ?"
         return self._db.execute(query, (file, offset)).fetchone() or (b"", b"")
 
+    def next_segment(self, file: int, start: int, end: int) -> int:
+        """The offset of a file's first segment in a range, or else its end."""
+        query = "SELECT min(offset) FROM segments WHERE file = ? AND offset BETWEEN ? AND ?"
+        found: int | None = self._db.execute(query, (file, start, end)).fetchone()[0]
+        return end if found is None else found
+
     def checksums(self, file: int) -> Iterator[tuple[int, bytes]]:
         """Yields the offset and the checksums of each segment of a file, in order."""
         query = "SELECT offset, checksums FROM segments WHERE file = ? ORDER BY offset"

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
 from typing import Final
 
@@ -32,7 +33,7 @@ class Written:
 
     def apply(self, writer: TreeWriter, change: wire.Change) -> None:
         """Applies a change, and records it."""
-        self._room -= isinstance(change, wire.Open | wire.Write | wire.Punch)
+        self._room -= isinstance(change, wire.Open | wire.Write | wire.Punch | wire.Rename)
         match change:
             case _ if self._room < 0:
                 self._files.clear()
@@ -40,6 +41,10 @@ class Written:
                 status = os.lstat(name, dir_fd=writer.current)
                 _, self._open = self._files.setdefault(status.st_ino, (inodes.stamp_of(status), []))
                 self._open.append((min(size, status.st_size), max(size, status.st_size)))
+            case wire.Rename(_, name):
+                with suppress(FileNotFoundError):  # an interrupted replay has renamed it
+                    status = os.lstat(name, dir_fd=writer.current)
+                    self._files.setdefault(status.st_ino, (inodes.stamp_of(status), []))
             case wire.Write(offset, data):
                 self._open.append((offset, offset + len(data)))
             case wire.Punch(offset):
@@ -47,9 +52,8 @@ class Written:
             case _:
                 self._open = []
         writer.apply(change)
-        if (
-            isinstance(change, wire.Open) and change.is_new
-        ):  # it may have the inode of a removed file
+        # A new file may have the inode of a removed one.
+        if isinstance(change, wire.Open) and change.is_new:
             self._files.pop(os.fstat(writer.current).st_ino, None)
 
     def since(self, stamp: bytes, status: os.stat_result) -> list[Range] | None:
@@ -57,7 +61,7 @@ class Written:
         if status.st_ino not in self._files:
             return [] if stamp == inodes.stamp_of(status) else None
         before, ranges = self._files[status.st_ino]
-        is_bounded = max(end for _, end in ranges) <= FILE_BYTES_MAX
+        is_bounded = all(end <= FILE_BYTES_MAX for _, end in ranges)
         return ranges if before == stamp and is_bounded else None
 
 
@@ -82,7 +86,7 @@ class ReadBack(Sender):
         written: Written,
         slices: Slices,
     ) -> None:
-        super().__init__(root, _NoOutput(heartbeat), index, Settling.EXCLUSIVE)
+        super().__init__(root, _NoOutput(heartbeat), index, Settling.EXCLUSIVE, sends_renames=True)
         self._written, self._slices = written, slices
 
     @override

@@ -26,6 +26,8 @@ FILE_BYTES_MIN: Final = 512 * 1024
 """A smaller file is read in less time than its writeback takes."""
 DIFFERENCES_MAX: Final = 4096
 """Blocks of one file that a comparison examines."""
+UNSURE_REFLINK_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Of one file. More would lengthen the freeze, so they are read again only while they differ from the index."""
 RECHECK_SECONDS: Final = (0.0, 0.1, 2.0)
 """The waits before a difference counts: the data of a direct write can be read before the disk completes it."""
 
@@ -95,7 +97,7 @@ class TrackedSender(FreezeSender):
     ) -> bytes:
         size, old_size = status.st_size, inodes.size_of(old.stamp) if old else 0
         last = _Reading.unpack(packed) if (packed := self._index.take_map(number)) else None
-        if last and (ranges := self._slices.ranges(number, last.size)):
+        if last and (ranges := self._slices.ranges(number, last.size)) and _map(file, size):
             self._compare(number, name, file, last, ranges)
         is_tracked = size >= FILE_BYTES_MIN and max(size, old_size) <= FILE_BYTES_MAX
         if not (is_tracked and (found := _flushed_map(file, size))):
@@ -114,13 +116,22 @@ class TrackedSender(FreezeSender):
                 *remapped(found.placed, after.placed),
                 (reader.shortest, size),
             ]
-            unsure += common(sent, merged([*found.shared, *after.shared]))
+            shared = merged([*found.shared, *after.shared])
+            if shared and not self._was_idle(file, status):
+                reflinks = common(merged([*sent, *wanted]), shared)
+                are_few = sum(end - start for start, end in reflinks) <= UNSURE_REFLINK_BYTES_MAX
+                unsure += reflinks if are_few else common(sent, shared)
             reading = _Reading(status.st_ino, size, cursor, found.placed, merged(unsure))
             self._index.put_map(number, pack_plain(reading))
         if old and size == old_size and not sent and (digest := inodes.content_of(old.summary)):
             return digest
         # It takes time for each segment, so a file that is still changing gets it after the thaw.
         return blocks.indexed_digest(self._index, number, size) if self._can_settle(status) else b""
+
+    def _was_idle(self, file: int, status: os.stat_result) -> bool:
+        """Whether no change has begun since ``status``."""
+        is_reliable = self._can_settle(status) or status.st_ctime_ns < self._frozen_ns
+        return is_reliable and os.fstat(file).st_ctime_ns == status.st_ctime_ns
 
     def _reader(self, name: bytes, file: int, status: os.stat_result) -> blocks.BlockReader:
         is_direct = self.writes.writers().is_direct(name, status)
@@ -151,9 +162,10 @@ class TrackedSender(FreezeSender):
             status = os.fstat(file)
             data = merged(data_extents(file, status.st_size))
             plans = blocks.plans(self._index, number, status.st_size, data, ranges)
-            read = self._reader(name, file, status).read(plans)
-            differing = (block for pair in read for block in blocks.differing_blocks(*pair))
-            seen = set(islice(differing, DIFFERENCES_MAX))
+            seen: set[tuple[int, bytes]] = set()
+            for pair in self._reader(name, file, status).read(plans):
+                self._step()
+                seen.update(islice(blocks.differing_blocks(*pair), DIFFERENCES_MAX - len(seen)))
             if not (suspects := seen & suspects if suspects else seen):
                 return
             self._watch.sleep(seconds)
@@ -161,6 +173,8 @@ class TrackedSender(FreezeSender):
             if (found := _flushed_map(file, status.st_size)) is None:
                 return
             self._tracking.drain()
+            for offset, _ in suspects:  # a reflink may have been replaced and restored meanwhile
+                last.unsure.extend(within(found.shared, offset, offset + BLOCK_BYTES))
             explained = self._candidates(last, status, found)
             suspects = {
                 block
