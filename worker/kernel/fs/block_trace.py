@@ -3,6 +3,7 @@
 import errno
 import os
 import re
+from collections import Counter, defaultdict
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -19,14 +20,16 @@ BUFFERS_KIB_MAX: Final = 32 * 1024
 TEXT_BYTES_MAX: Final = 16 * 1024 * 1024
 """Of one drain. It ends even if the disk is faster than this process."""
 LATE_EVENT_SECONDS: Final = 0.05
-"""How long a write that the disk has counted may take to appear in the trace."""
+"""How long the trace and the disk's count of written sectors may disagree."""
+IN_FLIGHT_MAX: Final = 50_000
+CREATE_ATTEMPTS: Final = 8
 _TRACEFS: Final = "/sys/kernel/tracing"
 _PREFIX: Final = "swarmd-"
 _SECTOR_BYTES: Final = 512
 _SECTORS_WRITTEN: Final = 6
-_EVENT: Final = re.compile(
-    rb"^block_\w+_complete: \d+,\d+ (\w+) (?:\(\) )?(\d+) \+ (\d+) ", re.MULTILINE
-)
+_FILTER: Final = f'nr_sector > 0 && sector < {2**53} && !(rwbs ~ "R*")'
+"""A command such as a SMART query has the sector 2**64 - 1."""
+_EVENT: Final = rb"(?m)^block_\w+_(\w+): %d,%d ([^R ]+) (?:\(\) )?(\d{1,16}) \+ (\d+) "
 
 
 class Disk(NamedTuple):
@@ -47,35 +50,34 @@ class BlockTrace:
 
     def __init__(self, disk: Disk) -> None:
         """Raises ``OSError`` if the kernel refuses."""
-        self._disk, self._surplus = disk, 0
+        self._disk, self._is_stacked = disk, not (disk.path / "mq").exists()
+        self._in_flight: list[Range] = []
         remove_unused_instances()
         with ExitStack() as cleanup:
             tracefs = cleanup.enter_context(closing_fd(_open_tracefs()))
-            self.instance = Path(
-                f"/proc/self/fd/{tracefs}/instances/{_PREFIX}{os.urandom(8).hex()}"
-            )
-            self.instance.mkdir()
+            name = _PREFIX + os.urandom(8).hex()
+            self.instance = Path(f"/proc/self/fd/{tracefs}/instances/{name}")
             cleanup.callback(_remove, self.instance)
-            self._pipe = os.open(self.instance / "trace_pipe", os.O_RDONLY | os.O_NONBLOCK)
+            self._pipe = _create(self.instance)
             cleanup.callback(os.close, self._pipe)
             cleanup.callback(os.close, os.open(self.instance / "free_buffer", os.O_WRONLY))
             self._enable()
-            self._counted = self._sectors_written()
+            self._traced = self._counted = self._sectors_written()
             self.close = cleanup.pop_all().close
 
     def _enable(self) -> None:
         major, minor = map(int, (self._disk.path / "dev").read_text().split(":"))
-        event = (
-            f"events/block/block_{'rq' if (self._disk.path / 'mq').exists() else 'bio'}_complete"
-        )
-        settings = {
+        self._pattern = re.compile(_EVENT % (major, minor))
+        settings: dict[str, object] = {
             "options/disable_on_free": 1,
             "options/overwrite": 1,  # only then does the pipe report a loss
-            "options/context-info": 0,  # a process chooses its own name, and could forge a line
+            "options/context-info": 0,  # a process chooses its name, and could forge a line
             "buffer_size_kb": min(BUFFER_KIB, BUFFERS_KIB_MAX // (os.cpu_count() or 1)),
-            f"{event}/filter": f'dev == {major << 20 | minor} && nr_sector > 0 && !(rwbs ~ "R*")',
-            f"{event}/enable": 1,
         }
+        for event in ("bio_complete", "bio_queue") if self._is_stacked else ("rq_complete",):
+            directory = f"events/block/block_{event}"
+            settings[f"{directory}/filter"] = f"dev == {major << 20 | minor} && {_FILTER}"
+            settings[f"{directory}/enable"] = 1
         for name, value in settings.items():
             (self.instance / name).write_text(str(value))
 
@@ -89,33 +91,84 @@ class BlockTrace:
             EventsLostError: the buffer has overflowed, or the disk has counted more than the trace has.
             OSError: the trace or the disk is gone.
         """
-        before, self._counted = self._counted, self._sectors_written()
-        expected, self._surplus = self._counted - before - self._surplus, 0
-        watch, events = Stopwatch(), self._events()
-        deadline = watch.read() + LATE_EVENT_SECONDS
-        while (
-            traced := sum(int(count) for kind, _, count in events if b"D" not in kind)
-        ) < expected:
-            if watch.read() > deadline:
-                self._counted = self._sectors_written()
-                raise EventsLostError(f"the trace lacks {expected - traced} written sectors")
-            watch.sleep(LATE_EVENT_SECONDS / 20)
-            events += self._events()
-        # Writes may have ended during the drain. An older surplus would hide a loss.
-        self._surplus = min(traced - expected, traced)
-        sectors = ((int(at) - self._disk.first_sector, int(count)) for _, at, count in events)
-        return merged((at * _SECTOR_BYTES, (at + count) * _SECTOR_BYTES) for at, count in sectors)
+        try:
+            sectors, first = self._checked_sectors(), self._disk.first_sector
+        except EventsLostError:
+            if self._is_stacked:  # completions may be lost too, so let earlier writes end
+                self._in_flight = []
+                Stopwatch().sleep(LATE_EVENT_SECONDS)
+                self._read_sectors()
+            self._traced = self._traced_max()
+            raise
+        shifted = ((start - first, end - first) for start, end in sectors)
+        return merged((start * _SECTOR_BYTES, end * _SECTOR_BYTES) for start, end in shifted)
 
-    def _events(self) -> list[tuple[bytes, bytes, bytes]]:
+    def _checked_sectors(self) -> list[Range]:
+        """The kernel traces a write just before it counts it. A stacked device may count it once it is queued."""
+        previous, least, watch = self._counted, self._sectors_written(), Stopwatch()
+        sectors = self._read_sectors()
+        deadline = watch.read() + LATE_EVENT_SECONDS
+        while not (most := self._traced_max()) >= self._traced >= least and watch.read() < deadline:
+            watch.sleep(LATE_EVENT_SECONDS / 20)
+            sectors += self._read_sectors()
+        if self._traced < least:
+            raise EventsLostError(f"the trace lacks {least - self._traced} written sectors")
+        if self._traced > most and self._counted == previous:
+            raise EventsLostError("the disk does not count its writes: set its queue/iostats to 1")
+        self._traced = min(self._traced, most)  # a surplus would hide a later loss
+        return sectors
+
+    def _traced_max(self) -> int:
+        self._counted = self._sectors_written()
+        return self._counted + sum(end - start for start, end in self._in_flight)
+
+    def _read_sectors(self) -> list[Range]:
+        ranges: dict[bytes, list[Range]] = defaultdict(list)
+        for stage, kind, start, count in self._events():
+            ranges[b"D" if b"D" in kind else stage].append((int(start), int(start) + int(count)))
+        counted = ranges[b"queue" if self._is_stacked else b"complete"]
+        self._traced += sum(end - start for start, end in counted)
+        queued = self._in_flight + ranges[b"queue"]
+        self._in_flight, unknown = match_completions(queued, ranges[b"complete"])
+        if len(self._in_flight) > IN_FLIGHT_MAX:
+            raise EventsLostError("the trace lacks the completions of writes")
+        is_trimmed = (self._disk.path / "dm").exists()
+        return queued + ranges[b"D"] + (unknown if is_trimmed else ranges[b"complete"])
+
+    def _events(self) -> list[tuple[bytes, ...]]:
         text = bytearray()
         with suppress(BlockingIOError):
             while len(text) < TEXT_BYTES_MAX and (piece := os.read(self._pipe, 1 << 16)):
                 text += piece
-        events = _EVENT.findall(bytes(text))
+        events = self._pattern.findall(bytes(text))
         if len(text) >= TEXT_BYTES_MAX or len(events) != text.count(b"\n"):
-            self._counted = self._sectors_written()
             raise EventsLostError("the trace has overflowed, or has an unknown line")
         return events
+
+
+def match_completions(queued: list[Range], done: list[Range]) -> tuple[list[Range], list[Range]]:
+    """The writes still in flight, and all that a completion without a queued write may stand for. Pure.
+
+    If device mapper splits a write, its completion shows only the last part. So the end identifies a write.
+    """
+    ends, in_flight = Counter(end for _, end in done), []
+    for start, end in sorted(queued, reverse=True):
+        ends[end] -= 1
+        if ends[end] < 0:
+            in_flight.append((start, end))
+    return in_flight, [(0, end) for end in +ends]
+
+
+def _create(instance: Path, attempts: int = CREATE_ATTEMPTS) -> int:
+    """Returns its pipe. Until that is open, another swarmd may remove the instance as unused."""
+    instance.mkdir()
+    try:
+        return os.open(instance / "trace_pipe", os.O_RDONLY | os.O_NONBLOCK)
+    except OSError as error:
+        if attempts == 1 or error.errno not in (errno.ENOENT, errno.ENODEV):
+            raise
+    _remove(instance)  # waits for that removal
+    return _create(instance, attempts - 1)
 
 
 def _open_tracefs() -> int:

@@ -2,19 +2,20 @@
 
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from common.errors import ConflictError
 from common.system.descriptors import closing_fd
-from worker.kernel.fs.block_trace import BlockTrace, Disk
+from worker.kernel.fs.block_trace import BlockTrace, Disk, EventsLostError
 from worker.kernel.fs.extent_map import read_map
 from worker.kernel.fs.file_ranges import flush, open_unlinked
 from worker.kernel.fs.filesystems import EXT4, XFS, magic_of
 from worker.kernel.fs.ranges import common, merged
 
 _DISKS: Final = re.compile(r"loop\d+|[vs]d[a-z]+|nvme\d+n\d+")
-_OPTIONS: Final = re.compile(r"\b(data=journal|dax(?!=never)|rtdev)\b")
+_OPTIONS: Final = re.compile(r"\b(data=journal|rtdev|max_open_zones)\b")
 _TEST_BYTES: Final = 64 * 1024
 
 
@@ -38,9 +39,24 @@ def disk_of(directory: int) -> Disk:
         raise ConflictError(f"the file system is mounted with {option[0]}")
     is_partition = (path / "partition").exists()
     disk = Disk(path.parent, int((path / "start").read_text())) if is_partition else Disk(path, 0)
-    if not _DISKS.fullmatch(disk.path.name):
+    if not is_tested(disk.path):
         raise ConflictError(f"it is not tested on devices like {disk.path.name}")
     return disk
+
+
+def is_tested(disk: Path) -> bool:
+    """Whether ``./test.sh vm observing`` has a device like this one in sysfs."""
+
+    def has(pattern: str, *prefixes: str) -> bool:
+        return any(path.read_text().startswith(prefixes) for path in disk.glob(pattern))
+
+    if has("queue/dax", "1") or has("queue/zoned", "host-"):
+        return False
+    if (disk / "mq").exists():  # NVMe multipath lacks it
+        return bool(_DISKS.fullmatch(disk.name))
+    if has("dm/uuid", "LVM-"):  # thin, cached and RAID volumes consist of other volumes
+        return not has("slaves/*/dm/uuid", "LVM-")
+    return has("dm/uuid", "CRYPT-LUKS") or has("md/level", "raid1\n")
 
 
 def self_test(trace: BlockTrace, directory: int) -> None:
@@ -53,7 +69,8 @@ def self_test(trace: BlockTrace, directory: int) -> None:
     """
     with closing_fd(open_unlinked(directory)) as file:
         for _ in range(2):
-            trace.drain()
+            with suppress(EventsLostError):  # of writes that began before the trace
+                trace.drain()
             os.pwrite(file, os.urandom(_TEST_BYTES), 0)
             flush(file)
         found = read_map(file, _TEST_BYTES)
