@@ -28,6 +28,9 @@ TEST_MODULES = (
     "pytest", "typing_extensions.py", "xxhash",
 )  # fmt: skip
 """What ``observing.py`` needs besides this source."""
+STORAGE_PACKAGES = (
+    "cryptsetup-bin", "libaio1", "libdevmapper-event1.02.1", "libpopt0", "lvm2", "mdadm",
+)  # fmt: skip
 UNNEEDED = (
     "/usr/share/*",
     "/usr/lib/*/perl*",
@@ -74,6 +77,7 @@ def pack(directory: Path) -> Path:
         for archive_file in (_hello(directory), _redis(directory), _previous(directory)):
             shutil.copy(archive_file, disk_root)
         shutil.copytree(_wheels(directory), disk_root / "wheels")
+        shutil.copytree(_storage_packages(directory), disk_root / "storage")
         if traefik := _traefik(directory):
             shutil.copy(traefik, disk_root)
         disk.unlink(missing_ok=True)
@@ -93,6 +97,14 @@ def pack_test_tools(path: Path) -> None:
             archive.add(program, f"usr/sbin/{Path(program).name}")
             for library in map(Path, re.findall(r"=> (/\S+)", run("ldd", program).stdout)):
                 archive.add(library.parent.resolve() / library.name)
+
+
+def _storage_packages(directory: Path) -> Path:
+    place = directory / "storage"
+    place.mkdir(exist_ok=True)
+    if missing := [name for name in STORAGE_PACKAGES if not any(place.glob(f"{name}_*.deb"))]:
+        run("apt-get", "download", *missing, cwd=place, seconds=MAKE_SECONDS_MAX)
+    return place
 
 
 def _wheels(directory: Path) -> Path:

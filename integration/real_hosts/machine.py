@@ -76,9 +76,9 @@ class Machine:
         """Ports on this host's loopback that lead to its sshd and to its ``WEB_PORT``."""
         self._process: subprocess.Popen[bytes] | None = None
 
-    def boot(self, files: Path) -> None:
-        """Boots Debian, with an archive of files as a second disk."""
-        self._start(self._image.disk, "raw", files)
+    def boot(self, files: Path, *options: str) -> None:
+        """Boots Debian, with an archive of files as a second disk, and more options for qemu."""
+        self._start(self._image.disk, "raw", files, *options)
         self.wait_for_boot()
         self.run("systemctl is-system-running --wait")
 

@@ -68,7 +68,16 @@ class Machines:
 
     def fresh(self, debian: Release = DEBIAN_12) -> Machine:
         """Debian without swarmd; its source is in /root/swarmd."""
-        machine = self._resumed(1, self._booted(debian), debian)
+        return self._with_source(self._resumed(1, self._booted(debian), debian))
+
+    def with_hardware(self, *options: str) -> Machine:
+        """Like ``fresh``, with more options for qemu. It boots, since a saved machine's devices are fixed."""
+        Image(self._place, DEBIAN_12).need()
+        machine = self._made(1)
+        machine.boot(self._files, *options)
+        return self._with_source(machine)
+
+    def _with_source(self, machine: Machine) -> Machine:
         machine.run(f"date -s @{time.time():.0f}")
         self.mount_carried(machine)
         machine.run(

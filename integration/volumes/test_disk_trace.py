@@ -1,10 +1,8 @@
 """The trace of a real disk has every write, or reports a loss. ``./test.sh vm observing`` adds other devices."""
 
-import fcntl
 import mmap
 import os
 import shutil
-import struct
 import subprocess
 import sys
 import tempfile
@@ -17,7 +15,7 @@ import pytest
 from cli.lab.programs import run
 from common.errors import ConflictError
 from common.system.descriptors import closing_fd
-from integration.support.host import REPOSITORY, wait_for
+from integration.support.host import REPOSITORY
 from integration.support.loop_disks import MKFS
 from worker.kernel.fs import block_trace
 from worker.kernel.fs.block_trace import BlockTrace, EventsLostError
@@ -28,12 +26,9 @@ from worker.volumes.tracking.setups import disk_of, self_test
 
 PAGE, SIZE = 4096, 8 * 1024**2
 DISK_SECTORS = 640 * 1024
-FS_IOC_SETFLAGS, EXTENTS, JOURNAL_DATA = 0x40086602, 0x80000, 0x4000
-SCSI_IOCTL_SEND_COMMAND = 1
 MOUNTS = Path("/srv/traced")
 """Of real_hosts/disks.sh."""
 IS_IN_VM = bool(os.environ.get("HAS_TRACED_DISKS"))
-in_vm = pytest.mark.skipif(not IS_IN_VM, reason="it needs the disks of ./test.sh vm observing")
 TRACER = """
 import os, sys
 from worker.kernel.fs.block_trace import BlockTrace
@@ -231,18 +226,6 @@ def test_other_file_systems_and_data_journaling_are_refused(cleanup):
         Traced(path, cleanup)
 
 
-def test_a_journaled_file_has_no_map_and_its_writes_are_traced_when_that_ends(cleanup):
-    traced = Traced(cleanup.enter_context(mounted("ext4", options="nodelalloc")), cleanup)
-    try:
-        fcntl.ioctl(traced.file, FS_IOC_SETFLAGS, struct.pack("Q", EXTENTS | JOURNAL_DATA))
-    except PermissionError:
-        pytest.skip("it needs CAP_SYS_RESOURCE")
-    os.pwrite(traced.file, b"n" * PAGE, 0)
-    assert read_map(traced.file, SIZE) is None
-    fcntl.ioctl(traced.file, FS_IOC_SETFLAGS, struct.pack("Q", EXTENTS))
-    assert traced.changes() == [(0, PAGE)]
-
-
 def test_inline_data_has_no_map():
     with mounted("ext4", "-Oinline_data") as path, (path / "small").open("wb", 0) as file:
         assert read_map(file.fileno(), file.write(b"data")) is None
@@ -282,53 +265,3 @@ def test_no_program_inherits_a_descriptor_of_the_trace(partition, cleanup):
     before = inherited()
     Traced(partition, cleanup)
     assert inherited() == before
-
-
-@in_vm
-@pytest.mark.parametrize("name", ["multipath", "raid0"])
-def test_devices_that_trace_only_some_writes_are_refused(cleanup, name):
-    with pytest.raises(ConflictError, match="not tested on devices"):
-        Traced(Path("/srv/refused", name), cleanup)
-
-
-@in_vm
-def test_a_query_of_the_disk_is_no_write(cleanup):
-    traced = Traced(MOUNTS / "scsi", cleanup)
-    reply, inquiry = mmap.mmap(-1, 1024), bytes([0x12, 0, 0, 2, 0, 0])
-    reply.write(struct.pack("II", 0, 512) + inquiry)
-    with closing_fd(os.open(f"/dev/{traced.disk.path.name}", os.O_RDONLY)) as device:
-        assert fcntl.ioctl(device, SCSI_IOCTL_SEND_COMMAND, reply) == 0
-    assert all(end < 2**63 for _, end in traced.trace.drain())
-
-
-@in_vm
-def test_a_write_that_waits_is_reported_until_it_completes(cleanup):
-    traced = Traced(MOUNTS / "lvm-striped", cleanup)
-    with ThreadPoolExecutor() as pool, ExitStack() as suspended:
-        run("dmsetup", "suspend", "--nolockfs", "test-striped")
-        suspended.callback(run, "dmsetup", "resume", "test-striped")
-        pool.submit(traced.write, 0, 64 * PAGE)
-        wait_for("the write to be queued", lambda: traced.changes() == [(0, 64 * PAGE)])
-    assert traced.changes() == [(0, 64 * PAGE)]
-    assert traced.changes() == []
-
-
-@in_vm
-@pytest.mark.parametrize(
-    ("name", "script"),
-    [
-        ("lvm", "pvmove -i1 -n linear /dev/vdc2 /dev/sda2 && pvmove -i1 -n linear /dev/sda2 /dev/vdc2"),
-        ("lvm", "lvcreate -s -L64m -n copy test/linear && lvremove -y test/copy"),
-        ("raid1", "mdadm /dev/md1 -f /dev/sda3 && sleep 1 && mdadm /dev/md1 -r /dev/sda3 -a /dev/sda3"),
-        ("virtio", "chcpu -d 1 && sleep 1 && chcpu -e 1"),
-    ],
-    ids=["pvmove", "snapshot", "rebuild", "hotplug"],
-)  # fmt: skip
-def test_maintenance_loses_no_write(cleanup, name, script):
-    traced = Traced(MOUNTS / name, cleanup)
-    with ThreadPoolExecutor() as pool:
-        maintenance = pool.submit(run, "sh", "-c", script)
-        while not maintenance.done():
-            traced.check_writes()
-    maintenance.result()
-    traced.check_writes()
