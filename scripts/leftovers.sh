@@ -120,6 +120,8 @@ end_leftovers() {
         find "$directory" -depth -type d -exec rmdir {} +
     done
     _unload_apparmor_profile
+    # Trace instances of a killed swarmd. The kernel refuses to remove one that is in use, and may have no tracefs.
+    unshare --mount sh -c 'mount -t tracefs tracefs /sys/kernel/tracing; rmdir /sys/kernel/tracing/instances/swarmd-*' 2>/dev/null || true
     ! has_leftovers || die "could not remove: $(leftover_processes) $(leftover_mounts) $(leftover_links) $(leftover_tables)"
 }
 
