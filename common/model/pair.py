@@ -39,10 +39,10 @@ class PairTerms:
     """A new one follows each revocation, so that no later grant resumes a task that the managers have given up."""
     interval_seconds: Seconds = 0.0
     """The longest between two routine syncs; 0.0: there are none."""
-    is_fixed: bool = False
-    """A service has asked for this interval, so the nodes do not shorten it."""
     is_revoked: bool = False
     """The target grants nothing, and asks the source to hand over."""
+    is_fixed: bool = False
+    """A service has asked for this interval, so the nodes do not shorten it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -39,10 +39,10 @@ class Request:
     """The standby has no complete copy yet."""
     is_routine: bool = False
     """The target of a pair has chosen the ``sync_id``."""
-    intact_id: str = ""
-    """The sync whose files the target still has. The source may then answer ``is_unchanged``."""
     is_link: bool = False
     """Opens the link of a pair: the source repeats ``Renewal``, and the target answers each with ``Grant``."""
+    intact_id: str = ""
+    """The sync whose files the target still has. The source may then answer ``is_unchanged``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,7 +8,7 @@ SLICES: Final = 24 * 60
 SLICE_SECONDS: Final = 60.0
 UNIT_BYTES: Final = 1024 * 1024
 FILE_BYTES_MAX: Final = 1024**4
-"""Only up to this size is a file read by ranges, which takes time for its holes too."""
+"""Only up to this size is a file read by ranges: a sparse one could have any number of them."""
 PAIR_SLICES_MAX: Final = 30
 """In one sync of a pair, which must catch up quickly after an outage."""
 _STRIDE: Final = 887

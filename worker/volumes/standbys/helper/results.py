@@ -1,6 +1,5 @@
 """What the source's helper and the daemon have in common."""
 
-from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 ROUNDS_MAX: Final = 16
@@ -10,8 +9,6 @@ ROUNDS_MAX: Final = 16
 class Committed(NamedTuple):
     """The result of a sync, in types that JSON has."""
 
-    digests: Mapping[str, str]
-    """Of each volume's tree."""
     cursor: int
     """With change tracking: the indexes have all writes up to this one."""
     is_settled: bool

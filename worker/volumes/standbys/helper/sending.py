@@ -124,8 +124,7 @@ class SyncSender(Rounds):
         cursors = (
             sender.cursor for sender in self._senders.values() if isinstance(sender, TrackedSender)
         )
-        digests = {name: digest.hex() for name, digest in self._digests.items()}
-        return Committed(digests, min(cursors, default=0), is_settled)
+        return Committed(min(cursors, default=0), is_settled)
 
     @override
     def _round(self) -> Iterator[tuple[str, FreezeSender]]:
