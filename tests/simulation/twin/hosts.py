@@ -53,7 +53,7 @@ async def send_sync(stream, paths, _indexes, _tracked):
     async def commit():
         await stream.write(contents)
         await stream.read()
-        return Committed({}, 0, is_settled=True)
+        return Committed(0, is_settled=True)
 
     yield SimpleNamespace(catch_up=catch_up, commit=commit)
 
