@@ -9,6 +9,7 @@ from common.features import PAIRS, PROTECTION, is_enabled, supports
 from common.model.node import NodeState
 from common.model.pair import PROTECTED_FROZEN_SHARE_MAX, Pair, PairTerms
 from common.model.standby import FREEZES_KEPT, Standby, StopStage
+from common.services.standby_labels import standby_seconds
 from manager.data.standbys import stops
 from manager.data.standbys.targets import FAILURES_MAX
 from manager.store.changes import Update
@@ -62,11 +63,14 @@ def _wanted_pair(state: State, standby: Standby, new_id: NewId) -> Pair | None:
     elif pair.terms.is_revoked and group:
         pair = Pair(terms=PairTerms(id=new_id()), status=pair.status)
     interval = wanted_interval(group) if group and not _is_done(group, standby) else None
-    return replace(pair, terms=replace(pair.terms, interval_seconds=interval or 0.0))
+    is_fixed = any(standby_seconds(service.spec.labels) for service in services)
+    terms = replace(pair.terms, interval_seconds=interval or 0.0, is_fixed=is_fixed)
+    return replace(pair, terms=terms)
 
 
 def _is_done(group: VolumeGroup, standby: Standby) -> bool:
-    return not (group.users or standby.joining) and standby.has_last_writes
+    has_work = group.users or standby.joining or standby.tracking.needs_repair
+    return not has_work and standby.has_last_writes
 
 
 def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> Decision:
@@ -149,7 +153,7 @@ def _due_at(state: State, standby: Standby, interval: float) -> float:
     if _is_asked(state, standby) or stops.has_stop(standby, StopStage.STOPPED):
         return standby.started_at + URGENT_SECONDS_MIN
     # A last sync that was cancelled counts no failure.
-    is_lacking = not standby.is_complete or bool(standby.joining)
+    is_lacking = not standby.is_complete or bool(standby.joining or standby.tracking.needs_repair)
     if pair := standby.pair:  # the leader counts failures, and repeats them
         is_lacking = (
             is_lacking or pair.status.is_failing or standby.data_at <= rolled_back_at(state)
