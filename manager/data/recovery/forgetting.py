@@ -66,6 +66,8 @@ class GivenUp:
             return "data that differs from what was handed over"
         if stale is not None and (failover := stale.failover) is not None:
             seconds = failover.loss_seconds
+            if not seconds and stale.activated_digest and not stale.comparison:
+                return "no lost writes, but not compared yet"
             return f"up to {exact_span(seconds)} of lost writes" if seconds else "no lost writes"
         reason = stale.reason if stale else None
         if reason is StaleReason.MOVED:

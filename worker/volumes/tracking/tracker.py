@@ -95,7 +95,7 @@ class Tracker:
         """Each sync repeats it until the disk has room."""
         Quarantine(self._off_file.parent).add(
             "change tracking has missed a write, so a standby differed from its volume on this node (the log names "
-            f"the file); the next sync repairs it, and tracking stays off until you delete {self._off_file}"
+            f"it); syncs repair the remaining standbys, and tracking stays off until you delete {self._off_file}"
         )
         try:
             replace_durably(self._off_file, b"")
