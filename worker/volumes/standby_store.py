@@ -2,13 +2,16 @@
 
 from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from common.aio.key_locks import KeyLocks
 from common.errors import InvalidInputError
 from common.system.files import sync_directory
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.volumes.disk import STANDBYS
-from worker.volumes.standby_directory import StandbyDirectory
+
+if TYPE_CHECKING:
+    from worker.volumes.standby_directory import StandbyDirectory
 
 
 class StandbyStore:
@@ -23,8 +26,10 @@ class StandbyStore:
         """Held by a sync, a move, an activation or a removal."""
         return self._locks.one(standby_id)
 
-    def directory(self, standby_id: str) -> StandbyDirectory:
+    def directory(self, standby_id: str) -> "StandbyDirectory":
         """The files of a standby, which need not exist."""
+        from worker.volumes.standby_directory import StandbyDirectory  # noqa: PLC0415 - rarely needed
+
         return StandbyDirectory(self.root / STANDBYS / _checked(standby_id))
 
     def indexes(self, standby_id: str, *, is_source: bool = False) -> Path:

@@ -190,7 +190,7 @@ class StandbySource(StandbyAttempt):
             # First, since the walk vouches for no later write.
             cursor = (await tracking.excerpt(sys.maxsize)).cursor
         found = await fingerprint(paths, context, self._clock.monotonic())
-        is_unchanged = self._baseline.holds(request.intact_id, found)
+        is_unchanged = self._baseline.matches(request.intact_id, found)
         if is_unchanged and cursor:  # the writes of other volumes would fill the log
             await tracking.tracker.advance(tracking, cursor)
         return found, is_unchanged

@@ -179,7 +179,7 @@ class StandbyTarget(StandbyAttempt):
             trees = map(self._volumes.standbys.directory(began.id).tree, sorted(began.volumes))
             found = await fingerprint(trees, began.volumes, self._clock.monotonic())
             last_id = pair.generation.sync_id if pair.generation else ""
-            intact_id = last_id if self._baseline.holds(last_id, found) else ""
+            intact_id = last_id if self._baseline.matches(last_id, found) else ""
             request = Request(
                 move_id=began.id, sync_id=sync_id, is_routine=True, intact_id=intact_id
             )

@@ -47,7 +47,7 @@ class Baseline(NamedTuple):
     sync_id: str = ""
     before: Fingerprint | None = None
 
-    def holds(self, sync_id: str, found: Fingerprint | None) -> bool:
+    def matches(self, sync_id: str, found: Fingerprint | None) -> bool:
         """Whether this is that sync, and nothing has changed since."""
         before = self.before
         if before is None or found is None or was_set_back(before.booted_ns):

@@ -70,13 +70,13 @@ async def test_a_tree_beyond_a_limit_has_no_fingerprint(tmp_path, file, monkeypa
 def test_what_ends_a_baseline():
     before = Fingerprint(b"a", (), 0, boot_time_ns())
     baseline = Baseline("s", before)
-    assert baseline.holds("s", before._replace(taken_at=VALID_SECONDS - 1))
-    assert not baseline.holds("other", before)
-    assert not Baseline().holds("", None)
+    assert baseline.matches("s", before._replace(taken_at=VALID_SECONDS - 1))
+    assert not baseline.matches("other", before)
+    assert not Baseline().matches("", None)
     for fields in {"digest": b"b"}, {"context": ("task",)}, {"taken_at": VALID_SECONDS}:
-        assert not baseline.holds("s", before._replace(**fields))
+        assert not baseline.matches("s", before._replace(**fields))
     set_back = before._replace(booted_ns=before.booted_ns + 5 * 10**9)
-    assert not Baseline("s", set_back).holds("s", before)
+    assert not Baseline("s", set_back).matches("s", before)
     assert VALID_SECONDS < PAIR_SLICES_MAX * SLICE_SECONDS
 
 
