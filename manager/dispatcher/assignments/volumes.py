@@ -18,8 +18,6 @@ from common.system.clock import Clock
 from manager.data.restores.assignments import restore_assignments
 from manager.data.standbys.assignments import standby_assignments
 from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
-from manager.dispatcher.backup_reports import part_updates
-from manager.dispatcher.progress_reports import move_updates, restore_updates, standby_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.dispatcher.volume_reports import (
     comparison_updates,
@@ -71,11 +69,15 @@ def _pair_updates(
 
 
 def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[StatusUpdate]:
+    if not _work_entries(reports):
+        return leftover_updates(state, node_id, ())
+    from manager.dispatcher import backup_reports, progress_reports  # noqa: PLC0415 - rarely needed
+
     return [
-        *move_updates(state, node_id, reports.moves),
-        *part_updates(state, node_id, reports.parts),
-        *restore_updates(state, node_id, reports.restores),
-        *standby_updates(state, node_id, reports.standbys),
+        *progress_reports.move_updates(state, node_id, reports.moves),
+        *backup_reports.part_updates(state, node_id, reports.parts),
+        *progress_reports.restore_updates(state, node_id, reports.restores),
+        *progress_reports.standby_updates(state, node_id, reports.standbys),
         *read_check_updates(state, node_id, reports.read_checks),
         *comparison_updates(state, node_id, reports.comparisons),
         *leftover_updates(state, node_id, reports.leftovers),
