@@ -25,7 +25,7 @@ MAKE_SECONDS_MAX = 900.0
 REDIS = ("redis-server", "busybox-static")
 TEST_MODULES = (
     "_cffi_backend.*", "_pytest", "cryptography", "iniconfig", "msgpack", "packaging", "pluggy", "py.py", "pygments",
-    "pytest", "typing_extensions.py", "xxhash",
+    "pytest", "typing_extensions.py", "xxhash", "zstandard",
 )  # fmt: skip
 """What ``observing.py`` needs besides this source."""
 STORAGE_PACKAGES = (

@@ -19,6 +19,10 @@ from worker.kernel.fs.extent_map import read_map
 
 FS_IOC_SETFLAGS, EXTENTS, JOURNAL_DATA = 0x40086602, 0x80000, 0x4000
 SCSI_IOCTL_SEND_COMMAND = 1
+REBUILD = (
+    "mdadm /dev/md1 --fail /dev/sda3 && until mdadm /dev/md1 --remove /dev/sda3; do sleep 1; done && "
+    "mdadm /dev/md1 --add /dev/sda3 && until grep -qx 0 /sys/block/md1/md/degraded; do sleep 1; done"
+)
 
 
 @pytest.fixture
@@ -67,7 +71,7 @@ def test_a_write_that_waits_is_reported_until_it_completes(cleanup):
     [
         ("lvm", "pvmove -i1 -n linear /dev/vdc2 /dev/sda2 && pvmove -i1 -n linear /dev/sda2 /dev/vdc2"),
         ("lvm", "lvcreate -s -L64m -n copy test/linear && lvremove -y test/copy"),
-        ("raid1", "mdadm /dev/md1 -f /dev/sda3 && sleep 1 && mdadm /dev/md1 -r /dev/sda3 -a /dev/sda3"),
+        ("raid1", REBUILD),
         ("virtio", "chcpu -d 1 && sleep 1 && chcpu -e 1"),
     ],
     ids=["pvmove", "snapshot", "rebuild", "hotplug"],
