@@ -35,6 +35,7 @@ from integration.chaos.routes import run_routes
 from integration.chaos.standby import run_standby
 from integration.chaos.standby_operator import run_operator
 from integration.chaos.stateful import run_stateful
+from integration.chaos.tracked_syncs import run_tracked_syncs
 from integration.chaos.twin.run import run_twin
 from integration.chaos.upgrade import run_upgrades
 from integration.support import exhaustive
@@ -292,6 +293,7 @@ PARTS = {
     "power": run_power,
     "stateful": run_stateful,
     "standby": break_standbys,
+    "tracking": run_tracked_syncs,
     "twin": run_twin,
     "backups": run_backups,
     "releases": check_releases,
