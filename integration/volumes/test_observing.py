@@ -27,7 +27,8 @@ from integration.support import kinds_of_writes
 from integration.support.host import wait_for
 from integration.support.kinds_of_writes import SIZE
 from integration.support.loop_disks import loop_disk
-from worker.kernel.fs import pending_writes
+from integration.support.tracked_pair import TrackedPair
+from worker.kernel.fs import extent_map, pending_writes
 from worker.kernel.fs.file_ranges import punch_hole
 from worker.kernel.fs.paths import sync_filesystem
 from worker.volumes import change_times, linked_requests
@@ -404,6 +405,59 @@ def test_a_write_error_reaches_an_application_that_opens_the_file_later(disk, vo
     with pytest.raises(OSError, match="Errno") as by_file_system:
         sync_filesystem(str(volume))
     assert {by_file.value.errno, by_file_system.value.errno} <= {errno.EIO, errno.ENOSPC}
+
+
+@pytest.fixture
+def tracked(disk, volume, tmp_path):
+    if disk.kind == "btrfs":
+        pytest.skip("Btrfs has no change tracking")
+    with closing(TrackedPair([volume], tmp_path, tmp_path)) as pair:
+        yield pair
+
+
+@pytest.mark.parametrize("is_preallocated", [False, True])
+def test_a_tracked_sync_leaves_a_write_error_to_the_application(
+    disk, volume, tracked, is_preallocated
+):
+    """The copy has what the application reads, also where the extent map still has no data."""
+    table, marker = volume / "table", os.urandom(65536)
+    with table.open("r+b") as file, (disk.pool / "image").open("r+b") as image:
+        if is_preallocated:
+            file.truncate(0)
+            os.posix_fallocate(file.fileno(), 0, SIZE)
+            os.fsync(file.fileno())
+        _, place, *_ = next(extent_map._extents(file.fileno(), SIZE))
+        os.pwrite(image.fileno(), marker, place)
+    tracked.sync()
+    with failing_writes(disk, marker):
+        with table.open("r+b") as file:
+            file.write(NEW[:65536])
+        for _ in range(2):
+            tracked.sync()
+            assert tracked.copy() == tracked.original()
+    with table.open("rb") as file, pytest.raises(OSError, match="Errno"):
+        os.fsync(file.fileno())
+    with pytest.raises(OSError, match="Errno"):
+        sync_filesystem(str(volume))
+
+
+@pytest.mark.parametrize("kind", ["aio-closed", "read-into-mapping"])
+def test_a_write_that_was_in_flight_during_a_tracked_sync_is_in_the_next(
+    volume, tracked, kind, monkeypatch
+):
+    monkeypatch.setattr(sender, "SETTLE_SECONDS", 0.05)
+    store(volume.parent / "source", NEW)
+    tracked.sync()
+    with application(kind, volume, "contained") as app:
+        app.start_write()
+        moment = time.time()
+        wait_for("the file to settle", lambda: time.time() > moment + sender.SETTLE_SECONDS)
+        with tracked.syncing() as source:
+            overlap(app, source.copy)
+            overlap(app, source.spool)
+        app.complete_write()
+    tracked.sync()
+    assert tracked.copy() == tracked.original()
 
 
 @pytest.mark.parametrize("disk", ["ext4"], indirect=True)

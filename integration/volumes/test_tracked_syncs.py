@@ -1,4 +1,4 @@
-"""Syncs with change tracking on real file systems: each race of tracking/README.md at its worst moment, and random ones."""
+"""Tracked syncs on real file systems: each race of tracking/README.md at its worst moment, and random ones."""
 
 import os
 import shutil

@@ -10,7 +10,7 @@ from typing_extensions import override
 
 from common.encoding.codec import pack_plain, unpack_plain
 from common.errors import SystemFailureError
-from worker.kernel.fs.extent_map import ExtentMap, Placed, read_map, remapped
+from worker.kernel.fs.extent_map import EXTENTS_MAX, ExtentMap, Placed, read_map, remapped
 from worker.kernel.fs.file_ranges import flush
 from worker.kernel.fs.ranges import Range, common, merged, within
 from worker.volumes.tracking.comparison import FILE_BYTES_MAX, Slices
@@ -193,7 +193,14 @@ def _flushed_map(file: int, size: int) -> ExtentMap | None:
         flush(file)
     except OSError:  # a failing or full disk is no reason to stop copying it
         return None
-    return _map(file, size)
+    found = _map(file, size)
+    if found and sum(end - start for start, end, _ in found.placed) < size:
+        # After a failed writeback, XFS maps new blocks as a hole, but the application reads them from the cache.
+        data = [(start, end, 0) for start, end in islice(data_extents(file, size), EXTENTS_MAX)]
+        if len(data) == EXTENTS_MAX:
+            return None
+        found.delayed.extend(remapped([(start, end, 0) for start, end, _ in found.placed], data))
+    return found
 
 
 def _map(file: int, size: int) -> ExtentMap | None:
