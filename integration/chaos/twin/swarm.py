@@ -10,8 +10,9 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
-from cli.lab.conditions import RENTED
+from cli.lab.conditions import RENTED, Conditions
 from common.model.engine_json import from_rfc3339
 from integration.chaos.twin.rule import Outcome, outcome_of, printed_losses
 from integration.support import postgres
@@ -67,19 +68,23 @@ class TwinSwarm:
     def others(self) -> list[str]:
         return [name for name in self.cluster.hosts if name != self.source]
 
-    def set_up(self) -> None:
+    def start(self, conditions: Conditions, spec: dict[str, Any] | None = None) -> None:
+        """Forms the swarm, and imports the image."""
         cluster = self.cluster
         (systemctl := cluster.directory / "systemctl").write_text(SYSTEMCTL)
         systemctl.chmod(0o755)
         for host in cluster.hosts.values():
             host.release = _UnderSystemd(directory=cluster.directory)
             host.has_own_session = True
-        cluster.set_conditions(dict.fromkeys(cluster.hosts, RENTED))
+        cluster.set_conditions(dict.fromkeys(cluster.hosts, conditions))
         cluster.start()
-        cluster.form(self.managers, self.workers)
+        cluster.form(self.managers, self.workers, spec)
         (archive := cluster.directory / "image.tar").write_bytes(postgres.image_archive())
         for name in self.holders:
             postgres.import_image(cluster[name], archive)
+
+    def set_up(self) -> None:
+        self.start(RENTED)
         role = "worker" if self.workers else "manager"
         self.protected = self._deploy("shop", f"node.role=={role}")
 
@@ -104,12 +109,12 @@ class TwinSwarm:
             self._twin_stack, self._twin_host = f"twin-{host}-{next(self._ports)}", host
             self.twin = self._deploy(self._twin_stack, f"node.hostname=={host}")
         with self.protected.writing(), self.twin.writing():
-            printed = wait_for("the protection", self._protect, seconds=WAIT_SECONDS_MAX)
+            printed = wait_for("the protection", self.protect, seconds=WAIT_SECONDS_MAX)
             self.dead_loss, self.cut_off_loss, self.lease_loss = printed_losses(printed)
             self.settle()
             yield
 
-    def _protect(self) -> str:
+    def protect(self) -> str:
         """The command is refused while nodes are unknown, as after an election."""
         done = self.manager.ctl("stack", "protect", "shop", check=False)
         if done.returncode:
