@@ -18,9 +18,8 @@ from typing import NamedTuple
 from cli.lab.programs import inside
 from common.model.engine_json import from_rfc3339
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.bench.standby import (
+from integration.bench.standby_lab import (
     CLIENTS,
-    MEGABYTES_PER_SCALE,
     PROGRAMS,
     SERVER,
     SOURCE,
@@ -32,6 +31,7 @@ from integration.support.cluster import Cluster, lab
 from integration.support.host import wait_for, wait_until_gone
 from integration.support.links import run
 
+MEGABYTES_PER_SCALE = 15.7
 RATE = 300
 """Transactions per second. Without a limit, the client would take the CPUs from what is measured."""
 PORTS = {SOURCE: 5432, TARGET: 5433}

@@ -1,239 +1,198 @@
-"""PostgreSQL with its default settings under ``pgbench``, with and without a standby; then the recovery from it.
+"""What a standby costs on rented hosts, beside release 0.4.0 and no standby: under PostgreSQL, and at rest.
 
-A sample lasts one interval, and so contains one sync. The machine's speed drifts by as much as a standby costs, so
-each sample with one is compared with the samples without one before and after it.
+``SWARMD_BENCH_STANDBY`` selects parts, like those of ``PARTS``. A number is the database's size in GB.
 """
 
 import contextlib
-import itertools
 import os
-import subprocess
-import tempfile
+import random
 import time
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor, wait
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import NamedTuple
 
-from cli.lab.programs import inside
-from integration.bench import processes
+from integration.bench import standby_lab as lab
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.support import postgres
-from integration.support.backed_up import in_background
-from integration.support.cluster import Cluster, lab
-from integration.support.host import wait_for
+from integration.bench.standby_lab import SOURCE, TARGET, Database, Usage, usage_of
+from integration.support.cluster import Cluster
+from integration.support.former_release import V0_4_0, checkout
+from integration.support.freezer import freeze_probe
+from integration.support.host import TODAY
+from worker.volumes.standby_directory import StandbyDirectory
 
-PROGRAMS = "/usr/lib/postgresql/15/bin"
-SERVER = f"""set -e; export PATH={PROGRAMS}:/usr/bin PGDATA={postgres.DATA}/pgdata
-if [ ! -s $PGDATA/PG_VERSION ]; then
-    initdb --username=postgres --auth=trust --locale=C --no-sync
-    echo 'host all all all trust' >>$PGDATA/pg_hba.conf
-fi
-exec postgres -c listen_addresses='*' -c unix_socket_directories="""
-SOURCE, TARGET = "w1", "w2"
-CLIENTS = 4
-MEGABYTES_PER_SCALE = 15.7
-MEMORY_POLL_SECONDS = 0.5
-STEP_SECONDS_MAX = 600
-MIB = 1024 * 1024
+PARTS, QUICK_PARTS = "2,10,rest,2-previous,10-previous", "0.1,rest,0.1-previous"
+SAMPLE_SECONDS, QUICK_SECONDS = 30, 6
+"""A sample has one checkpoint. Those that count syncs last two to four times as long."""
+STEADY = "--rate=50"
+SYNCS_MIN = 3
+FREEZER_POLL_SECONDS, SYNC_POLL_SECONDS = 0.003, 0.1
+ROLES = {"source": SOURCE, "target": TARGET}
+IDLE = "dd if=/dev/urandom of=/data/file bs=1M count=8 conv=fsync; exec sleep 1000000"
 
 
-@dataclass(frozen=True, kw_only=True)
-class Sample:
-    """One run of pgbench."""
+class Commit(NamedTuple):
+    """A sync, when it appeared on the target's disk."""
 
-    rate: float
-    slowest_rate: int
-    """Of a single second."""
-    pause_seconds: float
-    """The longest time in which no transaction ended."""
-    cpu_seconds: float
-    """Of swarmd and its helpers on both hosts."""
-    memory_bytes: Sequence[int]
-    """The peak on each host."""
+    at: float
+    started_at: float
+    usage: Mapping[str, Usage]
 
 
 def measure() -> Iterator[Row]:
-    """The rows of a standby."""
-    megabytes, interval, count = (16, 5, 1) if os.environ.get(QUICK_VARIABLE) else (1000, 60, 8)
-    loaded, states, first_syncs, syncs = [], [], [], 0
-    with lab(f"swarmd-sb{os.getpid()}", ("m1", SOURCE, TARGET)) as cluster:
-        database = Database(cluster)
-        database.deploy(round(megabytes / MEGABYTES_PER_SCALE))
-        database.load(interval)
-        without = [database.load(interval)]
-        for _ in range(count):
-            # The next sync then starts in the middle of the sample.
-            with database.under_load(interval // 2):
-                first_syncs.append(database.add_standby(interval))
-            before = database.standby()
-            loaded.append(database.load(interval))
-            states.append(database.standby())
-            syncs += states[-1]["DataAt"] != before["DataAt"]
-            with database.under_load(interval // 5):
-                database.remove_standby()
-            without.append(database.load(interval))
-        with database.under_load(interval // 2):
-            database.add_standby(interval)
-        to_running, to_answer = database.recover()
-
-    def compared(name: str, unit: str, field: str) -> Row:
-        ours, theirs = ([getattr(one, field) for one in group] for group in (loaded, without))
-        return row(
-            "standby", f"{title}: {name}", unit, ours, Peer(name="no standby", samples=theirs)
-        )
-
-    title = f"{megabytes} MB database"
-    extra = [
-        max(now - then for now, then in zip(one.memory_bytes, without[0].memory_bytes, strict=True))
-        / MIB
-        for one in loaded
-    ]
-    ratios = [
-        one.rate / ((earlier.rate + later.rate) / 2)
-        for one, (earlier, later) in zip(loaded, itertools.pairwise(without), strict=True)
-    ]
-    freezes = [state["FrozenSeconds"] for state in states]
-    # There are fewer syncs than samples if freezes have extended the interval.
-    yield row("standby", f"{title}: syncs in {len(loaded)} x {interval} s", "syncs", [syncs])
-    yield compared("pgbench", "transactions/s", "rate")
-    yield row("standby", f"{title}: pgbench, relative to adjacent samples", "times", ratios)
-    yield compared("slowest second", "transactions/s", "slowest_rate")
-    yield compared("longest pause", "s", "pause_seconds")
-    yield compared(f"CPU time of swarmd in {interval} s", "s", "cpu_seconds")
-    yield row("standby", f"{title}: freeze", "s", freezes)
-    yield row("standby", f"{title}: extra memory", "MiB", extra)
-    yield row("standby", f"{title}: first sync", "s", first_syncs)
-    yield row("standby", f"{title}: recover: task running", "s", [to_running])
-    yield row("standby", f"{title}: recover: PostgreSQL's recovery", "s", [to_answer - to_running])
+    """The rows of each part."""
+    is_quick = os.environ.get(QUICK_VARIABLE)
+    parts, seconds = (QUICK_PARTS, QUICK_SECONDS) if is_quick else (PARTS, SAMPLE_SECONDS)
+    for part in os.environ.get("SWARMD_BENCH_STANDBY", parts).split(","):
+        if part == "rest":
+            yield from _at_rest(seconds)
+        elif part.endswith("-previous"):
+            yield from _previous_release(float(part.removesuffix("-previous")), seconds)
+        else:
+            yield from _this_release(float(part), seconds)
 
 
-class Database:
-    """The service, which starts on ``SOURCE``."""
+def _this_release(gigabytes: float, seconds: int) -> Iterator[Row]:
+    title = f"{gigabytes:g} GB"
+    with lab.rented_swarm(TODAY) as cluster:
+        database = Database(cluster, gigabytes)
+        with lab.unthrottled(cluster):
+            database.create()
+        database.warm_up()
+        with database.under_load(STEADY) as transactions:
+            time.sleep(seconds)
+        yield from _application_rows(f"{title}, no standby", database, transactions)
+        without = _peak_rate(database, seconds)
+        with lab.unthrottled(cluster):
+            database.warm_up()
+            lab.protect(cluster, "shop")
+        yield from _steady_rows(title, database, seconds)
+        rate, peer = _peak_rate(database, seconds), Peer(name="no standby", samples=[without])
+        yield row("standby", f"{title}: no rate limit", "transactions/s", [rate], peer)
+        yield row("standby", f"{title}: no rate limit, relative", "times", [rate / without])
+        database.warm_up()
+        with database.under_load(STEADY):
+            _observe(cluster, seconds, 2 * seconds)  # the interval returns to that of this load
+            yield _loss_row(title, database)
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster, self._manager = cluster, cluster["m1"]
-        self._workers = [cluster[SOURCE], cluster[TARGET]]
-        """The first one runs the database."""
 
-    def deploy(self, scale: int) -> None:
-        manager = self._manager
-        self._cluster.start()
-        self._cluster.form(("m1",), (SOURCE, TARGET))
-        (archive := manager.directory / "postgres.tar").write_bytes(postgres.image_archive())
-        postgres.import_image(manager, archive)
-        manager.ctl("node", "update", "--availability", "pause", TARGET)
-        manager.ctl(
-            "service", "create", "--detach", "--name", "db", "--constraint", "node.role==worker",
-            "--publish", f"mode=host,published={postgres.PORT},target={postgres.PORT}",
-            "--mount", f"type=volume,source=data,target={postgres.DATA}", postgres.IMAGE, "sh", "-c", SERVER,
-        )  # fmt: skip
-        wait_for("the database", self._answers, seconds=STEP_SECONDS_MAX)
-        manager.ctl("node", "update", "--availability", "active", TARGET)
-        self._pgbench("--initialize", "--quiet", f"--scale={scale}")
+def _previous_release(gigabytes: float, seconds: int) -> Iterator[Row]:
+    """Its syncs are minutes apart, so a sample without a rate limit would say nothing."""
+    title = f"{gigabytes:g} GB, 0.4.0"
+    with lab.rented_swarm(checkout(V0_4_0)) as cluster:
+        database = Database(cluster, gigabytes)
+        with lab.unthrottled(cluster):
+            database.create()
+            with database.under_load(STEADY):
+                time.sleep(1)  # the first sync may be the only one, and needs a transaction
+            database.warm_up()
+            lab.protect(cluster, "shop")
+        began = time.time()
+        yield from _steady_rows(title, database, seconds)
+        with database.under_load(STEADY):
+            yield _loss_row(title, database, began)
 
-    def remove_standby(self) -> None:
-        """Waits until its files are gone, because deleting them would slow the next sample down."""
-        [directory] = self._cluster[TARGET].data_root.glob("volumes/.standbys/*/trees")
-        self._manager.ctl("service", "update", "--detach", "--standby", "off", "db")
-        wait_for(
-            "its removal",
-            lambda: not (self.standby() or directory.exists()),
-            seconds=STEP_SECONDS_MAX,
-        )
 
-    def add_standby(self, interval: int) -> float:
-        """Returns the seconds until it is complete."""
-        start = time.monotonic()
-        self._manager.ctl("service", "update", "--detach", "--standby", f"{interval}s", "db")
-        wait_for("the standby", lambda: self.standby().get("DataAt"), seconds=STEP_SECONDS_MAX)
-        return time.monotonic() - start
+def _steady_rows(title: str, database: Database, seconds: int) -> Iterator[Row]:
+    database.warm_up()
+    with database.under_load(STEADY) as transactions:
+        pauses, commits = _observe(database.cluster, 2 * seconds, 4 * seconds)
+        end = commits[0]._replace(at=time.time(), usage=_usages(database.cluster))
+    yield row(
+        "standby", f"{title}: syncs in {end.at - commits[0].at:.0f} s", "syncs", [len(commits) - 1]
+    )
+    yield row("standby", f"{title}: freezes", "freezes", [len(pauses)])
+    if pauses:
+        yield row("standby", f"{title}: pause", "s", pauses)
+        yield row("standby", f"{title}: longest pause", "s", [max(pauses)])
+    yield from _application_rows(title, database, transactions)
+    # The first span began before the load, so it counts only if it is the only one.
+    if spans := [*pairwise(commits[1:])] or [*pairwise(commits)]:
+        yield row("standby", f"{title}: interval", "s", [new.at - old.at for old, new in spans])
+    if ages := [new.at - old.started_at for old, new in pairwise(commits[1:])]:
+        yield row("standby", f"{title}: loss at the worst moment, at most", "s", ages)
+    period = "for each sync" if spans else "without completing a sync"
+    for role, name in ROLES.items():
+        used = [new.usage[name].since(old.usage[name]) for old, new in spans or [(commits[0], end)]]
+        cpu, read, _ = zip(*used, strict=True)
+        yield row("standby", f"{title}: {role}: read {period}", "MB", read)
+        yield row("standby", f"{title}: {role}: CPU time {period}", "s", cpu)
 
-    def standby(self) -> dict[str, Any]:
-        """Empty until there is one. A failed sync would make the figures look too good."""
-        [found] = self._manager.engine.get("/swarmd/volumes").get("Standbys") or [{}]
-        assert not found.get("Note"), found["Note"]
-        return found
 
-    @contextlib.contextmanager
-    def under_load(self, seconds: int) -> Iterator[None]:
-        with ThreadPoolExecutor(1) as pool:
-            running = pool.submit(self.load, seconds)
-            yield
-            running.result()
+def _application_rows(title: str, database: Database, seconds: Sequence[float]) -> Iterator[Row]:
+    yield row("standby", f"{title}: longest transaction", "s", [max(seconds)])
+    yield row("standby", f"{title}: hot pages in the cache", "%", [database.cached_percent()])
 
-    def load(self, seconds: int) -> Sample:
-        daemons = [host.daemon_pid() for host in self._workers]
-        peaks, cpu_before = (
-            [0] * len(daemons),
-            processes.total_cpu_seconds(daemons, with_reaped=True),
-        )
-        with tempfile.TemporaryDirectory() as logs, ThreadPoolExecutor(1) as pool:
-            options = (
-                "--no-vacuum",
-                f"--client={CLIENTS}",
-                f"--time={seconds}",
-                "--log",
-                f"--log-prefix={logs}/log",
-            )
-            running = pool.submit(self._pgbench, *options)
-            while not wait([running], MEMORY_POLL_SECONDS).done:
-                now = (processes.memory_bytes(processes.with_descendants([pid])) for pid in daemons)
-                peaks = list(map(max, peaks, now))
-            running.result()
-            [log] = Path(logs).iterdir()
-            lines = map(str.split, log.read_text().splitlines())
-            ends = sorted(int(fields[4]) + int(fields[5]) / 1e6 for fields in lines)
-        per_second = Counter(int(end - ends[0]) for end in ends)
-        return Sample(
-            rate=len(ends) / seconds,
-            slowest_rate=min(per_second[second] for second in range(seconds)),
-            pause_seconds=max(after - before for before, after in itertools.pairwise(ends)),
-            cpu_seconds=processes.total_cpu_seconds(daemons, with_reaped=True) - cpu_before,
-            memory_bytes=peaks,
-        )
 
-    def recover(self) -> tuple[float, float]:
-        """Cuts the source's power. Returns the seconds from the command until the task runs, and until it answers."""
-        engine = self._manager.engine
-        target_id = engine.get(f"/nodes/{TARGET}")["ID"]
+def _loss_row(title: str, database: Database, writing_since: float = 0) -> Row:
+    time.sleep(random.uniform(0, 10))
+    written = time.time() - writing_since
+    return row(
+        "standby", f"{title}: lost in a power cut", "s", [min(written, database.cut_power())]
+    )
 
-        def is_running() -> bool:
-            return any(
-                (task.get("NodeID"), task["Status"]["State"]) == (target_id, "running")
-                for task in engine.get("/tasks")
-            )
 
-        self._cluster.power_cut(SOURCE)
-        del self._workers[0]
-        wait_for(
-            "the node to be down",
-            lambda: engine.get(f"/nodes/{SOURCE}")["Status"]["State"] == "down",
-            seconds=STEP_SECONDS_MAX,
-        )
-        start = time.monotonic()
-        with in_background(self._manager, "node", "recover", "--yes", SOURCE) as command:
-            wait_for("the task", lambda: command.poll() or is_running(), seconds=STEP_SECONDS_MAX)
-            to_running = time.monotonic() - start
-            wait_for(
-                "the database", lambda: command.poll() or self._answers(), seconds=STEP_SECONDS_MAX
-            )
-            to_answer = time.monotonic() - start
-            output = command.communicate(timeout=STEP_SECONDS_MAX)[0]
-            assert command.returncode == 0, output
-        return to_running, to_answer
+def _peak_rate(database: Database, seconds: int) -> float:
+    database.warm_up()
+    began = time.monotonic()
+    with database.under_load() as transactions:
+        time.sleep(seconds)
+    return len(transactions) / (time.monotonic() - began)
 
-    def _answers(self) -> bool:
-        with contextlib.suppress(*postgres.UNAVAILABLE), postgres.Client(self._workers).connect():
-            return True
-        return False
 
-    def _pgbench(self, *options: str) -> None:
-        host = self._workers[0]
-        done = subprocess.run(
-            [*inside(host.client), f"{PROGRAMS}/pgbench", *options, f"postgresql://postgres@{host.address}/postgres"],
-            capture_output=True, text=True, timeout=STEP_SECONDS_MAX, check=False,
-        )  # fmt: skip
-        assert done.returncode == 0, done.stderr
+def _observe(cluster: Cluster, seconds: int, seconds_max: int) -> tuple[list[float], list[Commit]]:
+    """Returns the pauses, and the commits after one that marks the start. It waits longer for ``SYNCS_MIN``."""
+    [trees] = cluster[TARGET].data_root.glob("volumes/.standbys/*/trees")
+    standby, is_frozen = StandbyDirectory(trees.parent), freeze_probe(cluster[SOURCE], "shop_db")
+    pauses, commits = list[float](), list[Commit]()
+    began, frozen_at, polled_at = time.time(), 0.0, 0.0
+    while (now := time.time()) < began + lab.STEP_SECONDS_MAX:
+        if is_frozen():
+            frozen_at = frozen_at or now
+        elif frozen_at:
+            pauses.append(now - frozen_at)
+            frozen_at = 0.0
+        elif now > began + (seconds if len(commits) > SYNCS_MIN else seconds_max):
+            return pauses, commits
+        elif now > polled_at + SYNC_POLL_SECONDS:
+            polled_at, found = now, standby.generation()
+            if found and (not commits or found.started_at > commits[-1].started_at):
+                commits.append(Commit(now, found.started_at, _usages(cluster)))
+        time.sleep(FREEZER_POLL_SECONDS)
+    raise AssertionError("the database stays frozen")
+
+
+def _usages(cluster: Cluster) -> dict[str, Usage]:
+    return {name: usage_of(host) for name, host in cluster.hosts.items()}
+
+
+def _at_rest(seconds: int) -> Iterator[Row]:
+    """The three swarms run at the same time, so that the machine's speed is the same for all."""
+    with contextlib.ExitStack() as labs:
+        releases = {
+            "empty swarm": TODAY,
+            "two stacks": TODAY,
+            "two stacks, 0.4.0": checkout(V0_4_0),
+        }
+        swarms = {
+            title: labs.enter_context(lab.rented_swarm(release))
+            for title, release in releases.items()
+        }
+        for cluster in [*swarms.values()][1:]:
+            for name in ROLES.values():
+                cluster[name].import_hello("1")
+            for stack in ("blog", "wiki"):
+                command, check = ["sh", "-c", IDLE], {"disable": True}
+                lab.deploy(cluster, stack, image="hello:1", entrypoint=command, healthcheck=check)
+                lab.protect(cluster, stack)
+        time.sleep(seconds)
+        for cluster in swarms.values():
+            for host in cluster.hosts.values():
+                host.inside("sync", "--file-system", str(host.data_root))
+        before = {title: _usages(cluster) for title, cluster in swarms.items()}
+        time.sleep(period := 3 * seconds)
+        for role, name in ({"manager": "m1"} | ROLES).items():
+            for title, cluster in swarms.items():
+                cpu, _, written = usage_of(cluster[name]).since(before[title][name])
+                label = f"at rest, {title}: {role}"
+                yield row("standby", f"{label}: CPU", "% of a core", [100 * cpu / period])
+                yield row("standby", f"{label}: writes", "MB a day", [86400 * written / period])
