@@ -18,19 +18,18 @@ from typing import NamedTuple
 from cli.lab.programs import inside
 from common.model.engine_json import from_rfc3339
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.bench.standby_lab import (
-    CLIENTS,
-    PROGRAMS,
-    SERVER,
-    SOURCE,
-    STEP_SECONDS_MAX,
-    TARGET,
-)
+from integration.bench.standby_lab import CLIENTS, PROGRAMS, SOURCE, STEP_SECONDS_MAX, TARGET
 from integration.support import postgres
 from integration.support.cluster import Cluster, lab
 from integration.support.host import wait_for, wait_until_gone
 from integration.support.links import run
 
+SERVER = f"""set -e; export PATH={PROGRAMS}:/usr/bin PGDATA={postgres.DATA}/pgdata
+if [ ! -s $PGDATA/PG_VERSION ]; then
+    initdb --username=postgres --auth=trust --locale=C --no-sync
+    echo 'host all all all trust' >>$PGDATA/pg_hba.conf
+fi
+exec postgres -c listen_addresses='*' -c unix_socket_directories="""
 MEGABYTES_PER_SCALE = 15.7
 RATE = 300
 """Transactions per second. Without a limit, the client would take the CPUs from what is measured."""

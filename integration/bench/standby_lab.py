@@ -6,9 +6,11 @@ import json
 import os
 import signal
 import subprocess
+import tempfile
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -20,14 +22,16 @@ from integration.support.host import Host, Release, wait_for
 from worker.kernel.fs.page_cache import cached_pages
 
 PROGRAMS = "/usr/lib/postgresql/15/bin"
-SERVER = f"""set -e; export PATH={PROGRAMS}:/usr/bin PGDATA={postgres.DATA}/pgdata
-if [ ! -s $PGDATA/PG_VERSION ]; then
-    initdb --username=postgres --auth=trust --locale=C --no-sync
-    echo 'host all all all trust' >>$PGDATA/pg_hba.conf
-fi
-exec postgres -c listen_addresses='*' -c unix_socket_directories="""
-SETTINGS = " -c checkpoint_timeout=30s -c wal_level=minimal -c max_wal_senders=0"
-"""A short sample then includes the writes to the tables, and filling them needs no WAL."""
+SERVER = f"""cd {postgres.DATA}; until [ -e ready ]; do busybox sleep 1; done
+exec {PROGRAMS}/postgres -D pgdata -h '*' -c unix_socket_directories= -c checkpoint_timeout=30s"""
+"""With frequent checkpoints, a short sample includes the writes to the tables."""
+BUILD = f"""set -e; export PATH={PROGRAMS}:/usr/bin PGDATA=pgdata PGHOST=$PWD PGUSER=postgres
+initdb --username=postgres --auth=trust --locale=C --no-sync
+echo 'host all all all trust' >>pgdata/pg_hba.conf
+pg_ctl start -l log -o "-h '' -k $PWD -c fsync=off -c wal_level=minimal -c max_wal_senders=0"
+trap 'pg_ctl stop' EXIT
+pgbench --initialize --quiet --fillfactor=10 --scale=$0"""
+CACHE = Path(tempfile.gettempdir(), "swarmd-bench-databases")
 TRANSACTION = r"""\set aid random(1, case when random(1, 10) < 10 then 10000 else 100000 end * :scale)
 \set bid random(1, :scale)
 \set delta random(-5000, 5000)
@@ -136,6 +140,19 @@ def unthrottled(cluster: Cluster) -> Iterator[None]:
     cluster.set_conditions(dict.fromkeys(cluster.hosts, RENTED))
 
 
+def database_archive(scale: int) -> Path:
+    """A data directory with the tables of ``pgbench``, built once for all runs."""
+    if not (archive := CACHE / f"{scale}.tar.zst").exists():
+        CACHE.mkdir(exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=CACHE) as directory:
+            os.chown(directory, uid := postgres.DAEMON_UID, uid)
+            run = partial(subprocess.run, cwd=directory, stdout=subprocess.DEVNULL, check=True)
+            run(["sh", "-c", BUILD, str(scale)], user=uid, group=uid)
+            run(["tar", "-I", "zstd -1", "-cf", archive.name, "pgdata"])
+            Path(directory, archive.name).rename(archive)
+    return archive
+
+
 class Database:
     """The stack "shop". Its clients run in the host's network, but outside its limits."""
 
@@ -149,10 +166,17 @@ class Database:
         for name in (SOURCE, TARGET):
             postgres.import_image(self.cluster[name], archive)
         port = {"mode": "host", "published": postgres.PORT, "target": postgres.PORT}
-        command = ["sh", "-c", SERVER + SETTINGS]
+        command = ["sh", "-c", SERVER]
         deploy(self.cluster, "shop", image=postgres.IMAGE, command=command, ports=[port])
+        self._volume = Path(self._host.engine.get("/volumes/shop_data")["Mountpoint"])
+        subprocess.run(["tar", "-xf", database_archive(self._scale)], cwd=self._volume, check=True)
+        # Pages that tar has cached would not count against the host's memory.
+        subprocess.run(["sync", "--file-system", self._volume], check=True)
+        for path in filter(Path.is_file, self._volume.rglob("*")):
+            with path.open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        (self._volume / "ready").touch()
         self._wait_until_ready()
-        self._run("pgbench", "--initialize", "--fillfactor=10", f"--scale={self._scale}")
 
     def warm_up(self) -> None:
         """The second read moves the hot pages to the kernel's active list."""
@@ -161,9 +185,8 @@ class Database:
 
     def cached_percent(self) -> float:
         """Of the hot pages in the table's first file."""
-        volume = self._host.engine.get("/volumes/shop_data")["Mountpoint"]
         table = self._query("select pg_relation_filepath('pgbench_accounts')")
-        with Path(volume, "pgdata", table).open("rb") as file:
+        with Path(self._volume, "pgdata", table).open("rb") as file:
             pages = cached_pages(file.fileno(), 0, min(self._hot_pages * PAGE_BYTES, 1024**3))
         return 100 - 100 * pages.count(0) / len(pages)
 
@@ -201,13 +224,10 @@ class Database:
         wait_for("the database", lambda: subprocess.call(command) == 0, seconds=180)
 
     def _query(self, sql: str) -> str:
-        return self._run("psql", "-Atqc", sql).strip()
-
-    def _run(self, *words: str) -> str:
-        command = self._command(*words)
+        command = self._command("psql", "-Atqc", sql)
         done = subprocess.run(command, capture_output=True, timeout=STEP_SECONDS_MAX, check=False)
         assert done.returncode == 0, done.stderr.decode()
-        return done.stdout.decode()
+        return done.stdout.decode().strip()
 
     def _command(self, program: str, *words: str) -> list[str]:
         server = ("env", f"PGHOST={self._host.address}", "PGUSER=postgres")

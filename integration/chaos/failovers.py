@@ -89,7 +89,7 @@ class Shop:
         time.sleep(rng.uniform(0, 3))
         self._wait_for_write()
         source, is_shutdown = self._source.hostname, rng.random() < SHUTDOWN_SHARE
-        assert self._is_tracked(), f"{source} does not track changes"
+        assert (tracking := self._volume()["Status"]["ChangeTracking"]) == "on", tracking
         sessions, cut_at = self.writers.sessions, time.monotonic()
         before = sessions[-1]
         (self._swarm.shut_down if is_shutdown else self._cluster.power_cut)(source)
@@ -110,8 +110,7 @@ class Shop:
     def damage_page(self) -> None:
         """Shows that both programs would have found it."""
         file = self._query("select pg_relation_filepath('counters')")
-        volume = self._source.engine.get(f"/volumes/shop_{POSTGRES.volume}")
-        directory = Path(volume["Mountpoint"], "pgdata")
+        directory = Path(self._volume()["Mountpoint"], "pgdata")
         self._manager.ctl("service", "scale", "shop_db=0")
         self._wait_for("the shutdown", lambda: not (directory / "postmaster.pid").exists())
         with (directory / file).open("r+b") as table:
@@ -150,11 +149,8 @@ class Shop:
         self._wait_for_write()
         return self._run("psql", "-c", "checkpoint").returncode == 0
 
-    def _is_tracked(self) -> bool:
-        opened = self._source.inside(
-            "ls", "-l", f"/proc/{self._source.daemon_pid()}/fd", check=False
-        )
-        return "/instances/" in opened.stdout
+    def _volume(self) -> dict[str, Any]:
+        return self._source.engine.get(f"/volumes/shop_{POSTGRES.volume}")
 
     def _amcheck(self) -> CompletedProcess[str]:
         return self._run("pg_amcheck", "--heapallindexed", "postgres")
