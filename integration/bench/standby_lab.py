@@ -23,6 +23,7 @@ from worker.kernel.fs.page_cache import cached_pages
 
 PROGRAMS = "/usr/lib/postgresql/15/bin"
 SERVER = f"""cd {postgres.DATA}; until [ -e ready ]; do busybox sleep 1; done
+: >pgdata/postgresql.conf  # it names a time zone, and the image has none
 exec {PROGRAMS}/postgres -D pgdata -h '*' -c unix_socket_directories= -c checkpoint_timeout=30s"""
 """With frequent checkpoints, a short sample includes the writes to the tables."""
 BUILD = f"""set -e; export PATH={PROGRAMS}:/usr/bin PGDATA=pgdata PGHOST=$PWD PGUSER=postgres
