@@ -24,6 +24,7 @@ from pathlib import Path
 from integration.chaos.addresses import change_addresses
 from integration.chaos.backups import run_backups
 from integration.chaos.elections import run_elections
+from integration.chaos.failovers import run_failovers
 from integration.chaos.heartbeats import keep_busy
 from integration.chaos.managers import kill_managers_for_real
 from integration.chaos.networks import hunt_stale_networks
@@ -293,6 +294,7 @@ PARTS = {
     "stateful": run_stateful,
     "standby": break_standbys,
     "twin": run_twin,
+    "failovers": run_failovers,
     "backups": run_backups,
     "releases": check_releases,
     "routes": run_routes,
