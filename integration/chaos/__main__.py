@@ -24,6 +24,7 @@ from pathlib import Path
 from integration.chaos.addresses import change_addresses
 from integration.chaos.backups import run_backups
 from integration.chaos.elections import run_elections
+from integration.chaos.failovers import run_failovers
 from integration.chaos.heartbeats import keep_busy
 from integration.chaos.managers import kill_managers_for_real
 from integration.chaos.networks import hunt_stale_networks
@@ -295,6 +296,7 @@ PARTS = {
     "standby": break_standbys,
     "tracking": run_tracked_syncs,
     "twin": run_twin,
+    "failovers": run_failovers,
     "backups": run_backups,
     "releases": check_releases,
     "routes": run_routes,
