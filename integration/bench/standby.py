@@ -166,10 +166,11 @@ def _usages(cluster: Cluster) -> dict[str, Usage]:
 
 
 def _at_rest(seconds: int) -> Iterator[Row]:
-    """The three swarms run at the same time, so that the machine's speed is the same for all."""
+    """The swarms run at the same time, so that the machine's speed is the same for all."""
     with contextlib.ExitStack() as labs:
         releases = {
             "empty swarm": TODAY,
+            "two unprotected stacks": TODAY,
             "two stacks": TODAY,
             "two stacks, 0.4.0": checkout(V0_4_0),
         }
@@ -177,13 +178,14 @@ def _at_rest(seconds: int) -> Iterator[Row]:
             title: labs.enter_context(lab.rented_swarm(release))
             for title, release in releases.items()
         }
-        for cluster in [*swarms.values()][1:]:
+        for title, cluster in [*swarms.items()][1:]:
             for name in ROLES.values():
                 cluster[name].import_hello("1")
             for stack in ("blog", "wiki"):
                 command, check = ["sh", "-c", IDLE], {"disable": True}
                 lab.deploy(cluster, stack, image="hello:1", entrypoint=command, healthcheck=check)
-                lab.protect(cluster, stack)
+                if "unprotected" not in title:
+                    lab.protect(cluster, stack)
         time.sleep(seconds)
         for cluster in swarms.values():
             for host in cluster.hosts.values():
