@@ -11,6 +11,7 @@ import os
 import platform
 import struct
 import sys
+from contextlib import suppress
 
 SIZE = 1024**2
 _IO_SETUP, _IO_SUBMIT, _IO_GETEVENTS = (
@@ -78,8 +79,10 @@ def write_with_aio(file, data, offset=0, *, closes=False):
     _syscall(_IO_SUBMIT, context, 1, struct.pack("P", address_of(request)))
     if closes:
         os.close(file)
-    _syscall(_IO_GETEVENTS, context, 1, 1, event, 0)
-    return struct.unpack_from("q", event, 16)[0]
+    while True:
+        with suppress(InterruptedError):  # Python retries only its own system calls
+            _syscall(_IO_GETEVENTS, context, 1, 1, event, 0)
+            return struct.unpack_from("q", event, 16)[0]
 
 
 def _prepare(kind):
