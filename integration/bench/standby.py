@@ -8,6 +8,7 @@ import os
 import random
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -24,7 +25,7 @@ PARTS, QUICK_PARTS = "2,10,rest,2-previous,10-previous", "0.1,rest,0.1-previous"
 SAMPLE_SECONDS, QUICK_SECONDS = 30, 6
 """A sample has one checkpoint. Those that count syncs last two to four times as long."""
 STEADY = "--rate=50"
-SYNCS_MIN = 3
+SYNCS_MIN, PEAK_SAMPLES = 3, 2
 FREEZER_POLL_SECONDS, SYNC_POLL_SECONDS = 0.003, 0.1
 ROLES = {"source": SOURCE, "target": TARGET}
 IDLE = "dd if=/dev/urandom of=/data/file bs=1M count=8 conv=fsync; exec sleep 1000000"
@@ -61,14 +62,11 @@ def _this_release(gigabytes: float, seconds: int) -> Iterator[Row]:
         with database.under_load(STEADY) as transactions:
             time.sleep(seconds)
         yield from _application_rows(f"{title}, no standby", database, transactions)
-        without = _peak_rate(database, seconds)
         with lab.unthrottled(cluster):
             database.warm_up()
             lab.protect(cluster, "shop")
         yield from _steady_rows(title, database, seconds)
-        rate, peer = _peak_rate(database, seconds), Peer(name="no standby", samples=[without])
-        yield row("standby", f"{title}: no rate limit", "transactions/s", [rate], peer)
-        yield row("standby", f"{title}: no rate limit, relative", "times", [rate / without])
+        yield from _peak_rows(title, database, seconds)
         database.warm_up()
         with database.under_load(STEADY):
             _observe(cluster, seconds, 2 * seconds)  # the interval returns to that of this load
@@ -131,6 +129,26 @@ def _loss_row(title: str, database: Database, writing_since: float = 0) -> Row:
     )
 
 
+def _peak_rows(title: str, database: Database, seconds: int) -> Iterator[Row]:
+    """The machine's speed drifts, so samples with syncs alternate with others. A large accepted loss suspends them."""
+    rates = []
+    protect = partial(database.cluster["m1"].ctl, "stack", "protect", "--yes", "--detach", "shop")
+    for _ in range(PEAK_SAMPLES):
+        with_syncs = _peak_rate(database, seconds)
+        protect("--max-loss", "4h")
+        time.sleep(seconds / 6)  # for the sync in progress
+        rates.append((with_syncs, _peak_rate(database, seconds // 2)))
+        database.warm_up()
+        protect("--max-loss", "5m")
+        _observe(database.cluster, 0, 4 * seconds, syncs_min=2)
+    ours, peer = (
+        [rate for rate, _ in rates],
+        Peer(name="no syncs", samples=[rate for _, rate in rates]),
+    )
+    yield row("standby", f"{title}: no rate limit", "transactions/s", ours, peer)
+    yield row("standby", f"{title}: no rate limit, relative", "times", [a / b for a, b in rates])
+
+
 def _peak_rate(database: Database, seconds: int) -> float:
     database.warm_up()
     began = time.monotonic()
@@ -139,8 +157,10 @@ def _peak_rate(database: Database, seconds: int) -> float:
     return len(transactions) / (time.monotonic() - began)
 
 
-def _observe(cluster: Cluster, seconds: int, seconds_max: int) -> tuple[list[float], list[Commit]]:
-    """Returns the pauses, and the commits after one that marks the start. It waits longer for ``SYNCS_MIN``."""
+def _observe(
+    cluster: Cluster, seconds: int, seconds_max: int, syncs_min: int = SYNCS_MIN
+) -> tuple[list[float], list[Commit]]:
+    """Returns the pauses, and the commits after one that marks the start. It waits longer for ``syncs_min``."""
     [trees] = cluster[TARGET].data_root.glob("volumes/.standbys/*/trees")
     standby, is_frozen = StandbyDirectory(trees.parent), freeze_probe(cluster[SOURCE], "shop_db")
     pauses, commits = list[float](), list[Commit]()
@@ -151,7 +171,7 @@ def _observe(cluster: Cluster, seconds: int, seconds_max: int) -> tuple[list[flo
         elif frozen_at:
             pauses.append(now - frozen_at)
             frozen_at = 0.0
-        elif now > began + (seconds if len(commits) > SYNCS_MIN else seconds_max):
+        elif now > began + (seconds if len(commits) > syncs_min else seconds_max):
             return pauses, commits
         elif now > polled_at + SYNC_POLL_SECONDS:
             polled_at, found = now, standby.generation()
