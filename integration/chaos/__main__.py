@@ -24,6 +24,7 @@ from pathlib import Path
 from integration.chaos.addresses import change_addresses
 from integration.chaos.backups import run_backups
 from integration.chaos.elections import run_elections
+from integration.chaos.failovers import run_failovers
 from integration.chaos.heartbeats import keep_busy
 from integration.chaos.managers import kill_managers_for_real
 from integration.chaos.networks import hunt_stale_networks
@@ -35,6 +36,7 @@ from integration.chaos.routes import run_routes
 from integration.chaos.standby import run_standby
 from integration.chaos.standby_operator import run_operator
 from integration.chaos.stateful import run_stateful
+from integration.chaos.tracked_syncs import run_tracked_syncs
 from integration.chaos.twin.run import run_twin
 from integration.chaos.upgrade import run_upgrades
 from integration.support import exhaustive
@@ -292,7 +294,9 @@ PARTS = {
     "power": run_power,
     "stateful": run_stateful,
     "standby": break_standbys,
+    "tracking": run_tracked_syncs,
     "twin": run_twin,
+    "failovers": run_failovers,
     "backups": run_backups,
     "releases": check_releases,
     "routes": run_routes,

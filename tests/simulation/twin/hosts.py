@@ -29,6 +29,7 @@ from worker.agent.volume_sync import VolumeSync
 from worker.containers.record import ContainerState
 from worker.parts.agent import AgentParts
 from worker.volumes.local import LocalVolumes
+from worker.volumes.standbys.helper.results import Committed
 
 IMAGE, ROWS = "hello:1", "rows"
 STOP_SECONDS, TRANSFER_SECONDS = 1.0, 0.4
@@ -40,7 +41,7 @@ def _read_rows(directory):
 
 
 @asynccontextmanager
-async def send_sync(stream, paths, _indexes):
+async def send_sync(stream, paths, _indexes, _tracked):
     """Replaces the source's helper process. It reads at one instant, and so needs no freeze."""
     contents = {}
 
@@ -49,19 +50,31 @@ async def send_sync(stream, paths, _indexes):
         await asyncio.sleep(TRANSFER_SECONDS)
         return True
 
-    async def commit(_step):
+    async def commit():
         await stream.write(contents)
         await stream.read()
+        return Committed(0, is_settled=True)
 
-    yield SimpleNamespace(catch_up=catch_up, run=commit)
+    yield SimpleNamespace(catch_up=catch_up, commit=commit)
 
 
-async def receive_sync(stream, directory, _indexes, draft, _on_caught_up):
+def digest_of(trees):
+    """Change times are not in virtual time."""
+    return repr([*map(_read_rows, trees)]).encode()
+
+
+async def is_tracked(*_arguments):
+    """No real disk is traced."""
+    return False
+
+
+async def receive_sync(stream, directory, _indexes, draft, _on_caught_up, _slices):
     """Replaces the target's helper process."""
     for name, content in (await stream.read()).items():
         directory.tree(name).mkdir(parents=True, exist_ok=True)
         (directory.tree(name) / ROWS).write_text(content)
         stream.on_copied(set(map(int, content.split())))
+        draft.trees[name] = replace(draft.trees[name], digest=b"%d" % len(content))
     directory.record.write_bytes(encode(draft))
     await stream.write(b"committed")
 

@@ -14,7 +14,7 @@ from worker.containers.engine import LocalEngine
 from worker.containers.execs import ExecConfig
 from worker.containers.record import ContainerState, Health
 from worker.runtime.bundle import ExecResult, FurtherProcess
-from worker.volumes.standbys.source import FREEZE_LIMITS
+from worker.volumes.standbys.instant import FREEZE_LIMITS
 
 CHECK = HealthConfig(test=("CMD", "probe"), interval_seconds=10, retries=1, timeout_seconds=5)
 
@@ -31,6 +31,9 @@ class Holder:
 
     async def expect(self, _word):
         return True
+
+    def thaw(self):
+        self.ended.set()
 
     async def release(self):
         self.ended.set()
@@ -50,6 +53,18 @@ async def one(engine: LocalEngine) -> str:
     return await start_checked(engine)
 
 
+async def test_the_reported_freeze_ends_at_the_thaw(machine, engine, one):
+    class SlowToExit(Holder):
+        async def release(self):
+            await machine.clock.advance(3)
+            return await super().release()
+
+    reported = []
+    async with engine.files.freezer.frozen([one], 10, SlowToExit(), reported.append):
+        await machine.clock.advance(1)
+    assert reported == [1]
+
+
 async def test_a_freeze_extends_the_start_period(machine, engine):
     machine.runtime.probe = ExecResult(code=1, output=b"")
     web = await start_checked(engine, replace(CHECK, start_period_seconds=30))
@@ -62,16 +77,19 @@ async def test_a_freeze_extends_the_start_period(machine, engine):
     assert engine.get(web).health.state is Health.UNHEALTHY
 
 
-@pytest.mark.parametrize(("period", "health"), [(30, Health.HEALTHY), (2, Health.STARTING)])
+@pytest.mark.parametrize(
+    ("period", "frozen_seconds", "health"),
+    [(30, 0.4, Health.HEALTHY), (2, 0.4, Health.STARTING), (2, 0.1, Health.HEALTHY)],
+)
 async def test_a_freeze_delays_only_a_probe_whose_failure_would_count(
-    machine, engine, period, health
+    machine, engine, period, frozen_seconds, health
 ):
     machine.runtime.probe = ExecResult(code=1, output=b"")
     check = replace(CHECK, interval_seconds=1, start_interval_seconds=1, retries=9)
     web = await start_checked(engine, replace(check, start_period_seconds=period))
     await machine.clock.advance(3.5)
     async with engine.files.freezer.frozen([web], 10, Holder()):
-        await machine.clock.advance(0.1)
+        await machine.clock.advance(frozen_seconds)
     machine.runtime.probe = ExecResult(code=0, output=b"")
     await machine.clock.advance(1)
     assert engine.get(web).health.state is health
