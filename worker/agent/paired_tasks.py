@@ -11,7 +11,7 @@ from common.model.copy import changed
 from common.model.pair import ENDED_TASKS_MAX, PAUSE_SECONDS, RENEW_SECONDS, Grantor
 from common.model.task import Task
 from common.services.disconnect import granting_standbys, grantor_of
-from common.services.service_volumes import volumes_of_task
+from common.services.service_volumes import writes_to
 from worker.agent.interfaces import Containers
 from worker.agent.lease import Lease
 from worker.agent.pauses import Contacts, must_pause
@@ -116,8 +116,7 @@ class PairedTasks:
 
     def _writers(self, standby_id: str, volumes: Collection[str]) -> list[TaskRunner]:
         def writes(task: Task) -> bool:
-            written = (volume.name for volume in volumes_of_task(task) if volume.writes)
-            return standby_id in granting_standbys(task) or any(name in volumes for name in written)
+            return standby_id in granting_standbys(task) or writes_to(task, volumes)
 
         return [
             runner

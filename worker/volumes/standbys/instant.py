@@ -38,7 +38,7 @@ class InstantReader:
     async def read(self, session: SourceSession, names: Sequence[str]) -> None:
         """Afterwards the session can commit."""
         # Volumes with many files always take longer, and would only be frozen more often.
-        patience = max(SHORT_FREEZE_SECONDS, 2 * median_low(self._pauses))
+        limit_seconds = max(SHORT_FREEZE_SECONDS, 2 * median_low(self._pauses))
         while not await self._catch_up(session, names):
             if (seconds := await session.run("prepare")) > FREEZE_LIMITS.seconds:
                 why = self.tracking.why_not
@@ -52,7 +52,7 @@ class InstantReader:
             if not may_retry:
                 async with self._freezer.freeze(names, FREEZE_LIMITS, self._note_thawed):
                     await session.run("spool")
-            elif not await self._try_freeze(session, names, patience):
+            elif not await self._try_freeze(session, names, limit_seconds):
                 await session.run("resume")
                 continue
             self._pauses = [*self._pauses[1:], self.freezes[-1]]
