@@ -112,7 +112,8 @@ def test_the_sender_reads_only_the_changed_segments_during_a_freeze(pair, monkey
     path.write_bytes(b"x" * 12 * content.SEGMENT_BYTES)
 
     def counted_ranges(file, ranges, **options):
-        offsets.extend(start for start, _ in ranges)
+        if os.path.samestat(os.fstat(file), path.stat()):  # the target reads back its copy
+            offsets.extend(start for start, _ in ranges)
         return page_cache.read_ranges(file, ranges, **options)
 
     def counted(file, offset, *rest):

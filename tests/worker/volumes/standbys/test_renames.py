@@ -73,7 +73,8 @@ def test_the_replay_of_a_rename_can_be_repeated(pair, monkeypatch, is_reused, is
 
     def find(*arguments):
         found = renames.find_renames(*arguments)
-        if found and is_removed:
+        is_source = os.path.samestat(os.fstat(arguments[2]), pair.db.stat())
+        if found and is_removed and is_source:
             (pair.db / "c").unlink()
         return found
 
