@@ -541,5 +541,6 @@ EQUIVALENT = {
 
 @pytest.mark.parametrize("module", EQUIVALENT)
 def test_the_tables_kill_every_mutant(module):
-    file_access = ("load", "save", "is_saved")  # see tests/worker/agent/test_lease.py
+    # See tests/worker/agent/test_lease.py.
+    file_access = ("load", "_load", "save", "is_saved", "_volatile", "is_volatile")
     assert TABLES.survivors(module, skipped=file_access) == sorted(EQUIVALENT[module])

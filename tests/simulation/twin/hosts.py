@@ -79,6 +79,16 @@ async def receive_sync(stream, directory, _indexes, draft, _on_caught_up, _slice
     await stream.write(b"committed")
 
 
+@asynccontextmanager
+async def read_old_copy(_program, _role, path, scratch):
+    """Replaces the helper process that computes its digest."""
+
+    async def next_line():
+        return {"digest": (b"%d" % len(_read_rows(path))).hex()}
+
+    yield SimpleNamespace(next_line=next_line)
+
+
 class HostClock:
     """Both a ``Clock`` and a ``BootClock``."""
 

@@ -12,7 +12,7 @@ from tests.simulation.twin import hosts
 from tests.simulation.twin.faults import Faults
 from tests.simulation.twin.oracle import Rule
 from tests.simulation.twin.swarm import TwinSwarm
-from worker.volumes.standbys import copy, source, unchanged
+from worker.volumes.standbys import copy, old_copy, source, unchanged
 from worker.volumes.tracking.reader import TrackedSource
 
 SETTLE_SECONDS_MAX, RUN_SECONDS_MAX = 60, 2000
@@ -49,6 +49,7 @@ def run(setup, directory, features=SUPPORTED, quiet_seconds=QUIET_SECONDS):
         monkeypatch.setattr(TrackedSource, "begin", hosts.is_tracked)
         monkeypatch.setattr(source, "send_sync", hosts.send_sync)
         monkeypatch.setattr(copy, "receive_sync", hosts.receive_sync)
+        monkeypatch.setattr(old_copy, "start_helper", hosts.read_old_copy)
         monkeypatch.setattr(unchanged, "digest_of", hosts.digest_of)
         loop = VirtualLoop(random.Random(setup.seed))
         task = loop.process("test").spawn(simulate())

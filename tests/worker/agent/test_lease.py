@@ -90,6 +90,7 @@ async def test_grants_reach_the_data_root_only_at_the_exit(world: World, tmp_pat
     lease.grant(grantor, lease.now())
     lease.save()
     assert (start().grantor_silence(grantor), world.again().leader_silence()) == (0, 5)
+    assert lease.is_volatile
     lease.save(is_last=True)
     assert world.again().leader_silence() == 0
     await world.clock.advance(1)
@@ -97,6 +98,7 @@ async def test_grants_reach_the_data_root_only_at_the_exit(world: World, tmp_pat
     lease.save()
     lease.give_up_grants("s")
     lease.save()
+    assert not lease.is_volatile
     assert start().grantor_silence(grantor) == float("inf")
 
 
