@@ -1,6 +1,7 @@
 #!/bin/sh
 # The init process of the arm64 machine (arm64.py): starts swarmd, and a service that serves its two secrets.
 set -eu
+[ $$ = 1 ] || { echo "this overwrites /etc/passwd: run ./test.sh vm arm64" >&2; exit 1; }
 trap 'tail -n 50 /var/log/swarmd.log || true; echo "arm64: failed"' EXIT
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin PYTHONPATH=/opt/swarmd HOME=/root
 
