@@ -30,6 +30,8 @@ PRELOADED = {
     ),
 }
 """Packages whose modules a program imports on first use, and that most tests use."""
+LIBRARIES = {SWARMD: ("cryptography.hazmat.backends.openssl", "encodings.idna")}
+"""The same for single modules of libraries."""
 ORDER_BYTES_MAX = 128 * 1024
 CLONE_NEWUTS, CLONE_NEWNET = 0x04000000, 0x40000000
 PR_SET_CHILD_SUBREAPER = 36
@@ -165,6 +167,14 @@ def _generate_codecs() -> None:
                         codec._packer(kind), codec._prepare(kind)
 
 
+def _share_frozen_methods_once() -> None:
+    """It touches every class, so each daemon would copy most of the server's pages."""
+    main = sys.modules[SWARMD]
+    if hasattr(main, "share_frozen_methods"):  # since release 0.4.0
+        main.share_frozen_methods()
+        main.share_frozen_methods = lambda: None
+
+
 def _run_script(path: str) -> None:
     runpy.run_path(path, run_name="__main__")
 
@@ -198,10 +208,13 @@ if __name__ == "__main__":
             package.submodule_search_locations or (), f"{package.name}."
         ):
             importlib.import_module(found.name)
+    for library in LIBRARIES.get(program, ()):
+        importlib.import_module(library)
     if program == SWARMD and "common.restic" in sys.modules:  # since release 0.2.0
         _cache_restic_probe()
         _create_cheap_repositories()
         _generate_codecs()
+        _share_frozen_methods_once()
     gc.freeze()  # a collection in a child would write to every object
     received = _serve()
     _prepare(program, received)
