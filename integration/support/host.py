@@ -414,6 +414,12 @@ class Host(lab.Host):
         """Waits until as many tasks run as are wanted, and so many are."""
 
         def all_run() -> bool:
+            # A request takes a tenth of the CPU time of a command.
+            named = json.dumps({"name": [service]})
+            for listed in self.engine.get("/services", status="true", filters=named):
+                status = listed["ServiceStatus"]
+                if status["RunningTasks"] != status["DesiredTasks"]:
+                    return False
             state = self.ctl(
                 "service", "ls", "--filter", f"name={service}", "--format", "{{.Replicas}}"
             ).stdout
