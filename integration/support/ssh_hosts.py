@@ -40,6 +40,7 @@ echo "$release" >>{builds}
 while [ -e {hold} ]; do sleep 0.1; done
 flock {shared}/pip sh -c "[ -e {shared}/source ] || cp -r $source {shared}/source" # compiled once for all hosts
 printf '%s\\n' {shared}/source {libraries} >"$(echo "$release"/lib/python*/site-packages)/swarmd.pth"
+flock {shared}/pip sh -c "[ -e {shared}/source/cli/__pycache__ ] || $release/bin/python -Pc 'import cli.swarmd.main'"
 for name in swarmd swarmctl; do
     printf '#!%s\\nfrom cli.%s.main import main\\nmain()\\n' "$release/bin/python" $name >"$release/bin/$name"
     chmod +x "$release/bin/$name"
