@@ -5,6 +5,9 @@ from pathlib import Path
 
 import pytest
 
+SECOND_OF_TWO = (b"tests/models/", b"tests/simulation/twin/", b"tests/stories/")
+"""Evens out two shards, or a core is idle at the end. Adjust it if their summaries differ by minutes."""
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
@@ -21,5 +24,6 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if shard is None or not collection_path.match("test_*.py"):
         return None
     name = bytes(collection_path.relative_to(config.rootpath))
-    share = zlib.crc32(name) % config.getoption("shards")
+    shards = config.getoption("shards")
+    share = 1 if shards == 2 and name.startswith(SECOND_OF_TWO) else zlib.crc32(name) % shards
     return share != shard or None  # False would override --ignore
