@@ -10,6 +10,7 @@ from typing import TypeVar
 
 import pytest
 
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from tests.support import run_report
 from tests.support.skips import is_allowed, reason_of
 
@@ -31,6 +32,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     """A failure reaches a CI log at once, although that is no terminal. Adds to the report of test.sh."""
+    config.addinivalue_line("markers", "exhaustive: see integration/support/exhaustive.py")
     sys.stdout.reconfigure(line_buffering=True)
     if directory := os.environ.get(run_report.DIRECTORY):
         is_worker = hasattr(config, "workerinput")
@@ -39,7 +41,11 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Applies ``--reverse``."""
+    """Applies the mark ``exhaustive``, and ``--reverse``."""
+    if not IS_EXHAUSTIVE:
+        long = [item for item in items if item.get_closest_marker("exhaustive")]
+        config.hook.pytest_deselected(items=long)
+        items[:] = [item for item in items if item not in long]
     if config.getoption("reverse"):
         files = [list(tests) for _, tests in groupby(items, lambda item: item.path)]
         items[:] = [item for tests in files for item in reversed(tests)]

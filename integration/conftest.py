@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from integration.support.cluster import OPEN_LABS
-from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.host import Host
 from integration.support.runtime_world import make_root, make_runtime, make_world
 from tests.support.privileges import IS_ROOT, NEEDS_ROOT
@@ -48,16 +47,11 @@ LONGEST = (
 """These files come first, so that none of them runs alone at the end of a run with several processes."""
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "exhaustive: see integration/support/exhaustive.py")
+def pytest_configure() -> None:
     Host.is_forked = True
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not IS_EXHAUSTIVE:
-        long = [item for item in items if item.get_closest_marker("exhaustive")]
-        config.hook.pytest_deselected(items=long)
-        items[:] = [item for item in items if item not in long]
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     places = {Path(__file__).parent / f"{name}.py": place for place, name in enumerate(LONGEST)}
     items.sort(key=lambda item: places.get(item.path, len(LONGEST)))
     if not IS_ROOT:

@@ -132,6 +132,7 @@ def test_a_wrong_key_counts_for_more_than_an_undecided_one() -> None:
     assert (result.outcome, result.key) == (Outcome.NOT_LINEARIZABLE, "b")
 
 
+@pytest.mark.exhaustive
 def test_copes_with_a_long_history_with_many_unknown_outcomes() -> None:
     history, value = [], 0
     for turn in range(1, 3000):

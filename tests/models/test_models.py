@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from integration.support.exhaustive import IS_EXHAUSTIVE
+
 BROKEN = {
     "failback": (
         "TRUSTS_TASK_STATES",
@@ -30,6 +32,8 @@ BROKEN = {
         "NEVER_RUNS_WITHOUT_LEADER",
     ),
 }
+VARIANTS_MAX = None if IS_EXHAUSTIVE else 1
+"""Of each model. After changing one, run this file with ``SWARMD_EXHAUSTIVE=1``."""
 
 
 def check(directory, model, *macros):
@@ -64,7 +68,7 @@ def test_the_protocol_is_safe_in_every_state(tmp_path, model):
 
 
 @pytest.mark.parametrize(
-    ("model", "macro"), [(key, macro) for key in BROKEN for macro in BROKEN[key]]
+    ("model", "macro"), [(key, macro) for key in BROKEN for macro in BROKEN[key][:VARIANTS_MAX]]
 )
 def test_a_broken_variant_is_rejected(tmp_path, model, macro):
     assert "assertion violated" in check(tmp_path, model, macro)

@@ -1,4 +1,4 @@
-"""One leader and 1,000 agents in virtual time, from a seed: hosts hang, connections break, leaders change, tasks move.
+"""One leader and many agents in virtual time, from a seed: hosts hang, connections break, leaders change, tasks move.
 
 The leader is the real dispatcher with all loops, over a store in memory; ``SWARMD_AGENTS=5000`` makes it larger, and
 ``SWARMD_FLEET_SEEDS=7:9`` repeats runs. Agents are light, but take assignments as the real one does.
@@ -19,6 +19,7 @@ from common.model.node import Node, NodeState
 from common.model.service import Replicated
 from common.model.task import Task, TaskState
 from common.protocol.channel import Channel
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.liveness import GRACE_PERIODS, JITTER
 from manager.node import run_loops
@@ -28,7 +29,7 @@ from tests.simulation.dispatch_fleet import AGAIN_SECONDS_MAX, STEP_SECONDS, Age
 from tests.support.builders import node, service
 from tests.support.fake_clock import FakeClock, settle
 
-AGENTS = int(os.environ.get("SWARMD_AGENTS", "1000"))
+AGENTS = int(os.environ.get("SWARMD_AGENTS", "1000" if IS_EXHAUSTIVE else "300"))
 TASKS_PER_AGENT = 2
 SERVICES = 20
 GRACE_SECONDS = GRACE_PERIODS * DEFAULT_HEARTBEAT_SECONDS

@@ -7,15 +7,17 @@ from typing import Any
 
 import pytest
 
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from tests.simulation.image_fleet import LAYERS, MIB, Fleet, Node
 from tests.support.virtual_time import run_virtually
 
 NODES_MAX = int(os.environ.get("SWARMD_IMAGE_NODES", "200"))
 """``./test.sh chaos --only simulation`` runs 1,000."""
+SEEDS = "0:3" if IS_EXHAUSTIVE else "0:1"
 
 
 def seeds() -> range:
-    first, _, end = os.environ.get("SWARMD_IMAGE_SEEDS", "0:3").partition(":")
+    first, _, end = os.environ.get("SWARMD_IMAGE_SEEDS", SEEDS).partition(":")
     return range(int(first), int(end))
 
 

@@ -24,12 +24,13 @@ from common.model.stack import STACK_LABEL, Stack
 from common.model.task import Task, TaskSpec, TaskState
 from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL, certain_lease, is_leased
 from common.system.lag import ALLOWANCE_SECONDS_MAX
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.dispatcher.fence_times import ELECTION_SECONDS_MAX, time_to_fence
 from manager.store.changes import Create, Update
 from tests.simulation.leases import LeasedCluster, leased_cluster
 from tests.support.fake_clock import settle
 
-SEEDS = "0:4"
+SEEDS = "0:4" if IS_EXHAUSTIVE else "0:2"
 ACTIONS = 30
 STOP_AFTER_SECONDS, GRACE_SECONDS = 4.0, 2.0
 REPLICAS = 2

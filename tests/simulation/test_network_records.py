@@ -18,6 +18,7 @@ from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Replicated, Service
 from common.model.task import NetworkAttachmentConfig, Task, TaskSpec, TaskState
 from common.protocol.network_records import EndpointRecord
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.dispatcher.drain_rounds import DRAIN_SECONDS_MAX
 from manager.orchestrator import transitions
@@ -36,10 +37,11 @@ NODES = 12
 NETWORKS = 4
 OPERATIONS = 40
 REPLICAS_MAX = 8
+SEEDS = "0:3" if IS_EXHAUSTIVE else "0:1"
 
 
 def seeds() -> range:
-    first, _, end = os.environ.get("SWARMD_RECORD_SEEDS", "0:3").partition(":")
+    first, _, end = os.environ.get("SWARMD_RECORD_SEEDS", SEEDS).partition(":")
     return range(int(first), int(end))
 
 

@@ -415,6 +415,7 @@ async def test_data_outlasts_lost_hosts(seed: int, caplog: pytest.LogCaptureFixt
     assert not [record for record in caplog.records if record.exc_info], "a loop has failed"
 
 
+@pytest.mark.exhaustive
 async def test_the_model_notices_a_retention_that_ignores_histories(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

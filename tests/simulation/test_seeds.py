@@ -9,16 +9,18 @@ import random
 import pytest
 
 from common.model.task import Task, TaskState
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from tests.simulation.actions import Chaos
 from tests.simulation.invariants import check_settled
 from tests.support.world import steady, world
 
+SEEDS = "0:6" if IS_EXHAUSTIVE else "0:2"
 ACTIONS = 25
 SETTLE_SECONDS = 400
 """A stop may take a minute, and slots are updated two at a time."""
 
 
-def seeds(variable: str = "SWARMD_SEEDS", default: str = "0:6") -> range:
+def seeds(variable: str = "SWARMD_SEEDS", default: str = SEEDS) -> range:
     wanted = os.environ.get(variable) or os.environ.get("SWARMD_SEEDS", default)
     first, _, end = wanted.partition(":")
     return range(int(first), int(end))

@@ -233,6 +233,7 @@ async def test_a_failover_loses_only_what_it_reports(seed, caplog):
     assert not [record for record in caplog.records if record.exc_info], "a loop has failed"
 
 
+@pytest.mark.exhaustive
 async def test_the_model_notices_a_failover_without_a_fence(monkeypatch):
     for module in (failover, lost_volumes, switch):
         monkeypatch.setattr(module, "running_writers", lambda *_: [])

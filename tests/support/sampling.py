@@ -47,7 +47,6 @@ SLOW = (
 )
 """Scenarios whose variants take about 0.1 s or more. Files named ``*_tables.py`` among them run whole."""
 LONG = (
-    "tests/integration_support/test_linearizability.py::test_copes_with_a_long_history",
     "tests/manager/api/test_field_effects.py::test_each_field_changes_what_the_swarm_does[services]",
     "tests/manager/images/test_scale.py::test_the_catalog_of_the_largest_swarm",
     "tests/manager/routes/dns/test_record_loop.py::test_a_dead_host_with_1000_names",
@@ -55,10 +54,7 @@ LONG = (
     "tests/manager/services/stacks/test_releases.py::test_the_last_good_release_outlives_the_limits",
     "tests/simulation/raft/test_determinism.py::test_a_seed_repeats_its_run_whatever",
     "tests/simulation/test_dispatch.py::test_no_node_is_wrongly_down",
-    "tests/simulation/test_recovery.py::test_the_model_notices_a_retention",
     "tests/simulation/test_schedules.py::test_no_run_is_doubled_or_lost",
-    "tests/simulation/test_standby.py::test_the_model_notices_a_failover",
-    "tests/simulation/twin/test_twin.py::test_a_swarm_without_pairs",
     "tests/stories/test_stories.py::test_story[migration_cases]",
     "tests/test_error_text.py::test_only_the_listed_functions",
     "tests/test_examples_repeat.py::test_a_seed_gives_its_own_examples",

@@ -11,6 +11,7 @@ from common.model.stack import STACK_LABEL
 from common.protocol.network_records import ROUTERS, HostRecord
 from common.protocol.route_messages import FailedRequests
 from common.routes.labels import plain_routes, serving
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.dispatcher.assignments.diffs import split_records
 from manager.dispatcher.assignments.network_records import RecordTable
 from manager.orchestrator.label_settings import merged
@@ -130,7 +131,7 @@ async def test_a_release_keeps_the_names_whose_route_it_moves(own, foreign):
         assert conflict_of(shop.world.state, rival, *plain_routes(rival.labels)) == ""
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(40 if IS_EXHAUSTIVE else 10))
 def test_no_order_of_writes_mixes_stacks_below_a_wildcard(seed):
     """The loop decides only the names that a change touches, late, and several from one state."""
     rng, state, loop = random.Random(seed), swarm_of(), ClaimLoop()

@@ -37,6 +37,7 @@ def caught(mutant: Mutant) -> str:
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+@pytest.mark.exhaustive
 def test_a_rule_that_is_switched_off_is_missed(
     mutant: Mutant, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -51,6 +51,7 @@ def test_a_pair_keeps_the_rule(case, tmp_path, caplog):
 
 
 @pytest.mark.parametrize("case", NEEDS_PAIRS)
+@pytest.mark.exhaustive
 def test_a_swarm_without_pairs_breaks_the_rule(case, tmp_path):
     setup, rule = NEEDS_PAIRS[case]
     assert {rule, Rule.IDLE} <= set(run(setup, tmp_path, WITHOUT_PAIRS).violations)

@@ -11,6 +11,7 @@ from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL
 from common.services.jobs import last_run
 from common.services.revisions import current_revision
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.data.clones import confinement, objects, requests, transitions
 from manager.data.clones.volumes import FromBackup
 from manager.services.stacks.history import history_of, services_of
@@ -487,7 +488,7 @@ async def test_the_name_of_a_rehearsal_leaves_room_for_its_services(shop):
     assert running(shop, clone["Name"]) == {"c" * 20}
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(30 if IS_EXHAUSTIVE else 9))
 async def test_nothing_is_left_and_the_source_is_unchanged_whatever_dies(seed):
     rng = random.Random(seed)
     async with new_shop(seed) as shop:

@@ -13,6 +13,7 @@ from cryptography import x509
 
 from common.model.dns import DnsChallenge
 from common.model.routes import ROUTING_ID, RouteHost, Source
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.cluster import control_loop as control
 from manager.routes import acme_steps, claims
 from manager.routes.acme_steps import Reach
@@ -545,7 +546,7 @@ def most_within(moments, seconds):
     return max((sum(at <= one < at + seconds for one in moments) for at in moments), default=0)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(12 if IS_EXHAUSTIVE else 3))
 def test_every_history_ends_with_certificates_and_without_records(seed):
     names = [ZONE, WILD, PREVIEW, "*.a.shop.org", "b.a.shop.org", "www.other.org"]
 

@@ -9,6 +9,7 @@ import pytest
 from common.model.dns import DnsChallenge, DnsName, WildcardCopy
 from common.model.node import NodeState
 from common.model.routes import RouteHost, Source
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.cluster import control_loop as control
 from manager.routes.acme_steps import Reach
 from manager.routes.dns.interfaces import Cause, DnsError, Record
@@ -172,7 +173,7 @@ def test_a_name_does_not_wait_for_a_cname_that_a_dead_leader_has_not_written():
     run_virtually(work)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(10 if IS_EXHAUSTIVE else 3))
 @pytest.mark.parametrize("wildcard", USERS_RECORDS)
 def test_routes_keep_resolving_and_nothing_is_left_when_leaders_and_routers_die(wildcard, seed):
     async def work():

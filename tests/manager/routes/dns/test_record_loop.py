@@ -10,6 +10,7 @@ import pytest
 from common.aio.gather import run_alongside
 from common.model.node import MESSAGE_PACED, NodeState
 from common.model.routes import ROUTING_ID
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.data.restores.dns_pause import paused
 from manager.dispatcher.liveness import Liveness
 from manager.dispatcher.status_writer import StatusWriter
@@ -468,7 +469,7 @@ class Chaos:
         self.is_late = False
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(20 if IS_EXHAUSTIVE else 4))
 def test_records_converge_and_foreign_ones_survive_whatever_fails(seed):
     async def work():
         async with site() as made:

@@ -12,6 +12,7 @@ from common.features import SUPPORTED
 from common.model.node import RouterReport
 from common.model.routes import ROUTING_ID, RouteHost, Source
 from common.model.swarm_time import Period, SwarmTime
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.cluster import control_loop as control
 from manager.routes import acme_steps
 from manager.routes.acme_steps import Reach, RenewalInfo
@@ -239,7 +240,7 @@ async def _disturb(world, name):
             world.network.reach = rng.choice([Reach.SWARM, *Reach])
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(4 if IS_EXHAUSTIVE else 2))
 def test_no_history_exceeds_the_limits_of_lets_encrypt(seed):
     names = [f"h{n}.shop.org" for n in range(3 if seed % 2 else 30)]
 

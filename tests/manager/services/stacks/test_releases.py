@@ -13,6 +13,7 @@ from common.model.policies import FailureAction, RestartCondition, RestartPolicy
 from common.model.service import Global, Outcome, Replicated, ReplicatedJob, ServiceSpec
 from common.model.stack import STACK_LABEL, Release
 from common.services.revisions import current_revision
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from manager.orchestrator import transitions
 from manager.orchestrator.slots import is_running
 from manager.orchestrator.spec_changes import image_of
@@ -508,7 +509,7 @@ async def run_client(shop, rng, release_id, specs):
     return False
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", range(25 if IS_EXHAUSTIVE else 6))
 async def test_atomic_releases_always_end_in_the_last_one_that_succeeded(seed):
     rng, expected, deploys = random.Random(seed), [], {}
     async with new_shop(seed) as shop:
@@ -546,7 +547,7 @@ def succeeded(shop, deploys):
     return None
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(12 if IS_EXHAUSTIVE else 3))
 async def test_nothing_of_a_release_runs_before_its_migration_whichever_client_deploys(seed):
     rng, started = random.Random(seed), set()
 
