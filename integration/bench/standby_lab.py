@@ -24,8 +24,8 @@ from worker.kernel.fs.page_cache import cached_pages
 PROGRAMS = "/usr/lib/postgresql/15/bin"
 SERVER = f"""cd {postgres.DATA}; until [ -e ready ]; do busybox sleep 1; done
 : >pgdata/postgresql.conf  # it names a time zone, and the image has none
-exec {PROGRAMS}/postgres -D pgdata -h '*' -c unix_socket_directories= -c checkpoint_timeout=30s"""
-"""With frequent checkpoints, a short sample includes the writes to the tables."""
+exec {PROGRAMS}/postgres -D pgdata -h '*' -c unix_socket_directories= -c checkpoint_timeout=30s -c jit=off"""
+"""With frequent checkpoints, a short sample includes the writes to the tables. The image has no LLVM."""
 BUILD = f"""set -e; export PATH={PROGRAMS}:/usr/bin PGDATA=pgdata PGHOST=$PWD PGUSER=postgres
 initdb --username=postgres --auth=trust --locale=C --no-sync
 echo 'host all all all trust' >>pgdata/pg_hba.conf
