@@ -82,6 +82,15 @@ async def test_a_group_is_copied_under_one_freeze_and_gets_the_labels_of_the_clo
         assert first.bytes_done == first.bytes_total > 700_000
 
 
+async def test_a_freeze_that_would_expire_is_not_begun(tmp_path, monkeypatch):
+    monkeypatch.setattr(copier.instant, "FREEZE_LIMITS", replace(copier.FREEZE_LIMITS, seconds=-1))
+    async with volume_nodes(tmp_path) as (a, *_):
+        (error,) = await clone(a, restores(await sources(a)))
+        assert "were not frozen" in error
+        assert "clone a backup with --from" in error
+        assert (a.freezer.count, a.on_disk()) == (0, list(NAMES))
+
+
 MOVE = AssignedMove(
     id="m", volumes=("shop_b",), phase=MovePhase.COPYING, source_id="a", target_id="b"
 )

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_isolated, run_whole
@@ -202,6 +202,7 @@ class Copier:
             await freezer.wait(names, FREEZE_LIMITS) and await steps.catch_up()
         )
         if not is_instant:
+            instant.check_forecast(await steps.run("prepare"), FREEZE_LIMITS.expiry_hint)
             async with freezer.freeze(names, FREEZE_LIMITS, _log_pause):
                 await steps.run("finish")
         data_at = self._clock.now()
@@ -246,12 +247,12 @@ class _Steps:
     def __init__(self, helper: Helper, group: _Group, clock: Clock) -> None:
         self._helper, self._group, self._clock = helper, group, clock
 
-    async def run(self, step: str, **arguments: object) -> bool:
+    async def run(self, step: str, **arguments: object) -> Any:  # noqa: ANN401 - it depends on the step
         """Calls a method of ``LocalCopy``, and returns its result."""
         await self._helper.send_line(step=step, **arguments)
         while "result" not in (line := await self._helper.next_line()):
             self._group.on_progress[line.pop("volume")](**line)
-        return bool(line["result"])
+        return line["result"]
 
     async def catch_up(self) -> bool:
         return await catch_up(lambda: self.run("copy"), self._clock)

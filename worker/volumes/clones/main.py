@@ -122,6 +122,11 @@ class LocalCopy(Rounds):
         totals = [sender.totals for sender in self._senders.values()]
         self._space.require(sum(one.data_bytes for one in totals), sum(one.files for one in totals))
 
+    def prepare(self) -> float:
+        """The seconds that the freeze would take at least. The last round says nothing about its reflinks."""
+        copied = (name for name, target in self._targets.items() if not target.has_reflinks)
+        return sum(self._senders[name].forecast(()) for name in copied)
+
     def finish(self) -> None:
         """The last round, while nothing writes. It does not wait for the disk to store the copies."""
         for target in self._targets.values():

@@ -40,13 +40,9 @@ class InstantReader:
         # Volumes with many files always take longer, and would only be frozen more often.
         limit_seconds = max(SHORT_FREEZE_SECONDS, 2 * median_low(self._pauses))
         while not await self._catch_up(session, names):
-            if (seconds := await session.run("prepare")) > FREEZE_LIMITS.seconds:
-                why = self.tracking.why_not
-                raise SystemFailureError(
-                    f"the writers were not frozen: reading the changed files takes about {seconds:.0f} s,"
-                    f" and a freeze expires after {FREEZE_LIMITS.seconds:g} s",
-                    hint=f"change tracking is off: {why}" if why else FREEZE_LIMITS.expiry_hint,
-                )
+            why = self.tracking.why_not
+            hint = f"change tracking is off: {why}" if why else FREEZE_LIMITS.expiry_hint
+            check_forecast(await session.run("prepare"), hint)
             may_retry = session.can_thaw and len(self.freezes) < SHORT_FREEZES_MAX
             self.freezes.append(0.0)
             if not may_retry:
@@ -84,3 +80,13 @@ class InstantReader:
 
     def _note_thawed(self, seconds: float) -> None:
         self.freezes[-1] = seconds
+
+
+def check_forecast(seconds: float, hint: str) -> None:
+    """Raises ``SystemFailureError`` if a freeze this long would expire."""
+    if seconds > FREEZE_LIMITS.seconds:
+        raise SystemFailureError(
+            f"the writers were not frozen: reading the changed files takes about {seconds:.0f} s,"
+            f" and a freeze expires after {FREEZE_LIMITS.seconds:g} s",
+            hint=hint,
+        )
