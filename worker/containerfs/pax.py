@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from common.errors import InvalidInputError
-from worker.volumes.transfer.content import Extent
+from worker.kernel.fs.ranges import Range
 from worker.volumes.transfer.messages import Metadata
 
 BLOCK: Final = 512
@@ -36,7 +36,7 @@ def header(
     metadata: Metadata,
     *,
     link: bytes = b"",
-    extents: Sequence[Extent] | None = None,
+    extents: Sequence[Range] | None = None,
 ) -> bytes:
     """All that precedes the data of an entry; with ``extents`` it is a sparse file of format 1.0."""
     records = {b"mtime": _time_text(metadata.mtime_ns), b"atime": _time_text(metadata.atime_ns)}
@@ -69,9 +69,9 @@ def header(
     )
 
 
-def bounded_extents(extents: Iterable[Extent]) -> list[Extent]:
+def bounded_extents(extents: Iterable[Range]) -> list[Range]:
     """The extents, joined over ever larger holes until there are at most ``EXTENTS_MAX``."""
-    kept: list[Extent] = []
+    kept: list[Range] = []
     gap = 0
     for extent in extents:
         _append_extent(kept, extent, gap)
@@ -82,7 +82,7 @@ def bounded_extents(extents: Iterable[Extent]) -> list[Extent]:
     return kept
 
 
-def _append_extent(extents: list[Extent], extent: Extent, gap: int) -> None:
+def _append_extent(extents: list[Range], extent: Range, gap: int) -> None:
     if extents and extent[0] - extents[-1][1] <= gap:
         extent = (extents.pop()[0], extent[1])
     extents.append(extent)

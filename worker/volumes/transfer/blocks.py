@@ -1,11 +1,8 @@
 """Reads chosen blocks of a large file past the page cache. The index supplies the checksums of the others."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
 from itertools import islice
 from typing import Final, NamedTuple
-
-from xxhash import xxh3_128
 
 from worker.kernel.fs.page_cache import read_ranges
 from worker.kernel.fs.ranges import Range, common, merged, within
@@ -13,8 +10,10 @@ from worker.volumes.transfer.content import (
     BLOCK_BYTES,
     SEGMENT_BYTES,
     Segment,
+    assemble,
     checksums_of,
     layout_of,
+    zero_checksums,
 )
 from worker.volumes.transfer.index import Index
 from worker.volumes.transfer.inodes import DIGEST_BYTES
@@ -83,13 +82,12 @@ class BlockReader:
                 yield plan, _segment(plan, self._assemble(plan.offset, own, pieces))
 
     def _assemble(self, offset: int, ranges: Sequence[Range], pieces: Iterator[bytes]) -> bytes:
-        parts, position = [], 0
+        parts = []
         for (start, end), piece in zip(ranges, pieces, strict=False):
             if len(piece) < end - start:
                 self.shortest = min(self.shortest, offset + start + len(piece))
-            parts += [bytes(start - position), piece] if start > position else [piece]
-            position = start + len(piece)
-        return b"".join(parts).ljust(min(SEGMENT_BYTES, self._size - offset), b"\0")
+            parts.append((start, piece))
+        return assemble(parts, min(SEGMENT_BYTES, self._size - offset))
 
 
 def _segment(plan: Plan, data: bytes) -> Segment:
@@ -98,28 +96,12 @@ def _segment(plan: Plan, data: bytes) -> Segment:
         new = checksums_of(view[start:end])
         at = start // BLOCK_BYTES * DIGEST_BYTES
         checksums[at : at + len(new)] = new
-    return Segment(
-        plan.offset, plan.extents, bytes(checksums), checksums == _zeros(len(data)), data
-    )
-
-
-@lru_cache(maxsize=4)
-def _zeros(length: int) -> bytes:
-    return checksums_of(bytes(length))
+    return Segment(plan.offset, plan.extents, bytes(checksums), data)
 
 
 def differing_blocks(plan: Plan, segment: Segment) -> Iterator[tuple[int, bytes]]:
     """The offset and the new checksum of each block that differs from the index."""
-    known = plan.checksums or _zeros(len(segment.data))
+    known = plan.checksums or zero_checksums(len(segment.data))
     for at in range(0, len(segment.checksums), DIGEST_BYTES):
         if (checksum := segment.checksums[at : at + DIGEST_BYTES]) != known[at : at + DIGEST_BYTES]:
             yield plan.offset + at // DIGEST_BYTES * BLOCK_BYTES, checksum
-
-
-def indexed_digest(index: Index, file_id: int, size: int) -> bytes:
-    """The ``ContentDigest`` of a file as the index has it."""
-    digest, zeros = xxh3_128(), (_zeros(SEGMENT_BYTES), _zeros(size % SEGMENT_BYTES))
-    for row in index.checksums(file_id):
-        if row[1] not in zeros:
-            digest.update(b"%d %b" % row)
-    return digest.digest()

@@ -2,22 +2,21 @@
 
 import errno
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from xxhash import xxh3_128, xxh3_128_digest
 
+from worker.kernel.fs.ranges import Range
 from worker.volumes.transfer.inodes import DIGEST_BYTES
 
 BLOCK_BYTES: Final = 16 * 1024
 """The unit in which changes are found and sent."""
 SEGMENT_BYTES: Final = 16 * BLOCK_BYTES
 """The unit in which files are read and indexed."""
-_ZEROS: Final = bytes(SEGMENT_BYTES)
-
-Extent = tuple[int, int]
-"""The start and the end of a range of bytes."""
+_ZEROS: Final = memoryview(bytes(SEGMENT_BYTES))
 
 
 @dataclass(slots=True)
@@ -25,11 +24,10 @@ class SegmentSummary:
     """An aligned part of a file that is not all hole, without its data."""
 
     offset: int
-    extents: list[Extent]
+    extents: list[Range]
     """Its ranges that are not holes."""
     checksums: bytes
     """One for each block."""
-    is_zero: bool
 
     @property
     def layout(self) -> bytes:
@@ -43,9 +41,9 @@ class Segment(SegmentSummary):
 
     data: bytes
 
-    def changed_extents(self, checksums: bytes) -> Iterator[Extent]:
+    def changed_extents(self, checksums: bytes) -> Iterator[Range]:
         """The ranges of data in the blocks that do not have these checksums."""
-        runs: list[Extent] = []
+        runs: list[Range] = []
         for block, at in enumerate(range(0, len(self.checksums), DIGEST_BYTES)):
             if self.checksums[at : at + DIGEST_BYTES] != checksums[at : at + DIGEST_BYTES]:
                 start = block * BLOCK_BYTES
@@ -57,20 +55,22 @@ class Segment(SegmentSummary):
                     yield max(start, low), min(end, high)
 
 
-class ContentDigest:
-    """The digest of a file's segments. Zeros count as holes, because file systems differ in what they allocate."""
+def content_digest(checksums: Iterable[tuple[int, bytes]], size: int) -> bytes:
+    """Of a file's segments, by offset. Zeros count as holes, because file systems differ in what they allocate."""
+    digest, zeros = (
+        xxh3_128(),
+        (zero_checksums(SEGMENT_BYTES), zero_checksums(size % SEGMENT_BYTES)),
+    )
+    for row in checksums:
+        if row[1] not in zeros:
+            digest.update(b"%d %b" % row)
+    return digest.digest()
 
-    def __init__(self) -> None:
-        self._hash = xxh3_128()
 
-    def add(self, segment: SegmentSummary) -> None:
-        """Adds the next segment."""
-        if not segment.is_zero:
-            self._hash.update(b"%d %b" % (segment.offset, segment.checksums))
-
-    def digest(self) -> bytes:
-        """The digest of the segments so far."""
-        return self._hash.digest()
+@lru_cache(maxsize=4)
+def zero_checksums(length: int) -> bytes:
+    """Those of a segment of zeros."""
+    return checksums_of(bytes(length))
 
 
 def read_small(file: int, size: int) -> bytes:
@@ -86,10 +86,10 @@ def segments(file: int, size: int) -> Iterator[Segment]:
         yield read_segment(file, offset, extents, size)
 
 
-def layouts(file: int, size: int) -> Iterator[tuple[int, list[Extent]]]:
+def layouts(file: int, size: int) -> Iterator[tuple[int, list[Range]]]:
     """The offset and the extents of each segment."""
     offset = 0
-    extents: list[Extent] = []
+    extents: list[Range] = []
     for start, end in data_extents(file, size):
         for base in range(start - start % SEGMENT_BYTES, end, SEGMENT_BYTES):
             if extents and base != offset:
@@ -101,7 +101,7 @@ def layouts(file: int, size: int) -> Iterator[tuple[int, list[Extent]]]:
         yield offset, extents
 
 
-def data_extents(file: int, size: int) -> Iterator[Extent]:
+def data_extents(file: int, size: int) -> Iterator[Range]:
     """The ranges in the first ``size`` bytes of a file that are not holes."""
     end = 0
     while end < size:
@@ -122,16 +122,20 @@ def _seek(file: int, offset: int, whence: int) -> int | None:
         return None
 
 
-def read_segment(file: int, offset: int, extents: list[Extent], size: int) -> Segment:
+def read_segment(file: int, offset: int, extents: list[Range], size: int) -> Segment:
     """Reads one of the ``layouts`` of a file."""
-    parts, position = [], 0
-    for start, end in extents:
-        if start > position:
-            parts.append(bytes(start - position))
-        parts.append(os.pread(file, end - start, offset + start).ljust(end - start, b"\0"))
-        position = end
-    data = b"".join(parts).ljust(min(SEGMENT_BYTES, size - offset), b"\0")
-    return Segment(offset, extents, checksums_of(data), _ZEROS.startswith(data), data)
+    pieces = [(start, os.pread(file, end - start, offset + start)) for start, end in extents]
+    data = assemble(pieces, min(SEGMENT_BYTES, size - offset))
+    return Segment(offset, extents, checksums_of(data), data)
+
+
+def assemble(pieces: Sequence[tuple[int, bytes]], length: int) -> bytes:
+    """The pieces at their offsets, and zeros elsewhere."""
+    parts, position = list[bytes | memoryview](), 0
+    for start, piece in (*pieces, (length, b"")):
+        parts += filter(None, (_ZEROS[position:start], piece))
+        position = start + len(piece)
+    return b"".join(parts)
 
 
 def checksums_of(data: bytes | memoryview) -> bytes:
@@ -140,6 +144,6 @@ def checksums_of(data: bytes | memoryview) -> bytes:
     return b"".join([xxh3_128_digest(view[at : at + BLOCK_BYTES]) for at in starts])
 
 
-def layout_of(extents: list[Extent]) -> bytes:
+def layout_of(extents: list[Range]) -> bytes:
     """The extents of a segment in a form for the index."""
     return b"%r" % extents

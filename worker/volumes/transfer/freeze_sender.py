@@ -18,7 +18,7 @@ from xxhash import xxh3_128
 from worker.kernel.fs.directory_trees import GONE
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.blocks import BlockReader, indexed_digest
+from worker.volumes.transfer.blocks import BlockReader
 from worker.volumes.transfer.content import (
     Segment,
     SegmentSummary,
@@ -144,7 +144,7 @@ class FreezeSender(Sender):
         """A pass with change tracking leaves it out."""
         if inodes.content_of(entry.summary):
             return entry
-        digest = indexed_digest(self._index, entry.id, inodes.size_of(entry.stamp))
+        digest = self._index.content_digest(entry.id, inodes.size_of(entry.stamp))
         self._index.put(parent, entry := entry._replace(summary=entry.summary + digest))
         return entry
 

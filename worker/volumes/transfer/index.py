@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
+from worker.volumes.transfer.content import content_digest
+
 CACHE_KIB: Final = 16 * 1024
 """Enough for about 120,000 files. Beyond it SQLite uses an unlinked file in ``$SQLITE_TMPDIR``."""
 STORED_CACHE_KIB: Final = 512
@@ -219,10 +221,10 @@ class Index:
         found: int | None = self._db.execute(query, (file, start, end)).fetchone()[0]
         return end if found is None else found
 
-    def checksums(self, file: int) -> Iterator[tuple[int, bytes]]:
-        """Yields the offset and the checksums of each segment of a file, in order."""
+    def content_digest(self, file: int, size: int) -> bytes:
+        """Of the segments of a file."""
         query = "SELECT offset, checksums FROM segments WHERE file = ? ORDER BY offset"
-        return self._db.execute(query, (file,))
+        return content_digest(self._db.execute(query, (file,)), size)
 
     def put_map(self, file: int, packed: bytes) -> None:
         """Stores what change tracking knows about the read that a file's segments are from."""

@@ -6,10 +6,10 @@ from itertools import chain, islice
 from typing import Final
 
 from common.encoding.codec import pack_plain, unpack_plain
+from worker.kernel.fs.ranges import Range
 from worker.volumes.transfer.blocks import BlockReader
 from worker.volumes.transfer.content import (
     SEGMENT_BYTES,
-    Extent,
     SegmentSummary,
     layouts,
 )
@@ -18,7 +18,7 @@ from worker.volumes.transfer.parallel import parallel_map, process_count
 ITEM_SEGMENTS: Final = 32
 ITEMS_MAX: Final = 128
 """For one set of processes: 1 GiB."""
-_Item = list[tuple[int, list[Extent]]]
+_Item = list[tuple[int, list[Range]]]
 
 
 def summaries(file: int, size: int) -> Iterator[SegmentSummary]:
@@ -31,13 +31,13 @@ def summaries(file: int, size: int) -> Iterator[SegmentSummary]:
             continue
         results = parallel_map(partial(_summarize, file, size), items)
         for item, result in zip(items, results, strict=True):
-            for layout, (checksums, is_zero) in zip(item, unpack_plain(result), strict=True):
-                yield SegmentSummary(*layout, checksums, is_zero)
+            for layout, checksums in zip(item, unpack_plain(result), strict=True):
+                yield SegmentSummary(*layout, checksums)
 
 
 def _summarize(file: int, size: int, item: _Item) -> bytes:
     read = BlockReader(file, size).segments(item)
-    return pack_plain([(one.checksums, one.is_zero) for one in read])
+    return pack_plain([segment.checksums for segment in read])
 
 
 def processes_for(size: int) -> int:

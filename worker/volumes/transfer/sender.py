@@ -31,7 +31,6 @@ from worker.volumes.transfer.blocks import BlockReader, Plan
 from worker.volumes.transfer.content import (
     BLOCK_BYTES,
     SEGMENT_BYTES,
-    ContentDigest,
     Segment,
     SegmentSummary,
     layouts,
@@ -499,7 +498,7 @@ class Sender:
     def _send_segments(
         self, number: int, file: int, size: int, content: Iterator[SegmentSummary]
     ) -> bytes:
-        digest, indexed = ContentDigest(), self._index.segments(number)
+        indexed = self._index.segments(number)
         old = next(indexed, None)
         for found in content:
             segment, known = found, (b"", b"")
@@ -512,13 +511,12 @@ class Sender:
                 if not isinstance(segment, Segment):
                     segment = read_segment(file, segment.offset, segment.extents, size)
                 self._send_segment(number, segment, *known)
-            digest.add(segment)
             self._scanned.data_bytes += sum(end - start for start, end in segment.extents)
             self._step()
         while old is not None:
             self._punch(number, old[0])
             old = next(indexed, None)
-        return digest.digest()
+        return self._index.content_digest(number, size)
 
     def _punch(self, number: int, offset: int) -> None:
         self._send(wire.Punch(offset))

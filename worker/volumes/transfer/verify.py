@@ -8,7 +8,7 @@ from xxhash import xxh3_128, xxh3_128_digest
 from common.errors import SystemFailureError
 from common.system.descriptors import closing_fd
 from worker.volumes.transfer import inodes
-from worker.volumes.transfer.content import BLOCK_BYTES, ContentDigest, segments
+from worker.volumes.transfer.content import BLOCK_BYTES, content_digest, segments
 from worker.volumes.transfer.index import TOP, Entry, Index
 from worker.volumes.transfer.messages import ROOT
 
@@ -79,10 +79,9 @@ class Verifier:
             if status.st_size <= BLOCK_BYTES:
                 digest = xxh3_128_digest(os.read(file, status.st_size))
             else:
-                content = ContentDigest()
-                for segment in segments(file, status.st_size):
-                    content.add(segment)
-                digest = content.digest()
+                found = segments(file, status.st_size)
+                checksums = ((segment.offset, segment.checksums) for segment in found)
+                digest = content_digest(checksums, status.st_size)
             return inodes.summarize(inodes.read_metadata(file, status), digest)
 
     def _read_special(self, directory: int, name: bytes, status: os.stat_result) -> bytes:

@@ -102,7 +102,7 @@ class ReadBack(Sender):
             wanted = [*written, *self._slices.ranges(number, size)]
             plans = blocks.plans(self._index, number, size, data, wanted)
             if self._send_blocks(number, blocks.BlockReader(file, size), plans):
-                return blocks.indexed_digest(self._index, number, size)
+                return self._index.content_digest(number, size)
             return inodes.content_of(old.summary)
         finally:  # the services of this node have more use for the memory
             os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -126,7 +126,7 @@ class TrackedSender(FreezeSender):
         if old and size == old_size and not sent and (digest := inodes.content_of(old.summary)):
             return digest
         # It takes time for each segment, so a file that is still changing gets it after the thaw.
-        return blocks.indexed_digest(self._index, number, size) if self._can_settle(status) else b""
+        return self._index.content_digest(number, size) if self._can_settle(status) else b""
 
     def _was_idle(self, file: int, status: os.stat_result) -> bool:
         """Whether no change has begun since ``status``."""
