@@ -6,7 +6,7 @@ import shlex
 import tempfile
 from pathlib import Path
 
-from integration.real_hosts.machine import Machine
+from integration.real_hosts.machine import Machine, has_kvm
 from integration.real_hosts.machines import Machines
 from integration.support.host import REPOSITORY
 
@@ -43,6 +43,10 @@ DISKS = {
 def hardware(directory: Path) -> list[str]:
     """Creates empty disks, and returns qemu's options. Each CPU has a trace buffer, so there are two."""
     options = ["-smp", "2", *(word for name in CONTROLLERS for word in ("-device", name))]
+    if (
+        not has_kvm()
+    ):  # with a later model the kernel copies with `rep movsb`, which is emulated byte by byte
+        options += ["-cpu", "Nehalem"]
     for name, device in DISKS.items():
         with (directory / name).open("wb") as image:
             image.truncate(DISK_BYTES)
