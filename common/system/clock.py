@@ -10,6 +10,8 @@ from typing import Final, Protocol
 LAB_BOOT_ID: Final = "SWARMD_LAB_BOOT_ID"
 """The environment variable with the boot ID of a lab host, which shares the machine's kernel."""
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+_EARLY_SECONDS: Final = 0.005
+"""The event loop rounds its timers, so one may fire just before its tick."""
 
 
 class Clock(Protocol):
@@ -26,6 +28,12 @@ class Clock(Protocol):
     async def sleep(self, seconds: float) -> None:
         """Waits."""
         ...
+
+
+def until_tick(clock: Clock, period: float) -> float:
+    """The seconds until the next multiple of the period, so that periodic tasks share one wake-up."""
+    left = period - clock.monotonic() % period
+    return left if left > _EARLY_SECONDS else left + period
 
 
 class SystemClock:

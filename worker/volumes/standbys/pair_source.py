@@ -14,7 +14,7 @@ from common.model.pair import (
 )
 from common.model.standby import FREEZES_KEPT
 from common.protocol.byte_stream import ByteStream
-from common.system.clock import Clock
+from common.system.clock import Clock, until_tick
 from worker.volumes.peers.messages import Grant, Renewal, receive, send
 from worker.volumes.standbys.pair_interval import shortest_interval
 
@@ -118,4 +118,4 @@ class PairSource:
                 writers.grant(Grantor(standby_id=self._id, pair_id=grant.pair_id), sent_at)
             if grant.fulfilled_wish == self.wish:
                 self.wish = 0.0
-            await self._clock.sleep(RENEW_SECONDS)
+            await self._clock.sleep(until_tick(self._clock, RENEW_SECONDS))

@@ -24,6 +24,7 @@ from common.model.pair import (
 )
 from common.protocol.volume_messages import AssignedStandby
 from common.services.disconnect import CLOCK_DRIFT
+from common.system.clock import until_tick
 from common.text.connection_errors import reason_of
 from worker.volumes.peers.dialing import TargetDependencies
 from worker.volumes.peers.messages import Renewal, Request, SourceStatus, receive, send
@@ -113,7 +114,7 @@ class PairTarget:
                 is_ending = self._terms.is_revoked and not self.is_fenced
                 left, longest = (
                     self._due_at() - self._now(),
-                    LOOK_SECONDS if is_ending else RENEW_SECONDS,
+                    LOOK_SECONDS if is_ending else until_tick(self._deps.clock, RENEW_SECONDS),
                 )
                 await self._deps.clock.sleep(left if 0 < left < longest else longest)
 
@@ -149,6 +150,7 @@ class PairTarget:
         ) as stream:
             await send(stream, Request(move_id=dialed.id, is_link=True))
             while self.assigned.source_id == dialed.source_id and not self._is_activated:
+                earliest = self._now() + RENEW_SECONDS / 2
                 renewal = await receive(stream, Renewal, SILENCE_SECONDS_MAX)
                 self._has_link = True
                 self._file.note_contact(dialed.id)
@@ -156,7 +158,8 @@ class PairTarget:
                 await send(
                     stream, self._grants.answer(self._terms, dialed.source_id, renewal, self._now())
                 )
-                await self._deps.clock.sleep(RENEW_SECONDS / 2)  # against a flood
+                if (early := earliest - self._now()) > 0:
+                    await self._deps.clock.sleep(early)  # against a flood
 
     async def _lift_limit(self) -> None:
         """Before a grant: the disk must not claim that the grants have ended earlier."""

@@ -60,12 +60,10 @@ class StandbyTarget(StandbyAttempt):
                 seen, due, seconds = self._inputs(), self._due_sync(), None
                 try:
                     async with self._volumes.standbys.lock(self.assigned.id):
-                        await self._step()
+                        due = "" if await self._step() else due
                 except Exception as error:  # noqa: BLE001 - one standby must not end the agent
                     log_failure(f"standby {self.assigned.id}", error)
                     seconds = RETRY_SECONDS
-                if self._was_unchanged:  # no step needs to look at the disk again
-                    due, self._was_unchanged = "", False
                 await self._volumes.changed.until(partial(self._differs_from, seen, due), seconds)
 
     def _inputs(self) -> tuple[object, ...]:
@@ -83,11 +81,12 @@ class StandbyTarget(StandbyAttempt):
     def _differs_from(self, inputs: tuple[object, ...], due: str) -> bool:
         return (self._inputs(), self._due_sync()) != (inputs, due)
 
-    async def _step(self) -> None:
+    async def _step(self) -> bool:
+        """Returns whether it has ended a routine sync, after which no step needs to read the disk again."""
         self._report(**await self._disk_state())
         self.is_loaded = True
         sync_id, activation = self.assigned.sync_id, self.assigned.activation
-        pair = self._pair()
+        pair, is_routine, self._was_unchanged = self._pair(), False, False
         try:
             if activation is not None:
                 if self.assigned.pair is None or (pair and pair.is_fenced):
@@ -97,14 +96,16 @@ class StandbyTarget(StandbyAttempt):
             elif pair and pair.due_sync and self.progress.has_data:
                 await self._routine_sync(pair, self.assigned)
                 if self._was_unchanged:
-                    return
+                    return True
+                is_routine = True
         except SyncCancelledError:
-            return  # the next step follows at once, and may be an urgent activation
+            return False  # the next step follows at once, and may be an urgent activation
         try:
             await self._copy.tidy()
             await self._copy.recover()
         finally:
             self._report(**await self._disk_state())
+        return is_routine
 
     async def _disk_state(self) -> dict[str, object]:
         """A standby that cannot be read cannot be activated either."""
