@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import logging
 import os
 import signal
 import socket
@@ -9,12 +10,17 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from subprocess import Popen
 from threading import Thread
+from typing import Final
 
 from common.aio.readable import until_readable
 from common.system.pidfd import pidfd_send_signal
 from worker.volumes.transfer.fork_server import SCRATCH
 
-_servers: dict[tuple[str, ...], tuple[Thread, socket.socket]] = {}
+FORK_SECONDS_MAX: Final = 10.0
+"""Until a server is replaced. It includes the server's start."""
+_log = logging.getLogger(__name__)
+_Server = tuple[Thread, socket.socket, Popen[bytes]]
+_servers: dict[tuple[str, ...], _Server] = {}
 
 
 class ForkedProcess:
@@ -39,9 +45,9 @@ class ForkedProcess:
         return None, text
 
 
-def fork_server(command: tuple[str, ...], environment: Mapping[str, str]) -> socket.socket:
-    """The connection to the server that ``command`` runs, which is started unless it is running."""
-    if command in _servers and not _servers[command][0].is_alive():
+def fork_server(command: tuple[str, ...], environment: Mapping[str, str]) -> _Server:
+    """The server that ``command`` runs, which is started unless it is running."""
+    if (old := _servers.get(command)) and (old[1].fileno() < 0 or not old[0].is_alive()):
         _servers.pop(command)[1].close()
     if command not in _servers:
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -50,19 +56,26 @@ def fork_server(command: tuple[str, ...], environment: Mapping[str, str]) -> soc
         with theirs:
             server = Popen(command, stdin=theirs.fileno(), env=env, start_new_session=True)
         (reaper := Thread(target=server.wait, daemon=True)).start()
-        _servers[command] = reaper, ours
-    return _servers[command][1]
+        _servers[command] = reaper, ours, server
+    return _servers[command]
 
 
 async def fork(
-    server: socket.socket, request: Sequence[str], streams: Sequence[int], cleanup: ExitStack
+    server: _Server, request: Sequence[str], streams: Sequence[int], cleanup: ExitStack
 ) -> ForkedProcess | None:
-    """None if the server has failed or has just exited. No child has used the streams then."""
+    """None if the server has failed, hangs or has just exited. No child has used the streams then."""
+    _, requests, process = server
     errors, theirs = socket.socketpair()
     cleanup.enter_context(errors).setblocking(False)  # noqa: FBT003
     with theirs, suppress(ConnectionError, BlockingIOError):
-        socket.send_fds(server, [json.dumps(request).encode()], [*streams, theirs.fileno()])
-    await until_readable(errors.fileno())
+        socket.send_fds(requests, [json.dumps(request).encode()], [*streams, theirs.fileno()])
+    try:
+        await asyncio.wait_for(until_readable(errors), FORK_SECONDS_MAX)
+    except TimeoutError:
+        errors.shutdown(socket.SHUT_RD)  # a late child cannot send its pidfd, and so exits
+        _log.warning("replacing the fork server %d, which does not answer", process.pid)
+        process.kill()
+        requests.close()
     if not (pidfds := socket.recv_fds(errors, 1, 1)[1]):
         return None
     cleanup.callback(os.close, pidfds[0])

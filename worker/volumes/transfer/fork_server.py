@@ -37,13 +37,16 @@ def serve_forks(main: Callable[[], int], idle_seconds: float = IDLE_SECONDS) -> 
         request, streams, _, _ = socket.recv_fds(requests, bufsize=64 * 1024, maxfds=3)
         if not request:
             break
-        pid = -1
+        pid, (released, holding) = -1, os.pipe()
         with suppress(OSError):  # the daemon then executes the helper, and reports that error
             if pid := os.fork():
                 children[syscalls.pidfd_open(pid)] = pid
         if pid == 0:
+            # A server that hangs with the streams open would hide the child's exit from the daemon.
+            os.close(holding)
+            os.read(released, 1)
             _run_child(main, request, streams, server)
-        for stream in streams:
+        for stream in (*streams, released, holding):
             os.close(stream)
     os._exit(0)
 

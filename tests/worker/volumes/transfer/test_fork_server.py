@@ -151,3 +151,20 @@ async def test_the_server_outlasts_an_upgrade_and_exits_only_when_idle(tmp_path)
     assert not Path(f"/proc/{server}").exists()
     async with start_helper(program, scratch=tmp_path, is_forked=True) as helper:
         assert "half_installed" in (await helper.error()).message
+
+
+@pytest.mark.parametrize("moment", ["before", "after_in_parent"])
+async def test_a_server_that_stops_at_a_fork_is_replaced(tmp_path, monkeypatch, moment):
+    program = write_program(tmp_path)
+    stop = (
+        f"import os; os.register_at_fork({moment}=lambda: os.kill(os.getpid(), {signal.SIGSTOP:d}))"
+    )
+    program.write_text(stop + program.read_text())
+    with monkeypatch.context() as patched:
+        patched.setattr(fork_client, "FORK_SECONDS_MAX", 1.0)
+        async with started(program) as (_, _, parent):
+            assert parent == os.getpid()
+    _, _, stopped = server_of(program)
+    async with started(write_program(tmp_path)) as (_, _, parent):
+        assert parent not in (stopped.pid, os.getpid())
+    assert stopped.wait(30) == -signal.SIGKILL
