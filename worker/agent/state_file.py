@@ -288,11 +288,16 @@ def _records(file: BinaryIO) -> Iterator[tuple[_Entry, int]]:
         try:
             length, checksum = _HEAD.unpack(file.read(_HEAD.size))
             body = file.read(min(length, size - place))
-            if len(body) != length or zlib.crc32(body) != checksum:
+            if not length or place + _HEAD.size + length > size:  # zeros would pass the checksum
+                raise EOFError  # noqa: TRY301 - like a short head
+            if zlib.crc32(body) != checksum:
                 raise CodecError("checksum mismatch")  # noqa: TRY301 - one way to end
             record: _Entry = decode(_Entry, body)  # type: ignore[arg-type]  # a union is a kind, too
-        except (CodecError, struct.error) as error:
-            _log.warning("the state file is corrupt starting at byte %d: %s", place, error)
+        except (EOFError, struct.error):
+            _log.warning("%s is incomplete from byte %d, as after a power cut", file.name, place)
+            return
+        except CodecError as error:
+            _log.warning("%s is corrupt starting at byte %d: %s", file.name, place, error)
             return
         place += _HEAD.size + length
         yield record, place

@@ -96,7 +96,11 @@ def test_a_torn_end_is_dropped(file: Path, caplog: pytest.LogCaptureFixture) -> 
         torn.write_bytes(file.read_bytes()[:size])
         with caplog.at_level(logging.WARNING):
             assert loaded(torn) == {"a": TaskState.RUNNING}
-    assert "corrupt" in caplog.text
+    assert "is incomplete" in caplog.text
+    for tail, text in (bytes(4096), "incomplete from"), (b"\0\0\0\1crc!x", "corrupt starting at"):
+        file.write_bytes(file.read_bytes()[:whole] + tail)
+        assert loaded(file) == {"a": TaskState.RUNNING}
+        assert caplog.messages[-1].startswith(f"{file} is {text} byte {whole}")
 
 
 @settings(
