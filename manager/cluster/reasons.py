@@ -144,6 +144,9 @@ class Code(Enum):
         "with autolock, {node} can neither renew a lease nor hand over until it is unlocked: after a crash of swarmd "
         "it fails over and loses up to 30s more of writes; after a planned restart it has no sync or failover, "
         "and other nodes stop sending it requests")
+    LOCKED_WITH_OWN_LEASE = Wording(
+        "with autolock, {node} cannot renew the lease of --disconnect-stop-after until it is unlocked: if it expires, "
+        "even after a planned restart, the service stops, and a failover loses the writes since the last sync")
     LOCKED_STANDBY = Wording(
         "with autolock, the standby on {node} can neither renew a lease nor take over while it is locked")
 

@@ -202,3 +202,15 @@ async def test_a_bind_is_named_and_prevents_the_survival_without_its_files():
         await binds.report(swarm, w2=binds.EMPTY)
         found = answer(swarm)
         assert (found["Result"], "/srv/w2 is empty" in found["Text"]) == ("no", True)
+
+
+async def test_autolock_does_not_suspend_a_lease_from_a_label():
+    async with site(SHOP | LEASE, others=("w2", "w3")) as swarm:
+        await protect(swarm.world)
+        cluster = swarm.state.cluster()
+        locking = replace(cluster.spec.encryption_config, auto_lock_managers=True)
+        cluster = replace(cluster, spec=replace(cluster.spec, encryption_config=locking))
+        await swarm.world.store.propose([Update(object=cluster)])
+        await promote(swarm, "w3", "w2", "w1")
+        await swarm.advance(90)
+        assert "even after a planned restart, the service stops" in answer(swarm)["Notes"][0]

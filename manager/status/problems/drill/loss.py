@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from common.model.node import ManagerStatus, Role, node_name
 from common.model.standby import Standby
+from common.services.disconnect import stop_after_seconds
 from manager.cluster.reasons import Code, Reason
 from manager.data.standbys import stops
 from manager.data.standbys.failover import wants_failover
@@ -42,7 +43,9 @@ def pair_notes(state: State, standbys: Iterable[Standby]) -> list[Reason]:
         source, target = (state.nodes[key] for key in ends)
         if standby.is_complete and not standby.pair.status.is_linked:
             found += [Reason(Code.NO_DIRECT_LINK, node=node_name(source), target=node_name(target))]
-        for code, node in ((Code.LOCKED_SOURCE, source), (Code.LOCKED_STANDBY, target)):
+        has_own_lease = any(stop_after_seconds(service.spec.labels) for service in group.services)
+        locked = Code.LOCKED_WITH_OWN_LEASE if has_own_lease else Code.LOCKED_SOURCE
+        for code, node in ((locked, source), (Code.LOCKED_STANDBY, target)):
             if has_autolock and node.spec.role is Role.MANAGER:
                 found.append(Reason(code, node=node_name(node)))
     return list(dict.fromkeys(found))
