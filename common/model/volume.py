@@ -63,6 +63,8 @@ class Comparison(StrEnum):
     EQUAL = "equal"
     WRITTEN_LATER = "written-later"
     UNEXPLAINED = "unexplained"
+    AFTER_CRASH = "after-crash"
+    """Its host has crashed since the last sync, which reads data that is not on the disk yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -213,8 +213,8 @@ class VolumeSync:
     def _new_old_copy(self, assigned: AssignedComparison) -> "OldCopy":
         from worker.volumes.standbys.old_copy import OldCopy  # noqa: PLC0415 - rarely needed
 
-        turn_off = self.standbys.tracker.turn_off
-        return OldCopy(assigned, self._volumes, self._clock, self._comparing, turn_off)
+        turn_off, boot_clock = self.standbys.tracker.turn_off, self.standbys.boot_clock
+        return OldCopy(assigned, self._volumes, self._clock, boot_clock, self._comparing, turn_off)
 
     def _target_dependencies(self) -> "TargetDependencies":
         from worker.volumes.peers.dialing import TargetDependencies  # noqa: PLC0415 - rarely needed

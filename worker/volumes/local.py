@@ -113,6 +113,7 @@ class LocalVolumes:
         Raises:
             SystemFailureError: the disk failed.
         """
+        self.standbys.was_interrupted = await on_disk(any, self.root.glob(".index-source-*"))
         await self._records.open(assignments)
 
     async def retry_writes(self) -> Never:

@@ -21,6 +21,8 @@ class StandbyStore:
         self.root, self._locks = volumes_root, KeyLocks()
         self.at_rest: dict[str, list[str]] = {}
         """The volumes of each source whose latest sync has found no change."""
+        self.was_interrupted = False
+        """Whether the previous swarmd has ended abruptly as a source, and so has left its indexes."""
 
     def lock(self, standby_id: str) -> AbstractAsyncContextManager[None]:
         """Held by a sync, a move, an activation or a removal."""

@@ -128,6 +128,8 @@ def failover_problems(state: State, services: set[str] | None) -> Iterator[Probl
             cause = "a sync has missed a write, or that node has lost data since"
             if stale.comparison is Comparison.WRITTEN_LATER:
                 cause = "it was written after its last sync"
+            elif stale.comparison is Comparison.AFTER_CRASH:
+                cause = "that host has crashed since, and has probably lost its last writes"
             reasons = (
                 f"the old copy on {host} differs from the data that was handed over: {cause}",
                 "check the data in use, which may be damaged or lack writes",

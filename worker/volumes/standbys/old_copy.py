@@ -10,7 +10,7 @@ from typing import Final
 from common.errors import ConflictError
 from common.model.volume import Comparison
 from common.protocol.volume_messages import AssignedComparison
-from common.system.clock import Clock
+from common.system.clock import BootClock, Clock
 from worker.volumes.attempt import log_failure
 from worker.volumes.local import LocalVolumes
 from worker.volumes.read_check import why_changed
@@ -28,6 +28,7 @@ class OldCopy:
     assigned: AssignedComparison
     volumes: LocalVolumes
     clock: Clock
+    boot_clock: BootClock
     lock: asyncio.Lock
     turn_off_tracking: Callable[[str], Awaitable[None]]
     result: Comparison | None = None
@@ -54,5 +55,8 @@ class OldCopy:
             return Comparison.EQUAL
         if has_changed:
             return Comparison.WRITTEN_LATER
+        has_rebooted = self.clock.now() - self.boot_clock.seconds() > self.assigned.synced_at
+        if has_rebooted and self.volumes.standbys.was_interrupted:
+            return Comparison.AFTER_CRASH
         await self.turn_off_tracking(f"volume {name} differs from the data that was handed over")
         return Comparison.UNEXPLAINED

@@ -1,10 +1,12 @@
 """Moves, clones and the old copy of a handover, when a block differs and no stamp shows it."""
 
+import asyncio
 import os
 import sqlite3
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -74,13 +76,26 @@ async def hand_over(leader):
     }
 
 
-@pytest.mark.parametrize("expected", Comparison)
-async def test_the_old_copy_is_compared_with_what_was_activated(tmp_path, expected):
+@pytest.mark.parametrize(
+    ("events", "expected"),
+    [
+        ("kill reboot", Comparison.EQUAL),
+        ("", Comparison.WRITTEN_LATER),
+        ("differ kill", Comparison.UNEXPLAINED),
+        ("differ reboot", Comparison.UNEXPLAINED),
+        ("differ kill reboot", Comparison.AFTER_CRASH),
+    ],
+)
+async def test_the_old_copy_is_compared_with_what_was_activated(tmp_path, events, expected):
     async with swarm(tmp_path) as leader:
         a = leader.a
-        if expected is Comparison.UNEXPLAINED:
+        if "differ" in events:
             change_unnoticed(a, Path(a.volumes.path("db"), "large"))
+        if "kill" in events:
+            a.sync.standbys.sources.by_id["s1"]._remove_indexes = lambda: asyncio.sleep(0)
         comparisons = await hand_over(leader)
+        if "reboot" in events:
+            a.sync.standbys.boot_clock = SimpleNamespace(seconds=lambda: 0.0)
         next_tick()
         leader.b.write("db", "the service continues")
         data = Path(a.volumes.path("db"))
