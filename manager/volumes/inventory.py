@@ -37,6 +37,7 @@ from manager.volumes.histories import (
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
 from manager.volumes.node_volumes import node_volumes
+from manager.volumes.set_aside import original_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +173,13 @@ class VolumeData:
             one
             for one in self.holders(history_id(copy), since)
             if _is_vouched_for(one, since) and (not one.stale or one.stale.since > since)
-        ]
+        ] or self._successors_by_original_name(copy)
+
+    def _successors_by_original_name(self, copy: VolumeCopy) -> list[VolumeCopy]:
+        """For the source of a move that an activation has set aside."""
+        if not is_left_by_move(copy) or (name := original_name(self.name)) == self.name:
+            return []
+        return _volume_data(self._state, name, ()).successors(copy)
 
     def refreshes(self, key: str) -> list[VolumeCopy]:
         """The available copies that ``stack clone --replace`` has put in the place of a clone's history."""
@@ -192,7 +199,7 @@ class VolumeData:
 
     def is_last_copy(self, copy: VolumeCopy) -> bool:
         """Whether deleting the copy would lose data: no later state of its history is available."""
-        if not has_data(copy):
+        if not has_data(copy) or self._successors_by_original_name(copy):
             return False
         data = self.histories.get(history_id(copy))
         if data is None or copy.stale is None:
