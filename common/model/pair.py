@@ -59,6 +59,9 @@ class PairStatus:
     """Its last sync has failed."""
     granted_within_seconds: Seconds = 0.0
     """With ``fenced_id``: all its grants ended at most this long after its latest sync began; 0.0: unknown."""
+    needs_repair: bool = False
+    """The source has reported a missed write other than ``repaired_id``, which is that of ``LatestSync``."""
+    repaired_id: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,6 +104,8 @@ class LatestSync:
     """The creation time of each on the source."""
     ended_tasks: tuple[str, ...] = ()
     """If no writer could run on the source when it began: those that had ended."""
+    repaired_id: str = ""
+    """The source's latest missed write before it began. All data has been read since."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

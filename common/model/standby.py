@@ -12,7 +12,7 @@ from typing import Final
 from common.model.fields import Seconds, Timestamp
 from common.model.history import History
 from common.model.meta import Stored
-from common.model.pair import Pair, SyncFigures
+from common.model.pair import Pair, PairStatus, SyncFigures
 from common.model.volume import Staleness
 
 FREEZES_KEPT: Final = 10
@@ -30,6 +30,8 @@ class ChangeTracking:
     """It is off on that node for this reason."""
     needs_repair: bool | None = None
     """No sync has read all data since a missed write. None: unknown, because swarmd has restarted."""
+    missed_id: str = ""
+    """Identifies that node's latest missed write."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,7 +82,7 @@ class ReplacedData:
     is_given_up: bool = False
     """The user has decided against it, and is not asked again under its new name."""
     stale: Staleness | None = None
-    """The mark of an earlier failover, which says what that has lost. Needs ``pairs``."""
+    """The mark of an earlier failover, which says what that has lost, or of a move. Needs ``pairs``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -187,6 +189,13 @@ class Standby(Stored):
     def is_complete(self) -> bool:
         """Whether the target has the data of a whole sync."""
         return bool(self.data_at) and self.target.has_data and not self.is_deleting
+
+    @property
+    def needs_repair(self) -> bool:
+        """Whether it may lack a missed write. Without a leader, only the target learns of that, and of the repair."""
+        tracking, status = self.tracking, self.pair.status if self.pair else PairStatus()
+        is_repaired = status.repaired_id == tracking.missed_id != ""
+        return status.needs_repair or (bool(tracking.needs_repair) and not is_repaired)
 
     @property
     def has_last_writes(self) -> bool:

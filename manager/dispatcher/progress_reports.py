@@ -125,8 +125,9 @@ def _with_tracking(old: ChangeTracking, new: ChangeTracking | None) -> ChangeTra
     if new is None:
         return ChangeTracking()
     if new.needs_repair is None:
-        is_news = new.has_missed_write and not old.has_missed_write
-        new = changed(new, needs_repair=old.needs_repair or is_news)
+        is_news = new.missed_id not in ("", old.missed_id)
+        missed_id = new.missed_id or old.missed_id
+        new = changed(new, needs_repair=old.needs_repair or is_news, missed_id=missed_id)
     why_not = new.why_not and "".join(filter(str.isprintable, new.why_not))
     return changed(new, why_not=old.why_not if why_not is None else why_not)
 

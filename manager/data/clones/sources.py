@@ -291,7 +291,7 @@ def _is_whole(state: State, standby: Standby, copies: Sequence[VolumeCopy]) -> b
     has_all = all(
         standby.source_id == copy.node_id and standby in standbys_of(state, copy) for copy in copies
     )
-    return is_healthy and is_free and has_all and not standby.tracking.needs_repair
+    return is_healthy and is_free and has_all and not standby.needs_repair
 
 
 def _is_recent(state: State, standby: Standby, stack: str, now: float) -> bool:

@@ -176,6 +176,12 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
         for one in losses
         if one.sources and one.copy.name in wanted.empty
     )
+    warnings += (
+        f"the standby of {named('volume', group.names)} may be corrupt, because change tracking has missed a write: "
+        "run the application's own checks afterwards, or choose a backup with --from"
+        for group in groups
+        if group.is_open and (used := state.standbys.get(group.standby_id)) and used.needs_repair
+    )
     warnings += filter(None, (unavailable_standby(state, one) for one in losses))
     return Plan(
         node_id=wanted.node_id,

@@ -306,7 +306,7 @@ def _old_writers(state: State, group: VolumeGroup, standby: Standby) -> Reason |
 
 def why_needs_repair(state: State, standby: Standby) -> Reason | None:
     """The accepted loss covers the latest writes, not a missing block among older ones."""
-    if not standby.tracking.needs_repair:
+    if not standby.needs_repair:
         return None
     host = name_of_node(state, standby.source_id)
     return Reason(Code.NEEDS_REPAIR, volumes=standby.names, node=host)

@@ -69,7 +69,7 @@ def _wanted_pair(state: State, standby: Standby, new_id: NewId) -> Pair | None:
 
 
 def _is_done(group: VolumeGroup, standby: Standby) -> bool:
-    has_work = group.users or standby.joining or standby.tracking.needs_repair
+    has_work = group.users or standby.joining or standby.needs_repair
     return not has_work and standby.has_last_writes
 
 
@@ -153,7 +153,7 @@ def _due_at(state: State, standby: Standby, interval: float) -> float:
     if _is_asked(state, standby) or stops.has_stop(standby, StopStage.STOPPED):
         return standby.started_at + URGENT_SECONDS_MIN
     # A last sync that was cancelled counts no failure.
-    is_lacking = not standby.is_complete or bool(standby.joining or standby.tracking.needs_repair)
+    is_lacking = not standby.is_complete or bool(standby.joining or standby.needs_repair)
     if pair := standby.pair:  # the leader counts failures, and repeats them
         is_lacking = (
             is_lacking or pair.status.is_failing or standby.data_at <= rolled_back_at(state)

@@ -145,6 +145,12 @@ class StandbyCheck:
             yield _problem(group, "standby-late", "standby is late", reason, *others)
         if repair := failover.why_needs_repair(state, best):
             reasons = [repair.text(state), self._progress(best)]
+            if best.error and best.tracking.has_missed_write:
+                move = swarmctl("volume move", group.copies[0].name, host)
+                reasons.append(
+                    f"if it is too large to sync without tracking, run `{move}`, which reads all data; or turn it "
+                    f"on again: delete change-tracking-off in the data root of {name_of_node(state, group.node_id)}"
+                )
             yield _problem(group, "standby-needs-repair", "standby needs repair", *reasons)
         why = targets.why_cannot_take_over(state, group, state.nodes[best.target_id])
         if why := why or best.target.image_error:

@@ -137,7 +137,7 @@ def _of_standby(state: State, group: VolumeGroup, name: str, now: float) -> Row:
     whole = (one for one in standbys if is_available(state, one) and _is_whole(group, one))
     if best := next(whole, None):
         source, target = (name_of_node(state, one) for one in (group.node_id, best.target_id))
-        if best.tracking.needs_repair:
+        if best.needs_repair:
             return Row(name, f"repairing the standby on {target}", error=best.error)
         if stops.unsynced_services(stops.noted(state, best, now)):
             return Row(name, f"syncing the last writes to {target}", error=best.error)

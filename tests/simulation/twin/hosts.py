@@ -14,7 +14,7 @@ from cli.swarmd.node.manager_connection import ObservedChannel
 from cli.swarmd.node.peer_links import DIRECT_SECONDS_MAX
 from common.aio.doorbell import Doorbell
 from common.encoding.codec import encode
-from common.errors import UnavailableError
+from common.errors import ConflictError, UnavailableError
 from common.events import EventLog
 from common.ids import id_source
 from common.model.node import NodeDescription
@@ -63,9 +63,8 @@ def digest_of(trees):
     return repr([*map(_read_rows, trees)]).encode()
 
 
-async def is_tracked(*_arguments):
-    """No real disk is traced."""
-    return False
+def refuse_trace(_directory):
+    raise ConflictError("no real disk is traced")
 
 
 async def receive_sync(stream, directory, _indexes, draft, _on_caught_up, _slices):

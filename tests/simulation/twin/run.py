@@ -13,7 +13,7 @@ from tests.simulation.twin.faults import Faults
 from tests.simulation.twin.oracle import Rule
 from tests.simulation.twin.swarm import TwinSwarm
 from worker.volumes.standbys import copy, old_copy, source, unchanged
-from worker.volumes.tracking.reader import TrackedSource
+from worker.volumes.tracking import tracker
 
 SETTLE_SECONDS_MAX, RUN_SECONDS_MAX = 60, 2000
 QUIET_SECONDS = 12
@@ -46,7 +46,7 @@ def run(setup, directory, features=SUPPORTED, quiet_seconds=QUIET_SECONDS):
 
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(asyncio, "to_thread", _without_thread)
-        monkeypatch.setattr(TrackedSource, "begin", hosts.is_tracked)
+        monkeypatch.setattr(tracker, "TracedDisk", hosts.refuse_trace)
         monkeypatch.setattr(source, "send_sync", hosts.send_sync)
         monkeypatch.setattr(copy, "receive_sync", hosts.receive_sync)
         monkeypatch.setattr(old_copy, "start_helper", hosts.read_old_copy)

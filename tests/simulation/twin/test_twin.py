@@ -3,12 +3,14 @@
 ``SWARMD_TWIN_SEEDS=17:18 pytest tests/simulation/twin -k seed`` repeats a seed.
 """
 
+import asyncio
+
 import pytest
 
 from common.features import PAIRS, SUPPORTED
 from manager.status.problems.survey import Survey
 from tests.simulation.test_seeds import seeds
-from tests.simulation.twin.faults import SWARMS, Fault, Setup, setup_of
+from tests.simulation.twin.faults import SWARMS, Fault, Faults, Setup, setup_of
 from tests.simulation.twin.oracle import Oracle, Rule
 from tests.simulation.twin.run import run
 from worker.agent import paired_tasks
@@ -100,3 +102,23 @@ def test_the_advice_for_a_stopped_source_without_failover(
 
 def test_an_idle_protected_stack_writes_no_raft_entry(tmp_path, caplog):
     check(run(Setup(()), tmp_path, quiet_seconds=120), caplog)
+
+
+@pytest.mark.parametrize(("dies", "failovers"), [(True, 0), (False, 1)])
+def test_a_source_that_misses_a_write_without_a_leader_fails_over_only_after_the_repair(
+    dies, failovers, tmp_path, monkeypatch
+):
+    async def miss_write(faults, seconds):
+        name = faults._oracle.source
+        standbys = faults._swarm.hosts[name].daemon.sync.standbys
+        await standbys.tracker.turn_off("a write")
+        if dies:
+            standbys._sending.has_room = lambda **_: False
+            await asyncio.sleep(2)
+            await faults.cut_power(seconds, name)
+
+    monkeypatch.setattr(Faults, "miss_write", miss_write, raising=False)
+    faults = Fault("cut_from_leader", 60), Fault("miss_write", 60, after=1)
+    oracle = run(Setup(faults, ONE_MANAGER), tmp_path)
+    assert (oracle.failovers, oracle.lost_rows) == (failovers, 0)
+    assert Rule.SETTLES not in oracle.violations

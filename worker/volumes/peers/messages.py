@@ -75,6 +75,8 @@ class SourceStatus:
     """The mean of a pair's latest syncs."""
     is_unchanged: bool = False
     """The volumes are as in ``Request.intact_id``, so nothing follows."""
+    missed_id: str = ""
+    """The ``Renewal.missed_id`` that this sync repairs, unless an earlier one has."""
 
     def check_records(self, names: Iterable[str]) -> None:
         """Raises ``SystemFailureError`` unless the records are those of these volumes."""
@@ -92,6 +94,8 @@ class Renewal:
     """Identifies a request for a sync at once; 0.0: none."""
     has_failed: bool = False
     """Its disk has failed, so it cannot hand over."""
+    missed_id: str = ""
+    """As in ``ChangeTracking``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -24,6 +24,8 @@ class _Content:
     """For each, the boot of this host in which it has last reached the source."""
     limits: Mapping[str, float] = field(default_factory=dict)
     """For some: nothing was granted later than this after the latest sync. It bounds the loss after a long outage."""
+    missed_ids: Mapping[str, str] = field(default_factory=dict)
+    """For some: the latest missed write that the source has reported."""
 
 
 class PairFile:
@@ -51,7 +53,17 @@ class PairFile:
         )
         boots = {item.id: self._content.boots.get(item.id, self._boot_id) for item in kept}
         limits = {key: seconds for key, seconds in self._content.limits.items() if key in boots}
-        self._content = _Content(standbys=kept, boots=boots, limits=limits)
+        missed = {item.id: found for item in standbys if (found := self.missed_id(item.id))}
+        self._content = _Content(standbys=kept, boots=boots, limits=limits, missed_ids=missed)
+
+    def missed_id(self, standby_id: str) -> str:
+        """As in ``_Content.missed_ids``; "": none."""
+        return self._content.missed_ids.get(standby_id, "")
+
+    def set_missed_id(self, standby_id: str, missed_id: str) -> None:
+        """It stays after the repair, which the standby's own record shows."""
+        missed = {**self._content.missed_ids, standby_id: missed_id}
+        self._content = replace(self._content, missed_ids=missed)
 
     def limit(self, standby_id: str) -> float:
         """As in ``_Content.limits``; 0.0: none."""

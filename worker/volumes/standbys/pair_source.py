@@ -94,7 +94,9 @@ class PairSource:
         """Counts a sync of any kind, even one that has failed."""
         self.freezes = (*self.freezes, frozen_seconds)[-FREEZES_KEPT:]
 
-    async def serve_link(self, stream: ByteStream, is_assigned: Callable[[], bool]) -> None:
+    async def serve_link(
+        self, stream: ByteStream, is_assigned: Callable[[], bool], missed_id: Callable[[], str]
+    ) -> None:
         """Runs until the stream fails, or the target opens another."""
         self._link, grant, was_released = stream, Grant(), False
         stop_at = self._clock.monotonic() + RETURN_SECONDS
@@ -105,10 +107,13 @@ class PairSource:
                 _log.info("standby %s renews no lease, and its writers have stopped", self._id)
                 self.wish_for_sync()
             sent_at, was_released = writers.now(), is_released
-            await send(
-                stream,
-                Renewal(is_released=is_released, wish=self.wish, has_failed=self._has_failed()),
+            renewal = Renewal(
+                is_released=is_released,
+                wish=self.wish,
+                has_failed=self._has_failed(),
+                missed_id=missed_id(),
             )
+            await send(stream, renewal)
             grant = await receive(stream, Grant)
             if self._link is not stream:
                 return  # a late grant must not follow a release on the next stream

@@ -75,6 +75,7 @@ class PairTarget:
         self.generation: Generation | None = None
         self._former_trees: object = None
         """Of the generation before the present sync."""
+        self._missed_before_sync = ""
 
     @property
     def _terms(self) -> PairTerms:
@@ -92,12 +93,16 @@ class PairTarget:
         if is_early or self._loaded is None:
             return None
         limit = self._file.limit(self.assigned.id) if self.is_fenced else 0.0
+        missed_id = self._file.missed_id(self.assigned.id) if self.generation else ""
+        repaired_id = self._report.sync.repaired_id if self._report.sync else ""
         status = PairStatus(
             granted_within_seconds=limit and limit + FENCE_SECONDS,
             fenced_id=self._grants.fenced_id,
             is_linked=is_linked,
             has_rebooted=self._file.has_rebooted(self.assigned.id),
             is_failing=self._is_failing,
+            needs_repair=missed_id not in ("", repaired_id),
+            repaired_id=repaired_id,
         )
         return replace(self._report, status=status)
 
@@ -154,12 +159,18 @@ class PairTarget:
                 renewal = await receive(stream, Renewal, SILENCE_SECONDS_MAX)
                 self._has_link = True
                 self._file.note_contact(dialed.id)
+                self._note_missed(renewal.missed_id[:_ID_CHARACTERS_MAX])
                 await self._lift_limit()
                 await send(
                     stream, self._grants.answer(self._terms, dialed.source_id, renewal, self._now())
                 )
                 if (early := earliest - self._now()) > 0:
                     await self._deps.clock.sleep(early)  # against a flood
+
+    def _note_missed(self, missed_id: str) -> None:
+        if missed_id not in ("", self._file.missed_id(self.assigned.id)):
+            self._file.set_missed_id(self.assigned.id, missed_id)
+            self._deps.volumes.changed.notify()
 
     async def _lift_limit(self) -> None:
         """Before a grant: the disk must not claim that the grants have ended earlier."""
@@ -217,10 +228,22 @@ class PairTarget:
         """Call it before each request to the source."""
         self._began_at, writers = self._now(), self._writers()
         self._former_trees = self.generation and self.generation.trees
+        self._missed_before_sync = self._file.missed_id(self.assigned.id)
         if told := writers.swarm_moment() if writers else None:
             return told
         loaded = self._loaded or SwarmMoment()
         return replace(loaded, at=loaded.at + (self._now() - self._created_at) * (1 - CLOCK_DRIFT))
+
+    def record_of(self, began: SwarmMoment, status: SourceStatus) -> bytes:
+        """``Generation.pair_record`` for the sync that the source has begun with this status."""
+        # A source that has forgotten its missed write has restarted, and so reads everything too.
+        repaired = status.missed_id[:_ID_CHARACTERS_MAX] or self._missed_before_sync
+        if self._file.missed_id(self.assigned.id) == self._missed_before_sync:
+            self._note_missed(repaired)  # the link may be down, but has brought no later one
+        volumes = {name: record.created_at for name, record in status.records.items()}
+        ended = tuple(key[:_ID_CHARACTERS_MAX] for key in status.ended_tasks[:ENDED_TASKS_MAX])
+        sync = LatestSync(began=began, volumes=volumes, ended_tasks=ended, repaired_id=repaired)
+        return encode(sync)
 
     def put_off(self, seconds: float) -> None:
         """The source is busy."""
@@ -253,10 +276,3 @@ class PairTarget:
             has_changes = self._former_trees != (self.generation and self.generation.trees)
             self._costs.append(SyncCost(self._report.sync_seconds, has_changes))
             self._frozen_seconds = status.frozen_seconds
-
-
-def record_of(began: SwarmMoment, status: SourceStatus) -> bytes:
-    """``Generation.pair_record`` for the sync that the source has begun with this status."""
-    volumes = {name: record.created_at for name, record in status.records.items()}
-    ended = tuple(key[:_ID_CHARACTERS_MAX] for key in status.ended_tasks[:ENDED_TASKS_MAX])
-    return encode(LatestSync(began=began, volumes=volumes, ended_tasks=ended))

@@ -86,7 +86,9 @@ class StandbySource(StandbyAttempt):
         """Serves a sync that has not ended here yet. So connecting more often causes no more freezes."""
         if request.is_link:
             await self.pair.serve_link(
-                stream, lambda: bool(self.assigned.pair) and not self._is_withdrawn
+                stream,
+                lambda: bool(self.assigned.pair) and not self._is_withdrawn,
+                lambda: self.tracking.tracker.missed_id,
             )
             return
         sync_id, volumes = request.sync_id, self.assigned.volumes
@@ -150,7 +152,11 @@ class StandbySource(StandbyAttempt):
         check_sources(volumes, self.assigned.volumes)
         records = records_of(map(volumes.get, names))
         status = SourceStatus(
-            records=records, ended_tasks=ended, wish=wish, frozen_seconds=self.pair.frozen_seconds
+            records=records,
+            ended_tasks=ended,
+            wish=wish,
+            frozen_seconds=self.pair.frozen_seconds,
+            missed_id=self.tracking.tracker.missed_id,
         )
         paths, found = {name: volumes.path(name) for name in names}, None
         if request.is_routine and not wish:

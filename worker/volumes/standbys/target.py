@@ -17,7 +17,7 @@ from worker.volumes.peers.dialing import Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
 from worker.volumes.standbys.copy import StandbyCopy
-from worker.volumes.standbys.pair_target import PairTarget, record_of
+from worker.volumes.standbys.pair_target import PairTarget
 from worker.volumes.standbys.removal import keep_other_trees
 from worker.volumes.standbys.slots import SyncSlots
 from worker.volumes.standbys.unchanged import Baseline, fingerprint
@@ -241,7 +241,7 @@ class StandbyTarget(StandbyAttempt):
                 pair.end_sync(status)
                 self._was_unchanged = True
                 return True
-            record = record_of(began, status) if began else b""
+            record = pair.record_of(began, status) if pair and began else b""
             await self._copy.receive(stream, request.sync_id, status.records, pair_record=record)
         if pair:
             await self._disk_state()

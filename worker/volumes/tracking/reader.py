@@ -40,6 +40,7 @@ class TrackedSource:
             why_not=self.tracker.why_off or why_not,
             has_missed_write=self.tracker.has_missed_write,
             needs_repair=self.needs_repair or (False if self._has_synced else None),
+            missed_id=self.tracker.missed_id,
         )
 
     async def begin(self, directories: Collection[str], slices: Slices) -> bool:

@@ -5,7 +5,7 @@ import itertools
 import logging
 import os
 from collections.abc import Collection
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, Never
 
@@ -25,7 +25,8 @@ RETRY_SECONDS: Final = 60.0
 """After a trace could not be started, as on a full disk."""
 LOSES_EVENTS: Final = "the trace of the disk keeps losing events"
 OFF_FILE: Final = "change-tracking-off"
-"""In the data root, from a missed write until an operator deletes it."""
+"""In the data root, from a missed write until an operator deletes it. It contains the id of that write."""
+_ID_BYTES: Final = 8
 _cursors = itertools.count(1)
 """Of all logs, so that a cursor from an earlier trace counts as a loss. No index outlives this process."""
 _log = logging.getLogger(__name__)
@@ -75,6 +76,9 @@ class Tracker:
         self._off_file, self._is_enabled = data_root / OFF_FILE, is_enabled
         self.has_missed_write, self._is_stored = os.path.lexists(self._off_file), True
         self.missed_writes = 0  # since the start of this process
+        self.missed_id = "unknown" if self.has_missed_write else ""
+        with suppress(OSError):  # a lost id only causes another repair
+            self.missed_id = self._off_file.read_bytes()[:_ID_BYTES].hex() or self.missed_id
 
     @property
     def why_off(self) -> str:
@@ -88,6 +92,7 @@ class Tracker:
         _log.error("%s", reason)
         async with self._lock:
             self.missed_writes += 1
+            self.missed_id = os.urandom(_ID_BYTES).hex()
             self.has_missed_write, self._is_stored = True, False
             await run_whole(asyncio.to_thread(self._store))
 
@@ -98,7 +103,7 @@ class Tracker:
             f"it); syncs repair the remaining standbys, and tracking stays off until you delete {self._off_file}"
         )
         try:
-            replace_durably(self._off_file, b"")
+            replace_durably(self._off_file, bytes.fromhex(self.missed_id))
             self._is_stored = True
         except OSError as error:
             _log.warning("cannot create %s: %s", self._off_file, error.strerror)

@@ -11,6 +11,8 @@ from manager.cluster.reasons import Code
 from manager.dispatcher.progress_reports import standby_updates
 from manager.status.problems.drill.survival import survival
 from manager.status.problems.survey import Survey
+from manager.status.problems.volumes import last_copy_problems
+from manager.volumes import upkeep
 from tests.manager.data.protection.test_protect import downgrade, status
 from tests.support import fake_standbys
 from tests.support.protected import SHOP, protect
@@ -18,7 +20,7 @@ from tests.support.standby_site import site
 
 ON = ChangeTracking(why_not="", needs_repair=False)
 UNTRACKED = ChangeTracking(why_not="no tracefs", needs_repair=False)
-MISSED = ChangeTracking(why_not="missed", has_missed_write=True, needs_repair=True)
+MISSED = ChangeTracking(why_not="missed", has_missed_write=True, needs_repair=True, missed_id="m")
 REPAIRED = replace(MISSED, needs_repair=False)
 RESTARTED = replace(MISSED, needs_repair=None)
 CAUSE = "syncs read each changed file completely, as change tracking is off: no tracefs"
@@ -26,7 +28,12 @@ REPORTS = {
     "a restart before the report": (ON, RESTARTED, MISSED),
     "a restart before the repair": (MISSED, RESTARTED, MISSED),
     "a restart after the repair": (REPAIRED, RESTARTED, REPAIRED),
-    "one on a full disk": (MISSED, ChangeTracking(why_not=""), replace(ON, needs_repair=True)),
+    "one on a full disk": (
+        MISSED,
+        ChangeTracking(why_not=""),
+        replace(ON, needs_repair=True, missed_id="m"),
+    ),
+    "a restart after another missed write": (replace(REPAIRED, missed_id="k"), RESTARTED, MISSED),
     "an older release": (ON, None, ChangeTracking()),
     "control characters": (ON, ChangeTracking(why_not="no \x1btracefs\n"), UNTRACKED),
 }
@@ -122,3 +129,44 @@ async def test_a_long_pause_within_the_interval_is_only_a_note(report):
         [note] = (note for note in survey.notes if note.kind == "standby-pause")
         assert note.reasons[:2] == ("a sync pauses the writers for about 2.0s", CAUSE)
         assert found.reasons() == {}
+
+
+@pytest.mark.parametrize("tracking", [MISSED, REPAIRED])
+async def test_the_plan_of_a_recovery_warns_of_a_standby_that_needs_repair(report, tracking):
+    async with site() as found:
+        await report(found, tracking)
+        await found.lose()
+        assert ("may be corrupt" in str(found.plan().warnings)) == tracking.needs_repair
+
+
+async def test_status_says_what_to_do_if_the_repair_fails(report):
+    async with site() as found:
+        found.agents.source_error = "the writers were not frozen"
+        await report(found, MISSED)
+        await found.advance(20)
+        advice = found.reasons()["standby-needs-repair"]
+        assert "`swarmctl volume move data w2`" in advice
+        assert "delete change-tracking-off in the data root of w1" in advice
+        assert (await found.move("w2")).error == ""
+        assert list(found.rows()) == ["1@w2"]
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+async def test_the_source_of_a_move_keeps_its_week_after_a_tracked_standby_takes_its_name(
+    report, monkeypatch, is_readable
+):
+    monkeypatch.setattr(upkeep, "STALE_SECONDS", 400)
+    async with site() as found:
+        await report(found, ON)
+        await found.move("w2")
+        verified = found.on_disk("w1")["data"]
+        await found.made.write("b")
+        await found.advance(70)
+        await found.lose("w2")
+        assert await found.recover("w2") == ""
+        await found.advance(60)
+        assert verified in found.on_disk("w1").values()
+        assert not [item for item in last_copy_problems(found.state, 0) if "replaced" in item.name]
+        found.world.disks.of(found.ids["w1"])["data"].is_unreadable = not is_readable
+        await found.advance(400)
+        assert (verified in found.on_disk("w1").values()) != is_readable

@@ -235,12 +235,16 @@ def confirmed_late(leases_end_at, granted_within_seconds, fenced_id="p"):
 
 REBOOTED = pair(is_linked=False, has_rebooted=True, fenced_id="p").revoked()
 FAILING = pair(is_failing=True)
+MISSED = ChangeTracking(needs_repair=True, missed_id="m")
 PAIRS = {
     "not revoked": (fenced(pair=pair()), Code.NOT_REVOKED),
     "revoked": (fenced(pair=REVOKED), Code.NOT_REVOKED),
     "an earlier pair is fenced": (fenced(pair=pair(fenced_id="o").revoked()), Code.NOT_REVOKED),
     "a fence is reported before the revocation": (fenced(pair=pair(fenced_id="p")), Code.NOT_REVOKED),
     "the pair is fenced": (fenced(pair=FENCED), 100),
+    "the target reports a miss": (fenced(pair=pair(fenced_id="p", needs_repair=True).revoked()), Code.NEEDS_REPAIR),
+    "it reports the repair": (fenced(pair=pair(fenced_id="p", repaired_id="m").revoked(), tracking=MISSED), 100),
+    "it knows of an earlier repair": (fenced(pair=pair(repaired_id="k"), tracking=MISSED), Code.NEEDS_REPAIR),
     "the grants ended before the fence": (confirmed_late(860, 70), 70),
     "the leader's leases ended after them": (confirmed_late(880, 70), 80),
     "the fence came first": (confirmed_late(880, 101), 100),

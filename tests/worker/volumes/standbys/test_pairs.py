@@ -10,6 +10,7 @@ from common.protocol.volume_messages import AssignedActivation
 from tests.support.volume_nodes import eventually
 from tests.worker.volumes.standbys.test_standbys import NAMES, swarm
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
+from worker.volumes.tracking.tracker import OFF_FILE
 
 TERMS = PairTerms(id="p", interval_seconds=2, is_fixed=True)
 RATE = 4
@@ -155,3 +156,25 @@ async def test_a_restarted_target_reports_the_latest_sync_of_a_standby_in_deleti
             leader.b.assign(replace(leader.standby, volumes={}, source_id="", pair=terms))
             await eventually(lambda: report(leader).status)
             assert report(leader).sync == latest
+
+
+@pytest.mark.parametrize("forgets", [False, True])
+async def test_a_missed_write_outlasts_restarts_until_the_last_sync_repairs_it(tmp_path, forgets):
+    async with swarm(tmp_path, rate=RATE) as leader:
+        a, b, tasks = leader.a, leader.b, Tasks(leader.a, leader.b)
+        await a.sync.standbys.tracker.turn_off("a write")
+        missed_id = a.sync.standbys.tracker.missed_id
+        await a.restart()
+        leader.assign(sync_id="", pair=PairTerms(id="p"))
+        await eventually(lambda: tasks.grants and b.sync.standbys._file.is_stored)
+        if forgets:
+            (a.directory / OFF_FILE).unlink()
+            await a.restart()
+        await b.restart()
+        await eventually(lambda: report(leader).status)
+        assert report(leader).status.needs_repair
+        tasks.has_stopped = True
+        leader.assign(pair=replace(TERMS, is_revoked=True))
+        await eventually(lambda: report(leader).status.fenced_id)
+        status = report(leader).status
+        assert (status.needs_repair, status.repaired_id) == (False, missed_id)

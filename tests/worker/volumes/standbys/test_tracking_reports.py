@@ -13,6 +13,7 @@ from common.system.quarantine import Quarantine
 from tests.support.volume_nodes import eventually
 from tests.worker.volumes.standbys.test_standbys import swarm
 from worker.kernel.fs.block_trace import BlockTrace, EventsLostError
+from worker.volumes.standbys.session import SourceSession
 from worker.volumes.tracking import comparison, tracker
 from worker.volumes.tracking.comparison import Slices
 from worker.volumes.tracking.reader import LOSSES_MIN, SYNCS_KEPT, TrackedSource
@@ -100,7 +101,9 @@ async def test_only_a_complete_sync_that_began_after_the_missed_write_repairs(tm
         (tmp_path / OFF_FILE).unlink()
         assert (await sync(), source.cursor, source.needs_repair) == ("", 0, True)
         source.note_synced()
-        assert source.report() == ChangeTracking(why_not="", needs_repair=False)
+        assert source.report() == ChangeTracking(
+            why_not="", needs_repair=False, missed_id=source.tracker.missed_id
+        )
 
 
 async def test_it_stays_off_on_a_full_disk_and_stores_that_later(tmp_path, monkeypatch):
@@ -127,3 +130,24 @@ async def test_the_option_prevents_the_trace(tmp_path, monkeypatch):
     monkeypatch.delattr(tracker, "BlockTrace")
     async with reader(tmp_path, is_enabled=False) as (_, sync):
         assert await sync() == "swarmd runs with --change-tracking=false"
+
+
+async def test_turning_it_on_repairs_a_volume_that_is_too_large_without_it(tmp_path, monkeypatch):
+    run = SourceSession.run
+
+    async def large_and_busy(session, step):
+        result = await run(session, step)
+        return {"copy": False, "prepare": 0 if session._tracked else 60}.get(step, result)
+
+    async with swarm(tmp_path) as leader:
+        node, large = leader.a, Path(leader.a.volumes.path("db"), "large")
+        with large.open("r+b") as file:  # noqa: ASYNC230 - a few bytes
+            file.write(b"hidden from the trace")
+        await leader.run_sync()
+        await node.sync.standbys.tracker.turn_off("a write")
+        monkeypatch.setattr(SourceSession, "run", large_and_busy)
+        assert f"delete {node.directory / OFF_FILE}" in (await leader.run_sync()).error
+        (node.directory / OFF_FILE).unlink()
+        assert (await leader.run_sync()).error == ""
+        assert (leader.directory.tree("db") / "large").read_bytes() == large.read_bytes()
+        await eventually(lambda: node.standby("s1").tracking.needs_repair is False)
