@@ -104,6 +104,7 @@ def test_an_idle_protected_stack_writes_no_raft_entry(tmp_path, caplog):
     check(run(Setup(()), tmp_path, quiet_seconds=120), caplog)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("dies", "failovers"), [(True, 0), (False, 1)])
 def test_a_source_that_misses_a_write_without_a_leader_fails_over_only_after_the_repair(
     dies, failovers, tmp_path, monkeypatch

@@ -132,6 +132,7 @@ async def test_the_option_prevents_the_trace(tmp_path, monkeypatch):
         assert await sync() == "swarmd runs with --change-tracking=false"
 
 
+@pytest.mark.exhaustive
 async def test_turning_it_on_repairs_a_volume_that_is_too_large_without_it(tmp_path, monkeypatch):
     run = SourceSession.run
 
