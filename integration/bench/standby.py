@@ -131,10 +131,14 @@ def _loss_row(title: str, database: Database, writing_since: float = 0) -> Row:
 
 def _peak_rows(title: str, database: Database, seconds: int) -> Iterator[Row]:
     """The machine's speed drifts, so samples with syncs alternate with others. A large accepted loss suspends them."""
-    rates = []
+    rates, shares = [], {role: list[float]() for role in ROLES}
     protect = partial(database.cluster["m1"].ctl, "stack", "protect", "--yes", "--detach", "shop")
     for _ in range(PEAK_SAMPLES):
+        before, began = _usages(database.cluster), time.monotonic()
         with_syncs = _peak_rate(database, seconds)
+        for role, name in ROLES.items():
+            used = usage_of(database.cluster[name]).since(before[name])
+            shares[role].append(100 * used.cpu_seconds / (time.monotonic() - began))
         protect("--max-loss", "4h")
         time.sleep(seconds / 6)  # for the sync in progress
         rates.append((with_syncs, _peak_rate(database, seconds // 2)))
@@ -147,6 +151,8 @@ def _peak_rows(title: str, database: Database, seconds: int) -> Iterator[Row]:
     )
     yield row("standby", f"{title}: no rate limit", "transactions/s", ours, peer)
     yield row("standby", f"{title}: no rate limit, relative", "times", [a / b for a, b in rates])
+    for role, samples in shares.items():
+        yield row("standby", f"{title}: no rate limit: {role}: CPU", "% of a core", samples)
 
 
 def _peak_rate(database: Database, seconds: int) -> float:
