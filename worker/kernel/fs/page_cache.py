@@ -15,6 +15,10 @@ from worker.kernel.fs.ranges import Range
 
 THREADS: Final = 4
 """They hide the disk's latency. More would delay the application's writes, which wait for the inode's lock."""
+_READS_PER_THREAD: Final = 4
+"""Starting a thread costs more CPU time than a read."""
+_QUERY_BYTES: Final = 512 * 1024
+"""Looking up so many pages takes about as long as another query."""
 _CACHED: Final = re.compile(rb"[^\0]+")
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.mmap.restype = ctypes.c_ssize_t
@@ -31,9 +35,21 @@ def read_ranges(file: int, ranges: Sequence[Range], *, is_direct: bool = False) 
     Raises:
         OSError: the disk failed.
     """
-    pages = {part: b"\0" if is_direct else cached_pages(file, *part) for part in ranges}
+    pages = dict.fromkeys(ranges, b"\0") if is_direct else _cached_pages_of(file, ranges)
     found = _read_from_disk(file, [part for part in ranges if 0 in pages[part]])
     return [_with_cached(file, part, found.get(part), pages[part]) for part in ranges]
+
+
+def _cached_pages_of(file: int, ranges: Sequence[Range]) -> dict[Range, bytes]:
+    """Ranges that are close together share one query."""
+    low, high = min(map(min, ranges), default=0), max(map(max, ranges), default=0)
+    if high - low >= len(ranges) * _QUERY_BYTES:
+        return {part: cached_pages(file, *part) for part in ranges}
+    pages, first = cached_pages(file, low, high), low // mmap.PAGESIZE
+    return {
+        (start, end): pages[start // mmap.PAGESIZE - first : -(-end // mmap.PAGESIZE) - first]
+        for start, end in ranges
+    }
 
 
 def cached_pages(file: int, start: int, end: int) -> bytes:
@@ -69,7 +85,8 @@ def _read_from_disk(file: int, ranges: Sequence[Range]) -> dict[Range, bytes]:
     """Nothing if that fails. Ordinary reads follow: they work on every file system, and raise a real error again."""
     if not ranges:
         return {}
-    shares = [ranges[first::THREADS] for first in range(min(THREADS, len(ranges)))]
+    threads = min(THREADS, -(-len(ranges) // _READS_PER_THREAD))
+    shares = [ranges[first::threads] for first in range(threads)]
     try:
         direct = os.open(f"/proc/self/fd/{file}", os.O_RDONLY | os.O_NOATIME | os.O_DIRECT)
         with closing_fd(direct), ThreadPoolExecutor(THREADS) as pool:

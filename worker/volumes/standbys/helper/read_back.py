@@ -13,7 +13,7 @@ from worker.kernel.fs.ranges import Range
 from worker.volumes.tracking.comparison import FILE_BYTES_MAX, Slices
 from worker.volumes.transfer import blocks, inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.content import SEGMENT_BYTES, data_extents
+from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, data_extents
 from worker.volumes.transfer.index import Entry, Index
 from worker.volumes.transfer.sender import Sender, Settling
 from worker.volumes.transfer.writer import TreeWriter
@@ -88,6 +88,10 @@ class ReadBack(Sender):
     ) -> None:
         super().__init__(root, _NoOutput(heartbeat), index, Settling.EXCLUSIVE, sends_renames=True)
         self._written, self._slices = written, slices
+
+    @override
+    def _send_segment(self, number: int, segment: Segment, layout: bytes, checksums: bytes) -> None:
+        self._index.put_segment(number, segment.offset, segment.layout, segment.checksums)
 
     @override
     def _send_content(
