@@ -13,7 +13,7 @@ from worker.kernel.fs.ranges import Range
 from worker.volumes.tracking.comparison import FILE_BYTES_MAX, Slices
 from worker.volumes.transfer import blocks, inodes
 from worker.volumes.transfer import messages as wire
-from worker.volumes.transfer.content import SEGMENT_BYTES, data_extents
+from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, data_extents
 from worker.volumes.transfer.index import Entry, Index
 from worker.volumes.transfer.sender import Sender, Settling
 from worker.volumes.transfer.writer import TreeWriter
@@ -90,6 +90,10 @@ class ReadBack(Sender):
         self._written, self._slices = written, slices
 
     @override
+    def _send_segment(self, number: int, segment: Segment, layout: bytes, checksums: bytes) -> None:
+        self._index.put_segment(number, segment.offset, segment.layout, segment.checksums)
+
+    @override
     def _send_content(
         self, number: int, name: bytes, file: int, status: os.stat_result, old: Entry | None
     ) -> bytes:
@@ -102,7 +106,7 @@ class ReadBack(Sender):
             wanted = [*written, *self._slices.ranges(number, size)]
             plans = blocks.plans(self._index, number, size, data, wanted)
             if self._send_blocks(number, blocks.BlockReader(file, size), plans):
-                return blocks.indexed_digest(self._index, number, size)
+                return self._index.content_digest(number, size)
             return inodes.content_of(old.summary)
         finally:  # the services of this node have more use for the memory
             os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
