@@ -131,7 +131,9 @@ def test_any_range_reads_the_same_past_the_cache(table, is_direct):
     rng = random.Random(2)
     starts = (*rng.sample(range(SIZE), 200), 0, SIZE - 1, SIZE + 5)
     ranges = [(start, start + rng.randint(1, 70_000)) for start in starts]
+    cached = cached_pages(file, 0, SIZE)
     assert read_ranges(file, ranges, is_direct=is_direct) == [content[a:b] for a, b in ranges]
+    assert cached_pages(file, 0, SIZE) == cached
 
 
 def test_a_sync_without_spare_memory_leaves_both_caches_as_they_were(pair, table, monkeypatch):
