@@ -293,7 +293,8 @@ class Agent:
             self._stop_expired_tasks()
             await self._enforce_leases()
             if any(runner.is_leased for runner in self._runners.values()):
-                await self._deps.clock.sleep(LOOK_SECONDS)
+                paired = self._paired
+                await self._deps.clock.sleep(paired.look_seconds() if paired else LOOK_SECONDS)
             else:
                 self._leased.clear()
 

@@ -13,7 +13,7 @@ from common.model.task import Task
 from common.services.disconnect import granting_standbys, grantor_of
 from common.services.service_volumes import writes_to
 from worker.agent.interfaces import Containers
-from worker.agent.lease import Lease
+from worker.agent.lease import LOOK_SECONDS, Lease
 from worker.agent.pauses import Contacts, must_pause
 from worker.agent.task_machine import is_final
 from worker.agent.task_runner import TaskRunner
@@ -48,6 +48,13 @@ class PairedTasks:
             return False
         self._hurried_at = lease.now()
         return True
+
+    def look_seconds(self) -> float:
+        """Until the next check of the leases. While all run on fresh grants, nothing is due before ``must_hurry``."""
+        leased = (runner for runner in self._runners.values() if runner.is_leased)
+        grantors = (None if runner.is_suspended else grantor_of(runner.task) for runner in leased)
+        silences = (self._lease.grantor_silence(key) if key else math.inf for key in grantors)
+        return min(RENEW_SECONDS, max(LOOK_SECONDS, HURRY_SECONDS - max(silences, default=0.0)))
 
     async def pause(self, is_restarting: Callable[[], bool]) -> list[TaskRunner]:
         """Pauses the tasks without contact, and returns those that may resume once the supervisor has their limits."""
