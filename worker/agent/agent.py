@@ -277,7 +277,8 @@ class Agent:
             while True:
                 await self._has_unsaved_contact.wait()
                 self._has_unsaved_contact.clear()
-                await self._deps.run_blocking(self._lease.save)
+                run = _inline if self._lease.saves_to_memory else self._deps.run_blocking
+                await run(self._lease.save)
         finally:
             if self._lease.is_volatile:
                 with suppress(TimeoutError):  # a disk that hangs must not hold up the exit

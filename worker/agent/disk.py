@@ -70,11 +70,14 @@ class Disk:
         self.interval_seconds = LOOK_SECONDS
         self.is_at_rest = False
         """Only every ``LOOK_SECONDS`` does a probe write. The others flush, which a failed file system refuses."""
+        self.expected: tuple[Path, ...] = ()
+        self.on_absent: Callable[[], None] = lambda: None
+        """Called after a probe that has not found one of the ``expected`` directories."""
         self._write_at = 0.0
         self._due, self._probed = Doorbell(clock), Broadcast(clock)
         self._started = self._ended = self._streak = 0
         self._device: int | None = None
-        self._is_suspect = False
+        self._is_suspect = self._is_absent = False
 
     @asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
@@ -93,6 +96,8 @@ class Disk:
             self._write_at = now + LOOK_SECONDS if writes else self._write_at
             async with run_alongside(self._await_answer()):
                 found, self._is_suspect = await in_own_thread(partial(self._look, writes=writes))
+            if self._is_absent:
+                self.on_absent()
             self._ended = self._started
             self._streak = self._streak + 1 if self._is_suspect != bool(self.failure) else 0
             self._note(found, flips=self._streak >= CONFIRMATIONS)
@@ -110,6 +115,7 @@ class Disk:
 
     def _look(self, *, writes: bool) -> tuple[str, bool]:
         """Blocks. An unmounted or replaced file system takes writes, so it must show some content too."""
+        self._is_absent = not all(map(os.path.isdir, self.expected))
         with suppress(OSError):  # the probe meets the same error
             device = self.directory.stat().st_dev
             may_be_other = self.failure or self._device not in (None, device)

@@ -9,10 +9,12 @@ import logging
 import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
 from common.encoding.codec import CodecError, decode, encode
+from common.errors import SwarmdError
 from common.model.pair import GRANT_SECONDS, Grantor, SwarmMoment
 from common.model.task import Task
 from common.services.disconnect import (
@@ -151,6 +153,20 @@ class Lease:
     def is_volatile(self) -> bool:
         """Whether ``save`` has last written to the exec root."""
         return bool(self._volatile and self._written[1])
+
+    @property
+    def saves_to_memory(self) -> bool:
+        """Whether ``save`` cannot block now."""
+        return bool(self._grants) and self._has_tmpfs
+
+    @cached_property
+    def _has_tmpfs(self) -> bool:
+        from worker.containers.secret_env import is_in_memory  # noqa: PLC0415 - only with protection
+
+        try:
+            return self._exec_root is not None and is_in_memory(self._exec_root)
+        except SwarmdError:  # ``save`` reports an error that lasts
+            return False
 
     @property
     def is_saved(self) -> bool:

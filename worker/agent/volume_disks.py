@@ -71,6 +71,7 @@ class VolumeDisks:
         """By name and creation time. It is kept after an unmount, which leaves an empty directory."""
         self._group = asyncio.TaskGroup()
         self._due = Doorbell(deps.clock)
+        deps.root.on_absent = self._due.ring
         self._has_failures = asyncio.Event()
         self.failure = ""
         """Why this node must be fenced although its data root works; "" if it need not."""
@@ -90,7 +91,8 @@ class VolumeDisks:
                 if not urgent or clock.monotonic() >= surveyed_at + LOOK_SECONDS:
                     names, surveyed_at = tuple(self._volumes.assigned.held), clock.monotonic()
                 await self._survey(names)
-                await self._due.wait(URGENT_SECONDS if urgent else LOOK_SECONDS)
+                is_urgent = urgent and not self._deps.root.expected
+                await self._due.wait(URGENT_SECONDS if is_urgent else LOOK_SECONDS)
         raise AssertionError("unreachable: runs until cancelled")
 
     async def verify(self, names: Collection[str]) -> None:
@@ -144,6 +146,9 @@ class VolumeDisks:
             root.interval_seconds = URGENT_SECONDS
         changing = set(self._deps.with_standby()).difference(*volumes.standbys.at_rest.values())
         root.is_at_rest = self._shared.is_at_rest = bool(urgent) and not changing
+        # Its probes then replace the frequent surveys. No other file system may hold them up.
+        expected = self._deps.with_standby() if root.is_at_rest and urgent == {root} else ()
+        root.expected = tuple(Path(volumes.path(name)) for name in expected)
         if volumes.failures or self._shared.failure:  # other volumes may be claimed by now
             self.publish()
 

@@ -83,7 +83,10 @@ class StandbyDirectory:
             return None
         newer = self.journal / RECORD
         found = _read(newer if newer.exists() else self.record)
-        note = self.unchanged.read_bytes() if found and self.unchanged.exists() else b""
+        note = b""
+        if found and self.unchanged.exists():  # a new access time would cost a journal commit
+            with open(os.open(self.unchanged, os.O_NOATIME), "rb") as file:
+                note = file.read()
         if found is None or note != _sealed(found, note[: _TIMES.size]):
             return found
         started_at, at, last_gap_at = _TIMES.unpack_from(note)
