@@ -15,7 +15,7 @@ from typing import Final, Never, TypeVar
 from common.aio.broadcast import Broadcast
 from common.aio.doorbell import Doorbell
 from common.aio.gather import run_alongside
-from common.system.clock import Clock
+from common.system.clock import Clock, until_tick
 from common.system.descriptors import closing_fd
 from common.system.files import sync_directory
 from worker.kernel.fs.reserve import Reserve
@@ -93,7 +93,7 @@ class Disk:
             writes = (
                 bool(self.fault or self.failure) or not self.is_at_rest or now >= self._write_at
             )
-            self._write_at = now + LOOK_SECONDS if writes else self._write_at
+            self._write_at = now + LOOK_SECONDS - 1 if writes else self._write_at  # ticks jitter
             async with run_alongside(self._await_answer()):
                 found, self._is_suspect = await in_own_thread(partial(self._look, writes=writes))
             if self._is_absent:
@@ -104,7 +104,7 @@ class Disk:
             if self._streak:
                 await self._clock.sleep(CONFIRM_SECONDS)
             else:
-                await self._due.wait(self.interval_seconds)
+                await self._due.wait(until_tick(self._clock, self.interval_seconds))
 
     async def check(self) -> str:
         """The error of a probe that begins after this call, even an unconfirmed one; "" if it has none."""

@@ -7,7 +7,9 @@ of the machine ends the boot, too. Grants change it every second, so with those 
 
 import logging
 import math
+import os
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -26,6 +28,7 @@ from common.services.disconnect import (
     kill_seconds,
 )
 from common.system.clock import BootClock
+from common.system.descriptors import closing_fd
 from common.system.files import NEW_SUFFIX
 
 LOOK_SECONDS: Final = 0.5
@@ -59,11 +62,23 @@ def lease_file(state_path: Path) -> Path:
     return state_path.with_name("last-answer")
 
 
+def _write(file: Path, data: bytes, *, in_place: bool) -> None:
+    """A kill cannot tear a write within one page, which costs far less than a new file."""
+    if in_place and len(data) <= os.sysconf("SC_PAGE_SIZE"):
+        with suppress(FileNotFoundError), closing_fd(os.open(file, os.O_WRONLY)) as opened:
+            if os.fstat(opened).st_size == len(data) == os.write(opened, data):
+                return
+    fresh = file.with_name(file.name + NEW_SUFFIX)
+    fresh.write_bytes(data)
+    fresh.replace(file)
+
+
 class Lease:
     """The time of the last contact, from which all leases of this node count."""
 
     def __init__(self, file: Path, clock: BootClock, exec_root: Path | None = None) -> None:
         self._file, self._clock, self._exec_root = file, clock, exec_root
+        self._volatile = exec_root / file.name if exec_root else None
         self._boot_id = ""
         self._last_contact: float | None = None
         self._grants: Mapping[Grantor, float] = {}
@@ -146,10 +161,6 @@ class Lease:
         return replace(sent, at=sent.at + (self.now() - received_at) * (1 - CLOCK_DRIFT))
 
     @property
-    def _volatile(self) -> Path | None:
-        return self._exec_root / self._file.name if self._exec_root else None
-
-    @property
     def is_volatile(self) -> bool:
         """Whether ``save`` has last written to the exec root."""
         return bool(self._volatile and self._written[1])
@@ -185,11 +196,9 @@ class Lease:
         granted = tuple(Granted(grantor=key, at=at) for key, at in grants.items())
         answered = Answered(boot_id=self._boot_id, at=self._last_contact, grants=granted)
         file = self._volatile if self._volatile and grants and not is_last else self._file
-        fresh = file.with_name(file.name + NEW_SUFFIX)
         try:
-            fresh.write_bytes(encode(answered))
-            fresh.replace(file)
-            if self._volatile and file != self._volatile:
+            _write(file, encode(answered), in_place=file is self._volatile)
+            if self._volatile and file is not self._volatile:
                 self._volatile.unlink(missing_ok=True)
         except OSError:
             if not self._has_logged_failure:

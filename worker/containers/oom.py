@@ -72,8 +72,9 @@ class OomScores:
                 self._warn(error)
                 seconds = INTERVAL_SECONDS_MAX, INTERVAL_SECONDS_MAX
             earliest, latest = (min(wait, INTERVAL_SECONDS_MAX) for wait in seconds)
-            await self._clock.sleep(earliest)
-            await self._started.wait(max(latest - earliest, 0))
+            allowed_at = self._clock.monotonic() + earliest
+            await self._started.wait(latest)
+            await self._clock.sleep(max(allowed_at - self._clock.monotonic(), 0))
 
     def adjust(self, running: Sequence[Container]) -> tuple[float, float]:
         """Measures and sets the scores; returns the least and the most seconds until the next time. Blocks."""

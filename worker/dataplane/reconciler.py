@@ -9,7 +9,7 @@ from typing import NamedTuple, Never, Protocol
 from common.engine_api.network_report import NetworkReport, digest
 from common.errors import SwarmdError, SystemFailureError
 from common.protocol.network_records import Record
-from common.system.clock import Clock
+from common.system.clock import Clock, until_tick
 from worker.balancer.unreachable_nodes import EffectiveRecords
 from worker.kernel.net.failures import NetworksError
 
@@ -137,7 +137,7 @@ class Dataplane:
         """Retries failed parts and corrects changes by other programs, until cancelled."""
         next_check = self._clock.monotonic() + CHECK_SECONDS
         while True:
-            await self._clock.sleep(RETRY_SECONDS)
+            await self._clock.sleep(until_tick(self._clock, RETRY_SECONDS))
             async with self._lock:
                 try:
                     await self._retry()

@@ -85,7 +85,7 @@ class StandbyDirectory:
         found = _read(newer if newer.exists() else self.record)
         note = b""
         if found and self.unchanged.exists():  # a new access time would cost a journal commit
-            with open(os.open(self.unchanged, os.O_NOATIME), "rb") as file:
+            with os.fdopen(os.open(self.unchanged, os.O_NOATIME), "rb") as file:
                 note = file.read()
         if found is None or note != _sealed(found, note[: _TIMES.size]):
             return found

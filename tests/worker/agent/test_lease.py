@@ -102,6 +102,28 @@ async def test_grants_reach_the_data_root_only_at_the_exit(world: World, tmp_pat
     assert start().grantor_silence(grantor) == float("inf")
 
 
+@pytest.mark.parametrize("is_tmpfs", [False, True])
+async def test_a_grant_is_saved_in_place(world: World, tmp_path, monkeypatch, is_tmpfs) -> None:
+    monkeypatch.setattr("worker.containers.secret_env.is_in_memory", lambda _: is_tmpfs)
+    (run := tmp_path / "run").mkdir()
+    lease, later = (Lease(world.file, world.boot, run) for _ in range(2))
+    lease.load()
+    lease.renew(lease.now())
+    assert not lease.saves_to_memory
+    inodes = []
+    for name in ("long", "long", "s"):
+        grantor = Grantor(standby_id=name, pair_id="p")
+        terms = TaskLease(seconds=20, grantor=grantor)
+        lease.tasks = [Task(id="t", lease=terms)].copy
+        await world.clock.advance(1)
+        lease.grant(grantor, lease.now())
+        lease.save()
+        later.load()
+        assert (later.grantor_silence(grantor), lease.saves_to_memory) == (0, is_tmpfs)
+        inodes.append((run / world.file.name).stat().st_ino)
+    assert inodes[0] == inodes[1] != inodes[2]
+
+
 def test_a_moment_that_has_not_come_yet_is_not_believed(world: World) -> None:
     world.lease.renew(world.lease.now() + 100)
     world.lease.save()

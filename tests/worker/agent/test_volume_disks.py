@@ -209,6 +209,21 @@ async def test_a_directory_that_disappears_is_noticed_without_a_sync(watched):
         await eventually(lambda: one.node.volumes.is_missing("db"))
 
 
+async def test_at_rest_the_probes_notice_that_without_frequent_surveys(watched, monkeypatch):
+    async with watched() as site:
+        site.node.volumes.standbys.at_rest["s1"] = ["db"]
+        await site.advance(2)
+        surveys, locate = [], volume_disks.locate
+        monkeypatch.setattr(
+            volume_disks, "locate", lambda paths: surveys.append(1) or locate(paths)
+        )
+        await site.advance(LOOK_SECONDS + 4)
+        assert len(surveys) == 1
+        shutil.rmtree(site.path / "volumes/db")
+        await site.advance(2)
+        await eventually(lambda: site.node.volumes.is_missing("db"))
+
+
 async def test_a_writer_that_cannot_be_stopped_fences_the_node(watched):
     mount = Mount(type=MountType.VOLUME, source="db", target="/data")
     task = Task(

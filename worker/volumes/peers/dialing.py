@@ -51,7 +51,7 @@ class Dialer:
     """Once the direct connection has failed, all its streams go through the leader."""
 
     def __init__(self, links: SourceLinks) -> None:
-        self._links, self._is_relayed = links, False
+        self._links, self.is_relayed = links, False
 
     async def dial(self, work: AssignedMove | AssignedStandby) -> ByteStream:
         """A stream to the source.
@@ -59,12 +59,12 @@ class Dialer:
         Raises:
             UnavailableError: it cannot be reached.
         """
-        if work.source_address and not self._is_relayed:
+        if work.source_address and not self.is_relayed:
             try:
                 return await self._links.direct(work.source_id, work.source_address)
             except (SwarmdError, OSError) as error:
                 _log.info("transfer %s is relayed by the leader: %s", work.id, reason_of(error))
-        self._is_relayed = True
+        self.is_relayed = True
         try:
             return await self._links.relayed(work.id)
         except (SwarmdError, OSError) as error:

@@ -18,6 +18,8 @@ from worker.volumes.peers.messages import (
 
 ASSIGNMENT_SECONDS_MAX: Final = 5.0
 """How long a request waits for its move or sync: the target may get its assignments first."""
+IDLE_SECONDS_MAX: Final = 3600.0
+"""Between two requests on one stream."""
 _log = logging.getLogger(__name__)
 
 
@@ -28,8 +30,8 @@ class Source(Protocol):
         """Whether a node may make this request; None: the leader has verified that it is the target."""
         ...
 
-    async def serve(self, stream: ByteStream, request: Request) -> None:
-        """Serves a permitted request."""
+    async def serve(self, stream: ByteStream, request: Request) -> bool | None:
+        """Serves a permitted request. True: another may follow on this stream."""
         ...
 
 
@@ -60,7 +62,10 @@ async def serve_stream(
         )
         source = find(request.move_id)
         if source and move_id in (None, request.move_id) and source.permits(request, node_id):
-            await run_isolated(source.serve(stream, request))
+            while await run_isolated(source.serve(stream, request)) and node_id:
+                request = await receive(stream, Request, IDLE_SECONDS_MAX)
+                if find(request.move_id) is not source or not source.permits(request, node_id):
+                    return
         else:
             refusal = "the source node has no active move or standby of this volume to this node"
             with suppress(UnavailableError):

@@ -44,7 +44,7 @@ WAIT_SECONDS_MAX: Final = 300.0
 LATE_SECONDS: Final = 30.0
 """Beyond the interval: until then, a grant needs no write to the disk."""
 NOTE_SECONDS: Final = LATE_SECONDS - 5
-"""A sync without changes stores its time only if that on the disk is this old."""
+"""A sync without changes stores its time at the latest if that on the disk is this old."""
 _ID_CHARACTERS_MAX: Final = 64
 _log = logging.getLogger(__name__)
 
@@ -69,7 +69,7 @@ class PairTarget:
         """The last is the start of the latest sync whose time is on the disk."""
         self._loaded: SwarmMoment | None = None
         """The time of the data that was on the disk at first."""
-        self._is_activated = self._has_link = False
+        self._is_activated = self._has_link = self._rests = False
         self._costs: deque[SyncCost] = deque(maxlen=SYNCS_KEPT)
         self._frozen_seconds = 0.0
         self.generation: Generation | None = None
@@ -199,11 +199,12 @@ class PairTarget:
     def _due_at(self) -> float:
         if self._grants.is_sync_wished(self._now()):
             return self._began_at + RENEW_SECONDS
-        return (
-            self._allowed_at
-            if self._allowed_at > self._began_at
-            else self._began_at + next_interval(self._terms, self._costs, self._frozen_seconds)
-        )
+        if self._allowed_at > self._began_at:
+            return self._allowed_at
+        interval = next_interval(self._terms, self._costs, self._frozen_seconds)
+        # At rest, the pairs of a node move to the same moments, and so share their wake-ups.
+        early = min(self._began_at % interval, interval / 3) if self._rests and interval else 0.0
+        return self._began_at + interval - early
 
     def note_disk(self, generation: Generation | None, *, is_activated: bool) -> None:
         """Takes what the standby has. Once it is activated it grants nothing, whatever a manager has forgotten."""
@@ -253,7 +254,8 @@ class PairTarget:
         """The source still had the standby's data after that time."""
         if not (self.generation and (sync := self._report.sync)):
             return
-        if self._began_at >= self._synced_at + NOTE_SECONDS:
+        # With each new minute too, so that the standbys of a node share a journal commit.
+        if self._began_at - self._synced_at >= min(NOTE_SECONDS, self._began_at % 60):
             directory = self._deps.volumes.standbys.directory(self.assigned.id)
             started_at = self._deps.clock.now() - (self._now() - self._began_at)
             await run_whole(on_disk(directory.note_unchanged, self.generation, started_at, began))
@@ -262,7 +264,7 @@ class PairTarget:
 
     def end_sync(self, status: SourceStatus | None) -> None:
         """Call it after ``note_disk``; None: the sync has failed."""
-        self._is_failing = status is None
+        self._is_failing, self._rests = status is None, bool(status and status.is_unchanged)
         if status is None:
             self._costs.clear()
         else:

@@ -48,6 +48,8 @@ class StandbySource(StandbyAttempt):
         self._serving = asyncio.Lock()
         self._is_withdrawn = False
         self._baseline = Baseline()
+        self._idle: ByteStream | None = None
+        """That of the latest sync, if it had no changes."""
 
     async def run(self) -> None:
         """Waits until it is cancelled; then ends the sync and removes the indexes."""
@@ -55,6 +57,8 @@ class StandbySource(StandbyAttempt):
             await self.tracking.tracker.keep_draining()
         finally:
             self._is_withdrawn = True
+            if self._idle:
+                self._idle.close()
             self._volumes.changed.notify()
             await run_whole(self._remove_indexes())
 
@@ -82,7 +86,7 @@ class StandbySource(StandbyAttempt):
             return node_id == self.assigned.target_id
         return bool(request.sync_id) and node_id in (None, self.assigned.target_id)
 
-    async def serve(self, stream: ByteStream, request: Request) -> None:
+    async def serve(self, stream: ByteStream, request: Request) -> bool:
         """Serves a sync that has not ended here yet. So connecting more often causes no more freezes."""
         if request.is_link:
             await self.pair.serve_link(
@@ -90,7 +94,7 @@ class StandbySource(StandbyAttempt):
                 lambda: bool(self.assigned.pair) and not self._is_withdrawn,
                 lambda: self.tracking.tracker.missed_id,
             )
-            return
+            return False
         sync_id, volumes = request.sync_id, self.assigned.volumes
 
         def is_requested() -> bool:
@@ -115,6 +119,8 @@ class StandbySource(StandbyAttempt):
             with self._slots.taken(is_first=request.is_first):
                 async with self._serving:
                     await self._serve_sync(stream, request, is_requested)
+                    return self._idle is stream
+        return False
 
     @property
     def _interval(self) -> float:
@@ -132,6 +138,9 @@ class StandbySource(StandbyAttempt):
         self, stream: ByteStream, request: Request, is_requested: Callable[[], bool]
     ) -> None:
         self._instant.freezes.clear()
+        if self._idle and self._idle is not stream:
+            self._idle.close()
+        self._idle = None
         failure: Exception | None = None
         try:
             await self._while_requested(self._send(stream, request), is_requested)
@@ -164,6 +173,7 @@ class StandbySource(StandbyAttempt):
             if is_unchanged:
                 volumes.standbys.at_rest[self.assigned.id] = names
                 await send(stream, replace(status, is_unchanged=True))
+                self._idle = stream
                 return
         self._baseline = Baseline()
         volumes.standbys.at_rest.pop(self.assigned.id, None)

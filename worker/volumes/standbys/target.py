@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import closing
+from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from typing import Final, Never
 
@@ -10,6 +10,7 @@ from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_isolated
 from common.errors import ConflictError, SwarmdError, UnavailableError
 from common.model.standby import StandbyProgress
+from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedActivation, AssignedStandby, MoveImage
 from worker.kernel.fs.reserve import Reserve
 from worker.volumes.attempt import log_failure
@@ -26,6 +27,8 @@ CONNECTIONS_MAX: Final = 2
 """For one sync. A source that has failed closes the first, and gives the reason on the second."""
 BUSY_SECONDS: Final = 1.0
 """Until a busy source is asked again. No stream is held meanwhile."""
+REUSE_SECONDS_MAX: Final = 3.0
+"""For the answer on a stream that was idle. A new one may find another path."""
 RETRY_SECONDS: Final = 10.0
 """After the disk has failed."""
 IMAGE_SECONDS_MIN: Final = 2.0
@@ -50,12 +53,15 @@ class StandbyTarget(StandbyAttempt):
         self._deps, self._slots, self._pair, self._is_current = deps, slots, pair, is_current
         self._copy = StandbyCopy(assigned.id, deps.volumes, deps.clock)
         self._baseline, self._was_unchanged = Baseline(), False
+        self._idle: dict[str, ByteStream] = {}
+        """By its source, the stream of a sync without changes. A handshake would cost more than the next one."""
         self.is_loaded = False
         """Whether ``progress`` describes the disk yet."""
 
     async def run(self) -> Never:
         """Follows the assignment until it is cancelled, which leaves the copy on disk."""
-        async with run_alongside(self._keep_images()):
+        async with AsyncExitStack[None]() as cleanup, run_alongside(self._keep_images()):
+            cleanup.callback(self._close_idle)
             while True:
                 seen, due, seconds = self._inputs(), self._due_sync(), None
                 try:
@@ -65,6 +71,10 @@ class StandbyTarget(StandbyAttempt):
                     log_failure(f"standby {self.assigned.id}", error)
                     seconds = RETRY_SECONDS
                 await self._volumes.changed.until(partial(self._differs_from, seen, due), seconds)
+
+    def _close_idle(self) -> None:
+        while self._idle:
+            self._idle.popitem()[1].close()
 
     def _inputs(self) -> tuple[object, ...]:
         """What ``_step`` reacts to. A move changes the copy too."""
@@ -219,14 +229,21 @@ class StandbyTarget(StandbyAttempt):
     async def _connect(self, request: Request) -> bool:
         """Receives the sync; False if the source is busy."""
         await self._volumes.changed.until(lambda: self._slots.has_room(is_first=request.is_first))
-        with (
-            self._slots.taken(is_first=request.is_first),
-            closing(await Dialer(self._deps.links).dial(self.assigned)) as stream,
-        ):
+        with self._slots.taken(is_first=request.is_first), ExitStack() as cleanup:
+            source_id, dialer = self.assigned.source_id, Dialer(self._deps.links)
+            idle = self._idle.pop(source_id, None) if request.intact_id else None
+            self._close_idle()
+            stream = idle or await dialer.dial(self.assigned)
+            cleanup.callback(stream.close)
             pair = self._pair()
             began = pair.begin_sync() if pair else None
-            await send(stream, request)
-            status = await receive(stream, SourceStatus)
+            try:
+                await send(stream, request)
+                status = await receive(stream, SourceStatus, REUSE_SECONDS_MAX if idle else None)
+            except UnavailableError:
+                if not idle:
+                    raise
+                status = SourceStatus(is_busy=True)  # so it is asked again, on a new stream
             if status.error:
                 raise ConflictError(f"on the source node: {status.error}")
             if status.is_busy:
@@ -240,6 +257,9 @@ class StandbyTarget(StandbyAttempt):
                 await pair.note_unchanged(began)
                 pair.end_sync(status)
                 self._was_unchanged = True
+                if not dialer.is_relayed:
+                    self._idle[source_id] = stream
+                    cleanup.pop_all()
                 return True
             record = pair.record_of(began, status) if pair and began else b""
             await self._copy.receive(stream, request.sync_id, status.records, pair_record=record)

@@ -11,7 +11,7 @@ from typing import Final, Never
 
 from common.aio.isolated_task import run_whole
 from common.errors import ConflictError, SwarmdError
-from common.system.clock import Clock
+from common.system.clock import Clock, until_tick
 from common.system.descriptors import closing_fd
 from common.system.files import replace_durably
 from common.system.quarantine import Quarantine
@@ -175,9 +175,7 @@ class Tracker:
     async def keep_draining(self) -> Never:
         """Each reader runs it."""
         while True:
-            await self._clock.sleep(
-                max(0, self._drained_at + DRAIN_SECONDS - self._clock.monotonic())
-            )
+            await self._clock.sleep(until_tick(self._clock, DRAIN_SECONDS))
             if self._clock.monotonic() >= self._drained_at + DRAIN_SECONDS / 2:
                 self._drained_at = self._clock.monotonic()
                 async with self._lock:

@@ -118,6 +118,22 @@ async def test_at_rest_the_time_advances_without_a_full_sync_and_outlasts_a_rest
         assert report(leader).sync.began.at >= noted
 
 
+@pytest.mark.parametrize("fault", ["close", "pause_reading"])
+async def test_a_lost_idle_stream_fails_no_sync(tmp_path, monkeypatch, caplog, fault):
+    monkeypatch.setattr("worker.volumes.standbys.target.REUSE_SECONDS_MAX", 0.2)
+    async with swarm(tmp_path, rate=20) as leader:
+        Tasks(leader.a, leader.b)
+        leader.assign(sync_id="", pair=replace(TERMS, interval_seconds=20))
+        source = leader.a.sync.standbys.sources.by_id["s1"]
+        await eventually(lambda: source._idle)
+        lost = source._idle
+        getattr(lost._stream, fault)()
+        await eventually(lambda: source._idle not in (None, lost) and lost._stream.has_ended)
+        assert "standby s1 failed" not in caplog.text
+        leader.a.assign()
+        await eventually(lambda: source._idle._stream.has_ended)
+
+
 async def test_a_wish_a_stop_a_write_and_damage_each_end_the_rest(tmp_path):
     async with swarm(tmp_path, rate=20) as leader:
         tasks = Tasks(leader.a, leader.b)
