@@ -68,8 +68,7 @@ def _write(file: Path, data: bytes, *, in_place: bool) -> None:
         with suppress(FileNotFoundError), closing_fd(os.open(file, os.O_WRONLY)) as opened:
             if os.fstat(opened).st_size == len(data) == os.write(opened, data):
                 return
-    fresh = file.with_name(file.name + NEW_SUFFIX)
-    fresh.write_bytes(data)
+    (fresh := file.with_name(file.name + NEW_SUFFIX)).write_bytes(data)
     fresh.replace(file)
 
 

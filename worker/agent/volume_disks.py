@@ -83,7 +83,7 @@ class VolumeDisks:
 
     async def run(self) -> Never:
         """Runs until cancelled."""
-        clock, surveyed_at = self._deps.clock, -math.inf
+        clock, root, surveyed_at = self._deps.clock, self._deps.root, -math.inf
         async with self._group:
             self._group.create_task(self._watch_stops())
             while True:
@@ -91,8 +91,9 @@ class VolumeDisks:
                 if not urgent or clock.monotonic() >= surveyed_at + LOOK_SECONDS:
                     names, surveyed_at = tuple(self._volumes.assigned.held), clock.monotonic()
                 await self._survey(names)
-                is_urgent = urgent and not self._deps.root.expected
-                await self._due.wait(URGENT_SECONDS if is_urgent else LOOK_SECONDS)
+                await self._due.wait(
+                    URGENT_SECONDS if urgent and not root.expected else LOOK_SECONDS
+                )
         raise AssertionError("unreachable: runs until cancelled")
 
     async def verify(self, names: Collection[str]) -> None:

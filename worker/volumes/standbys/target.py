@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, closing
 from functools import partial
 from typing import Final, Never
 
@@ -233,8 +233,7 @@ class StandbyTarget(StandbyAttempt):
             source_id, dialer = self.assigned.source_id, Dialer(self._deps.links)
             idle = self._idle.pop(source_id, None) if request.intact_id else None
             self._close_idle()
-            stream = idle or await dialer.dial(self.assigned)
-            cleanup.callback(stream.close)
+            stream = cleanup.enter_context(closing(idle or await dialer.dial(self.assigned)))
             pair = self._pair()
             began = pair.begin_sync() if pair else None
             try:
