@@ -103,11 +103,10 @@ class StandbyTarget(StandbyAttempt):
                     await self._once(activation.id, partial(self._activate, activation))
             elif sync_id not in ("", self.progress.ended_id):
                 await self._once(sync_id, partial(self._run_sync, self.assigned))
-            elif pair and pair.due_sync and self.progress.has_data:
+            elif pair and (is_routine := bool(pair.due_sync and self.progress.has_data)):
                 await self._routine_sync(pair, self.assigned)
                 if self._was_unchanged:
                     return True
-                is_routine = True
         except SyncCancelledError:
             return False  # the next step follows at once, and may be an urgent activation
         try:
