@@ -277,7 +277,8 @@ class Agent:
             while True:
                 await self._has_unsaved_contact.wait()
                 self._has_unsaved_contact.clear()
-                await self._deps.run_blocking(self._lease.save)
+                run = _inline if self._lease.saves_to_memory else self._deps.run_blocking
+                await run(self._lease.save)
         finally:
             if self._lease.is_volatile:
                 with suppress(TimeoutError):  # a disk that hangs must not hold up the exit
@@ -293,7 +294,8 @@ class Agent:
             self._stop_expired_tasks()
             await self._enforce_leases()
             if any(runner.is_leased for runner in self._runners.values()):
-                await self._deps.clock.sleep(LOOK_SECONDS)
+                paired = self._paired
+                await self._deps.clock.sleep(paired.look_seconds() if paired else LOOK_SECONDS)
             else:
                 self._leased.clear()
 
