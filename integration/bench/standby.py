@@ -20,6 +20,7 @@ from integration.support.former_release import V0_4_0, checkout
 from integration.support.freezer import freeze_probe
 from integration.support.host import TODAY
 from worker.volumes.standby_directory import StandbyDirectory
+from worker.volumes.standbys.unchanged import VALID_SECONDS
 
 PARTS, QUICK_PARTS = "2,10,rest,2-previous,10-previous", "0.1,rest,0.1-previous"
 SAMPLE_SECONDS, QUICK_SECONDS = 30, 6
@@ -45,7 +46,8 @@ def measure() -> Iterator[Row]:
     parts, seconds = (QUICK_PARTS, QUICK_SECONDS) if is_quick else (PARTS, SAMPLE_SECONDS)
     for part in os.environ.get("SWARMD_BENCH_STANDBY", parts).split(","):
         if part == "rest":
-            yield from _at_rest(seconds)
+            # The period includes one full sync of each stack.
+            yield from _at_rest(seconds, 3 * seconds if is_quick else VALID_SECONDS)
         elif part.endswith("-previous"):
             yield from _previous_release(float(part.removesuffix("-previous")), seconds)
         else:
@@ -191,7 +193,7 @@ def _usages(cluster: Cluster) -> dict[str, Usage]:
     return {name: usage_of(host) for name, host in cluster.hosts.items()}
 
 
-def _at_rest(seconds: int) -> Iterator[Row]:
+def _at_rest(seconds: int, period: float) -> Iterator[Row]:
     """The swarms run at the same time, so that the machine's speed is the same for all."""
     with contextlib.ExitStack() as labs:
         releases = {
@@ -212,12 +214,12 @@ def _at_rest(seconds: int) -> Iterator[Row]:
                 lab.deploy(cluster, stack, image="hello:1", entrypoint=command, healthcheck=check)
                 if "unprotected" not in title:
                     lab.protect(cluster, stack)
-        time.sleep(seconds)
+        time.sleep(2 * seconds)
         for cluster in swarms.values():
             for host in cluster.hosts.values():
                 host.inside("sync", "--file-system", str(host.data_root))
         before = {title: _usages(cluster) for title, cluster in swarms.items()}
-        time.sleep(period := 3 * seconds)
+        time.sleep(period)
         for role, name in ({"manager": "m1"} | ROLES).items():
             for title, cluster in swarms.items():
                 cpu, _, written = usage_of(cluster[name]).since(before[title][name])

@@ -46,6 +46,8 @@ PAGE_BYTES, PAGES_PER_SCALE = 8192, 16667
 """With a fill factor of 10."""
 STEP_SECONDS_MAX = 600
 CGROUPS = Path("/sys/fs/cgroup")
+MEMORY = Path("/dev/shm")
+"""For the exec roots, which are in memory on a real host."""
 _lab_numbers = itertools.count()
 
 
@@ -91,6 +93,7 @@ def rented_swarm(release: Release) -> Iterator[Cluster]:
         cluster.set_conditions(dict.fromkeys(hosts, RENTED))
         for host in cluster.hosts.values():
             host.release, host.has_own_session = release, True
+            host.paths = replace(host.paths, exec_root=MEMORY / host.name)
             host.options += ["--log-level", "info"]
         cluster.start()
         if (CGROUPS / "cpuacct").exists():  # the lab joins only the controllers that it limits
