@@ -265,3 +265,14 @@ def test_no_program_inherits_a_descriptor_of_the_trace(partition, cleanup):
     before = inherited()
     Traced(partition, cleanup)
     assert inherited() == before
+
+
+def test_a_drain_is_needed_only_after_a_write(cleanup):
+    traced = Traced(
+        cleanup.enter_context(mounted("ext4", "-O^has_journal", options="noinit_itable")), cleanup
+    )
+    run("sync", "--file-system", f"/proc/{os.getpid()}/fd/{traced.directory}")
+    traced.changes()
+    assert not traced.trace.has_writes()
+    traced.write(0, PAGE)
+    assert traced.trace.has_writes()

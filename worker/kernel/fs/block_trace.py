@@ -84,6 +84,12 @@ class BlockTrace:
     def _sectors_written(self) -> int:
         return int((self._disk.path / "stat").read_bytes().split()[_SECTORS_WRITTEN])
 
+    def has_writes(self) -> bool:
+        """Whether the disk has counted any since the previous drain. It does not block."""
+        with suppress(OSError):  # a drain reports it
+            return self._sectors_written() != self._counted
+        return True
+
     def drain(self) -> list[Range]:
         """The bytes of the file system's device that were written or discarded since the previous drain.
 

@@ -179,5 +179,5 @@ class Tracker:
             if self._clock.monotonic() >= self._drained_at + DRAIN_SECONDS / 2:
                 self._drained_at = self._clock.monotonic()
                 async with self._lock:
-                    for disk in self._disks.values():
+                    for disk in filter(lambda disk: disk.trace.has_writes(), self._disks.values()):
                         await run_whole(asyncio.to_thread(disk.drain))
