@@ -1,5 +1,6 @@
 """``quickstart.sh down`` and ``install.sh uninstall`` on a host with containers that were started by hand."""
 
+import secrets
 import shutil
 from collections.abc import Iterator
 
@@ -11,6 +12,7 @@ from integration.support.pretend_host import PretendHost, pretend_host
 QUICKSTART, INSTALL = REPOSITORY / "quickstart.sh", REPOSITORY / "install.sh"
 BIN = REPOSITORY / ".venv/bin"
 SECONDS_MAX = 300
+TRACEFS = "/sys/kernel/tracing"
 
 
 @pytest.fixture
@@ -56,7 +58,10 @@ def test_uninstall_is_refused_while_containers_run_unless_forced(
     assert refused.returncode == 1
     assert "containers are running on this host: byhand. Stop them" in refused.stderr
     assert host.run(BIN / "swarmctl", "ps", "-q").stdout
+    unused_trace = f"swarmd-{secrets.token_hex(8)}"  # as a killed swarmd leaves it
+    _in_trace_instances(host, f"mkdir {unused_trace}")
     host.run(INSTALL, "uninstall", "--force", *purge)
+    assert unused_trace not in _in_trace_instances(host, "ls")
     assert host.picture() ^ before == set()
     assert host.path("/var/lib/swarmd").exists() != bool(purge)
     assert not host.path("/opt/swarmd").exists()
@@ -93,6 +98,11 @@ def test_quickstart_leaves_an_installed_swarmd_alone(host: PretendHost) -> None:
     host.run(INSTALL, "uninstall", "--purge")
     assert not host.path("/var/lib/swarmd").exists()
     assert "nothing to undo" in host.run(QUICKSTART, "down").stdout
+
+
+def _in_trace_instances(host: PretendHost, command: str) -> str:
+    script = f"mount -t tracefs tracefs {TRACEFS} && cd {TRACEFS}/instances && {command}"
+    return host.run("unshare", "--mount", "sh", "-c", script).stdout
 
 
 def _install(host: PretendHost) -> None:
