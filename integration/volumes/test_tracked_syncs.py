@@ -235,6 +235,17 @@ def test_the_comparison_finds_a_missed_change_and_an_untracked_sync_repairs_it(
 
 
 @ON_ONE_DISK
+@pytest.mark.parametrize("size", [1, 17_000, 660_000, 786_432, 790_000])
+def test_a_file_that_has_shrunk_is_no_missed_write(pair, table, size):
+    os.ftruncate(table, 800_000)
+    pair.sync()
+    os.ftruncate(table, size)
+    pair.source_slices = pair.target_slices = EVERYTHING
+    pair.sync()
+    assert pair.copy() == pair.original()
+
+
+@ON_ONE_DISK
 def test_a_long_comparison_sends_heartbeats(pair, table, reads, monkeypatch):
     """Otherwise the target would give up, and each later sync would have more to compare."""
     steps = []

@@ -130,9 +130,9 @@ def read_segment(file: int, offset: int, extents: list[Range], size: int) -> Seg
 
 
 def assemble(pieces: Sequence[tuple[int, bytes]], length: int) -> bytes:
-    """The pieces at their offsets, and zeros elsewhere."""
+    """The pieces at their offsets, and zeros elsewhere. Beyond the end of a file, the length is negative."""
     parts, position = list[bytes | memoryview](), 0
-    for start, piece in (*pieces, (length, b"")):
+    for start, piece in (*pieces, (max(length, 0), b"")):
         parts += filter(None, (_ZEROS[position:start], piece))
         position = start + len(piece)
     return b"".join(parts)
