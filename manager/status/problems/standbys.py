@@ -138,13 +138,13 @@ class StandbyCheck:
             return
         host, age = name_of_node(state, best.target_id), self._now - best.data_at
         is_known = self._has_quorum or best.pair is None  # a pair syncs on, and tells only a leader
-        if is_known and age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
+        if is_late := is_known and age > LATE_INTERVALS * interval + LATE_SLACK_SECONDS:
             reason = f"its standby on {host} is {exact_span(age)} old"
             outdated = targets.outdated_source(state, group.node_id)
             others = [outdated] if outdated else map(self._progress, standbys)
             yield _problem(group, "standby-late", "standby is late", reason, *others)
         if repair := failover.why_needs_repair(state, best):
-            reasons = [repair.text(state), self._progress(best)]
+            reasons = [repair.text(state), "" if is_late else self._progress(best)]
             if best.error and best.tracking.has_missed_write:
                 move = swarmctl("volume move", group.copies[0].name, host)
                 reasons.append(
