@@ -179,7 +179,13 @@ class VolumeData:
         """For the source of a move that an activation has set aside."""
         if not is_left_by_move(copy) or (name := original_name(self.name)) == self.name:
             return []
-        return _volume_data(self._state, name, ()).successors(copy)
+        # A history between the two may be left only on another copy that was set aside.
+        aside = (
+            other for other in self._state.copies.values() if original_name(other.name) == name
+        )
+        histories = {found.id: HistoryData(found) for found in map(history_of, aside) if found}
+        histories |= _volume_data(self._state, name, ()).histories
+        return VolumeData(self._state, name, histories).successors(copy)
 
     def refreshes(self, key: str) -> list[VolumeCopy]:
         """The available copies that ``stack clone --replace`` has put in the place of a clone's history."""

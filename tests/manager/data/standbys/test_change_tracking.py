@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from common.features import PAIRS
+from common.model.node import NodeState
 from common.model.standby import ChangeTracking, StandbyProgress
 from common.operation import OperationState
 from manager.cluster.reasons import Code
@@ -13,6 +14,7 @@ from manager.status.problems.drill.survival import survival
 from manager.status.problems.survey import Survey
 from manager.status.problems.volumes import last_copy_problems
 from manager.volumes import upkeep
+from manager.volumes.claims import is_left_by_move
 from tests.manager.data.protection.test_protect import downgrade, status
 from tests.support import fake_standbys
 from tests.support.protected import SHOP, protect
@@ -170,3 +172,18 @@ async def test_the_source_of_a_move_keeps_its_week_after_a_tracked_standby_takes
         found.world.disks.of(found.ids["w1"])["data"].is_unreadable = not is_readable
         await found.advance(400)
         assert (verified in found.on_disk("w1").values()) != is_readable
+
+
+async def test_that_source_is_no_last_copy_after_further_failovers(report):
+    async with site() as found:
+        await report(found, ON)
+        await found.move("w2")
+        for host in ("w2", "w1", "w2"):
+            await found.advance(70)
+            await found.lose(host)
+            assert await found.recover(host) == ""
+            await found.set_state(host, NodeState.READY)
+        await found.advance(10)
+        moved = {copy.name for copy in found.state.copies.values() if is_left_by_move(copy)}
+        assert len(moved) == 2
+        assert not moved & {item.name for item in last_copy_problems(found.state, 0)}
