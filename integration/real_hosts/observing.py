@@ -20,7 +20,7 @@ PYTHON = "env -C /root/swarmd PYTHONPATH=/root/swarmd:/root/test-tools BLOCKED_S
 PYTEST = (
     "pytest -q -rs --tb=short --noconftest -c /dev/null --rootdir . -o markers=exhaustive -p no:cacheprovider "
     "integration/volumes/test_observing.py integration/volumes/test_disk_trace.py "
-    "integration/real_hosts/traced_disks.py"
+    "integration/volumes/test_holes.py integration/real_hosts/traced_disks.py"
 )
 PYTEST_SECONDS_MAX = 3600.0
 SYNC_SECONDS_MAX = 60.0

@@ -65,8 +65,16 @@ def read_map(file: int, size: int) -> ExtentMap | None:
     return found
 
 
-def _extents(file: int, size: int) -> Iterator[tuple[int, ...]]:
-    request, start = bytearray(FIEMAP.size + _EXTENTS_PER_CALL * _EXTENT.size), 0
+def first_written(file: int, start: int, end: int) -> int:
+    """The first offset in a range that has data on the disk, or else its end. Raises as ``read_map`` does."""
+    for offset, _, length, flags in _extents(file, end, start):
+        if not flags & (_UNWRITTEN | _DELAYED) and offset + length > start:
+            return min(max(offset, start), end)
+    return end
+
+
+def _extents(file: int, size: int, start: int = 0) -> Iterator[tuple[int, ...]]:
+    request = bytearray(FIEMAP.size + _EXTENTS_PER_CALL * _EXTENT.size)
     while start < size:
         FIEMAP.pack_into(request, 0, start, size - start, 0, 0, _EXTENTS_PER_CALL, 0)
         fcntl.ioctl(file, FS_IOC_FIEMAP, request)

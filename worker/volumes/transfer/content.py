@@ -9,6 +9,8 @@ from typing import Final
 
 from xxhash import xxh3_128, xxh3_128_digest
 
+from worker.kernel.fs.extent_map import first_written
+from worker.kernel.fs.filesystems import XFS, magic_of
 from worker.kernel.fs.ranges import Range
 from worker.volumes.transfer.inodes import DIGEST_BYTES
 
@@ -106,7 +108,11 @@ def data_extents(file: int, size: int) -> Iterator[Range]:
     end = 0
     while end < size:
         start = _seek(file, end, os.SEEK_DATA)
-        if start is None or start >= size:
+        start = size if start is None else min(start, size)
+        # On Linux 6.1, a hole in a copy-on-write reservation also hides the uncached data in the rest of it.
+        if start > end and magic_of(file) == XFS:
+            start = first_written(file, end, start)
+        if start == size:
             return
         end = min(max(_seek(file, start, os.SEEK_HOLE) or size, start + 1), size)
         yield start, end
