@@ -59,10 +59,8 @@ class Segment(SegmentSummary):
 
 def content_digest(checksums: Iterable[tuple[int, bytes]], size: int) -> bytes:
     """Of a file's segments, by offset. Zeros count as holes, because file systems differ in what they allocate."""
-    digest, zeros = (
-        xxh3_128(),
-        (zero_checksums(SEGMENT_BYTES), zero_checksums(size % SEGMENT_BYTES)),
-    )
+    zeros = zero_checksums(SEGMENT_BYTES), zero_checksums(size % SEGMENT_BYTES)
+    digest = xxh3_128()
     for row in checksums:
         if row[1] not in zeros:
             digest.update(b"%d %b" % row)
