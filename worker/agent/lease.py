@@ -77,7 +77,6 @@ class Lease:
 
     def __init__(self, file: Path, clock: BootClock, exec_root: Path | None = None) -> None:
         self._file, self._clock, self._exec_root = file, clock, exec_root
-        self._volatile = exec_root / file.name if exec_root else None
         self._boot_id = ""
         self._last_contact: float | None = None
         self._grants: Mapping[Grantor, float] = {}
@@ -158,6 +157,10 @@ class Lease:
             return None
         sent, received_at = self._told
         return replace(sent, at=sent.at + (self.now() - received_at) * (1 - CLOCK_DRIFT))
+
+    @cached_property
+    def _volatile(self) -> Path | None:
+        return self._exec_root / self._file.name if self._exec_root else None
 
     @property
     def is_volatile(self) -> bool:

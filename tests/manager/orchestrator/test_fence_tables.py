@@ -543,4 +543,5 @@ EQUIVALENT = {
 def test_the_tables_kill_every_mutant(module):
     # See tests/worker/agent/test_lease.py.
     file_access = ("load", "_load", "save", "is_saved", "_volatile", "is_volatile")
+    file_access += ("_write", "saves_to_memory", "_has_tmpfs")
     assert TABLES.survivors(module, skipped=file_access) == sorted(EQUIVALENT[module])

@@ -124,6 +124,15 @@ async def test_a_grant_is_saved_in_place(world: World, tmp_path, monkeypatch, is
     assert inodes[0] == inodes[1] != inodes[2]
 
 
+@pytest.mark.parametrize("exec_root", [None, "missing"])
+def test_saving_may_block_without_a_usable_exec_root(world, tmp_path, exec_root):
+    lease = Lease(world.file, world.boot, exec_root and tmp_path / exec_root)
+    grantor = Grantor(standby_id="s", pair_id="p")
+    lease.tasks = [Task(id="t", lease=TaskLease(seconds=20, grantor=grantor))].copy
+    lease.grant(grantor, lease.now())
+    assert (lease.grantor_silence(grantor), lease.saves_to_memory) == (0, False)
+
+
 def test_a_moment_that_has_not_come_yet_is_not_believed(world: World) -> None:
     world.lease.renew(world.lease.now() + 100)
     world.lease.save()
