@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from integration.real_hosts.machine import Machine, has_kvm
@@ -26,6 +27,8 @@ PYTEST_SECONDS_MAX = 3600.0
 SYNC_SECONDS_MAX = 60.0
 LIFECYCLE = re.compile(r"Type|Exec|Sockets|Restart|Timeout|KillMode|\w+Directory")
 """The settings of swarmd's unit that restrict nothing."""
+PROCESSORS = 2
+"""Each has a trace buffer of its own."""
 DISK_BYTES = 16 * 1024**3
 CONTROLLERS = (
     "virtio-scsi-pci",
@@ -41,8 +44,12 @@ DISKS = {
 
 
 def hardware(directory: Path) -> list[str]:
-    """Creates empty disks, and returns qemu's options. Each CPU has a trace buffer, so there are two."""
-    options = ["-smp", "2", *(word for name in CONTROLLERS for word in ("-device", name))]
+    """Creates empty disks, and returns qemu's options."""
+    options = [
+        "-smp",
+        str(PROCESSORS),
+        *(word for name in CONTROLLERS for word in ("-device", name)),
+    ]
     if (
         not has_kvm()
     ):  # with a later model the kernel copies with `rep movsb`, which is emulated byte by byte
@@ -74,10 +81,14 @@ def race(host: Machine, syncs: int, seed: int) -> int:
     """Divides the syncs among the devices, and returns how many have run. Only loop disks are filled and cut."""
     places = ["", "", *(f"--directory {path}" for path in host.run("ls -d /srv/traced/*").split())]
     share = -(-syncs // len(places))
-    for number, place in enumerate(places):
+
+    def race_at(number: int, place: str) -> None:
         first = seed + number * (share | 1)  # its parity selects the file system of a loop disk
         module = f"integration.chaos.tracked_syncs --syncs {share} --seed {first} {place}"
         _output(host, module, share * SYNC_SECONDS_MAX)
+
+    with ThreadPoolExecutor(PROCESSORS) as pool:
+        list(pool.map(race_at, range(len(places)), places))
     return share * len(places)
 
 
