@@ -37,6 +37,8 @@ UP_SECONDS_MAX = 900.0
 COMMAND_SECONDS_MAX = 600.0
 PATIENCE_SECONDS = 300.0
 OUTPUT_LINES_MAX = 12
+CONSOLE_LINES_MAX = 100
+SSH_FAILED = 255
 SSH_PROBE_SECONDS = 60.0
 
 
@@ -201,6 +203,10 @@ class Machine:
             print(f"    {line}")
         print(f"    [{done.returncode}, {time.monotonic() - began:.1f} s]", flush=True)
         if check and done.returncode:
+            if done.returncode == SSH_FAILED:  # the kernel or qemu may have crashed
+                for suffix in ("console", "log"):
+                    text = (self._directory / f"{self.name}.{suffix}").read_text(errors="replace")
+                    print(*text.splitlines()[-CONSOLE_LINES_MAX:], sep="\n")
             raise CommandFailedError(f"{self.name}: {script}: exit code {done.returncode}")
         return done.stdout.strip()
 
