@@ -16,6 +16,13 @@ SETUP = (
     # systemd disables the io controller if no unit uses it.
     "systemd-run --quiet --unit keep-io --property IOAccounting=yes sleep infinity"
 )
+KEEP_TRACEPOINTS = (
+    "set -e; cd /sys/kernel/tracing/instances; mkdir keep{1,2}; "
+    "for event in keep{1,2}/events/block/block_{rq_complete,bio_complete,bio_queue}; do "
+    "echo 'dev == 0' >$event/filter; echo 1 >$event/enable; done"
+)
+"""The kernel patches its code for the first two users of a tracepoint. With several emulated CPUs, qemu 7.2 may keep
+the temporary breakpoint of such a patch in its translated code, and the machine hangs."""
 HAS_IO_CONTROLLER = "grep -w io /sys/fs/cgroup/cgroup.subtree_control"
 PYTHON = "env -C /root/swarmd PYTHONPATH=/root/swarmd:/root/test-tools BLOCKED_SECONDS=2 HAS_TRACED_DISKS=1 python3"
 PYTEST = (
@@ -97,6 +104,8 @@ def observing(machines: Machines) -> str:
     syncs, seed = int(os.environ.get("SYNCS", "5000")), int(os.environ.get("SEED", "0"))
     with tempfile.TemporaryDirectory(prefix="disks-") as directory:
         host = machines.with_hardware(*hardware(Path(directory)))
+    if not has_kvm():
+        host.run(KEEP_TRACEPOINTS)
     host.run(SETUP)
     host.run("sh /root/swarmd/integration/real_hosts/disks.sh")
     host.run("echo integrity >/sys/kernel/security/lockdown")  # as with Secure Boot
