@@ -39,6 +39,8 @@ HOSTS: Final = "hosts"
 """Managers keep swarm time, and retire subnets of ingress; agents report their clocks, and measure paths."""
 PAIRS: Final = "pairs"
 """Managers store pairs, and what a failover needs of a host; pairs sync and renew leases by themselves."""
+RELEASES: Final = "releases"
+"""Managers apply whole releases, and store settings by route and volume; agents wait for published ports."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -56,6 +58,7 @@ _SINCE: Final = {
     GUARDS: (0, 5, 0),
     HOSTS: (0, 5, 0),
     PAIRS: (0, 5, 0),
+    RELEASES: (0, 5, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

@@ -187,7 +187,13 @@ def test_an_upgrade_and_a_rollback_keep_the_data_and_the_requests() -> None:
             step("m1", TODAY, "manager-upgraded")
             step("m1", old, "manager-rolled-back")
             step("m1", TODAY, "manager-upgraded-again")
-            before["/swarm"]["SwarmdFeatures"] += ["protection", "guards", "hosts", "pairs"]
+            before["/swarm"]["SwarmdFeatures"] += [
+                "protection",
+                "guards",
+                "hosts",
+                "pairs",
+                "releases",
+            ]
             step("m2", TODAY, "all-upgraded")
             check_credential(cluster)
             backup = manager.ctl("backup", "now", "-q").stdout
