@@ -12,8 +12,8 @@ Why a ``SYNCED`` stop has them all. The order of commits shows that the sync has
 4. A later task status, by the leaders' clocks, or a rollback of the swarm returns the stop to step 1.
 5. The failover calls ``noted`` itself, so it also sees a stop that the sync loop has not stored yet.
 
-The exceptions fall back to the accepted loss: a removed service that seems to run under a new name
-(``_has_successor``), and stops that the loss of the host has interrupted (``without_accidents``, ``_is_lost_run``).
+The exceptions fall back to the accepted loss, because a wanted service writes to the volumes: a new one has started
+since (``_is_taken_over``), or the loss of the host has interrupted a stop (``without_accidents``, ``_is_lost_run``).
 """
 
 import math
@@ -26,7 +26,7 @@ from common.model.node import is_down, is_down_or_removed, is_shutting_down
 from common.model.service import Replicated, Service
 from common.model.standby import Standby, Stop, StopStage
 from common.model.task import Task, TaskState, keeps_running, may_run
-from common.services.jobs import slot_count
+from common.services.jobs import slot_count, stack_of
 from common.services.scaling import autoscale_of, is_asleep, wanted_replicas, wants_no_tasks
 from common.services.service_volumes import writes_to
 from manager.store.state import State
@@ -37,10 +37,6 @@ from manager.volumes.standbys import copied_group, interim_group, source_copies
 
 REMOVED_MAX: Final = 100
 """The most stops that are kept for services of which nothing else is left."""
-NOTING_SECONDS: Final = 0.5
-"""A stop may be noted this much after the start of the task that has waited for it."""
-DEPLOY_SECONDS: Final = 2.0
-"""A deploy creates a service at most this long after the tasks of one that it has pruned have ended."""
 _STOPPING = Stop(stage=StopStage.STOPPING)
 
 
@@ -63,7 +59,7 @@ def noted(state: State, standby: Standby, now: float) -> Standby:
             ending = [one for one in own if one.desired_state > TaskState.RUNNING]
             stops[name] = _advanced(state, known, ending, now)
     for name, stop in stops.items():
-        if _is_removed(state, name) and _has_successor(state, standby, stop, tasks):
+        if _is_removed(state, name) and _is_taken_over(state, standby, name, stop, tasks):
             stops[name] = replace(stop, stage=StopStage.SYNCED)
     gone = [name for name in stops if name not in stopped and _is_removed(state, name)]
     # The sync that follows the latest of them follows the earlier ones too.
@@ -84,10 +80,10 @@ def without_accidents(state: State, group: VolumeGroup, standby: Standby) -> Sta
         return standby
     services = {one.service.id: one.service for one in group.users if one.volume.writes}
     wanted = [one for one in services.values() if one.protection and _is_server(one)]
-    if wanted and (interrupted or any(_has_replaced(one, standby) for one in wanted)):
+    if wanted and (interrupted or any(_was_wanted(state, one, standby) for one in wanted)):
         return replace(standby, stops={})
     removed = {name for name, key in interrupted.items() if key not in state.services}
-    if sum(_is_successor(one, standby) for one in services.values()) < len(removed):
+    if sum(_is_new_writer(one, standby) for one in services.values()) < len(removed):
         return standby
     left = {name: stop for name, stop in standby.stops.items() if name not in removed}
     return replace(standby, stops=left)
@@ -104,16 +100,23 @@ def _is_server(service: Service) -> bool:
     return service.job_status is None and not wants_no_tasks(service)
 
 
-def _is_successor(writer: Service, standby: Standby) -> bool:
-    """Whether it may take the place of a service whose removal no sync has followed, as after a rename."""
+def _is_new_writer(writer: Service, standby: Standby) -> bool:
+    """Whether it is to run, and was created after the latest sync, as by a rename."""
     return _is_server(writer) and writer.created_at > standby.data_at
 
 
-def _has_replaced(writer: Service, standby: Standby) -> bool:
-    """Whether it was created together with a stop, so that a deploy was under way and the stack never at rest."""
-    moments = (stop.at for stop in standby.stops.values() if stop.stage is not StopStage.SYNCED)
-    return _is_successor(writer, standby) and any(
-        writer.created_at <= at + DEPLOY_SECONDS for at in moments
+def _was_wanted(state: State, writer: Service, standby: Standby) -> bool:
+    """Whether a new service or its release existed when a stop was complete, so that the stack was never at rest."""
+    stack = state.stacks.get(stack_of(writer))
+    releases = [state.releases[key] for key in stack.release_ids] if stack else []
+    starts = [
+        release.created_at
+        for release in releases
+        if any(member.service_id == writer.id for member in release.members)
+    ]
+    since = min([writer.created_at, *starts])
+    return _is_new_writer(writer, standby) and any(
+        since <= stop.at for stop in standby.stops.values() if stop.stage is not StopStage.SYNCED
     )
 
 
@@ -217,14 +220,18 @@ def _scaled_down(state: State, users: Sequence[LiveUser], tasks: Sequence[Task])
     return [user.service for user in users if user.service.id not in remaining]
 
 
-def _has_successor(state: State, standby: Standby, stop: Stop, tasks: Sequence[Task]) -> bool:
+def _is_taken_over(
+    state: State, standby: Standby, name: str, stop: Stop, tasks: Sequence[Task]
+) -> bool:
     """Whether a new service has started on the source after the stop. As after an update, the stop is then over."""
     if stop.stage not in (StopStage.STOPPED, StopStage.REQUESTED) or not standby.is_complete:
         return False
-    running = (one for one in tasks if keeps_running(one))
-    later = (one for one in running if one.status.applied_at >= stop.at - NOTING_SECONDS)
+    # The leader may note the stop only after the start of the task that has waited for it.
+    ends = (task.status.applied_at for task in tasks if task.service_name == name)
+    ended_at = max(ends, default=stop.at)
+    later = (task for task in tasks if keeps_running(task) and task.status.applied_at >= ended_at)
     services = filter(None, (state.services.get(one.service_id) for one in later))
-    return any(_is_successor(one, standby) for one in services)
+    return any(_is_new_writer(one, standby) for one in services)
 
 
 def _follows_load(service: Service) -> bool:

@@ -4,7 +4,9 @@ import pytest
 
 from common.model.node import Availability, NodeState, Role
 from common.model.service import Replicated
-from manager.store.changes import Delete
+from common.model.stack import Release
+from manager.services.stacks import releases
+from manager.store.changes import Delete, Update
 from tests.manager.data.standbys.test_failed_disks import set_lost
 from tests.manager.data.standbys.test_one_instant import DB, deploy, hosts, lose, mount, shop, until
 from tests.support.protected import protect
@@ -38,16 +40,41 @@ async def test_it_fails_over_after_a_stop_and_a_start_on_the_dead_host():
         assert one.rows() == {"1@w2": DB}
 
 
-@pytest.mark.parametrize(("pause", "rows"), [(0, {"1@w2": DB[:1]}), (5, {})])
-async def test_a_rename_that_the_death_interrupts_is_no_planned_stop(pause, rows):
+@pytest.mark.parametrize("pause", [0, 5])
+@pytest.mark.parametrize(("is_one_release", "rows"), [(True, {"1@w2": DB[:1]}), (False, {})])
+async def test_a_rename_that_the_death_interrupts_is_no_planned_stop(pause, is_one_release, rows):
     async with shop() as one:
         one.agents.unreachable.add(one.ids["w2"])
+        if is_one_release:
+            draft = Release(id="r", stack="shop", number=0)
+            changes = releases.started(one.state, draft, one.made.clock.now(), lambda: "baseline")
+            await one.world.store.propose(changes)
         await remove(one, "db", "app")
         await one.advance(0.5 + pause)
         one.kill()
         await deploy(one, store="data")
+        if is_one_release:
+            written = [Update(object=one.state.services["store"])]
+            await one.world.store.propose(releases.recorded(one.state, "r", written, 0.0))
         await lose(one)
         assert one.rows("store") == rows
+
+
+@pytest.mark.parametrize("is_synced", [True, False])
+async def test_a_stack_that_is_removed_in_steps_fails_over_only_with_its_last_writes(is_synced):
+    async with shop() as swarm:
+        await remove(swarm, "app")
+        await swarm.advance(20)
+        if not is_synced:
+            swarm.agents.unreachable.add(swarm.ids["w2"])
+        await swarm.made.write("last")
+        await remove(swarm, "db")
+        await swarm.advance(10)
+        rows = swarm.on_disk("w1")["data"]
+        swarm.kill()
+        await deploy(swarm, store="data")
+        await lose(swarm)
+        assert swarm.rows("store") == ({"1@w2": rows} if is_synced else {})
 
 
 @pytest.mark.parametrize("removes", [True, False])

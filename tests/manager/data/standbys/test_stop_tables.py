@@ -6,6 +6,7 @@ import pytest
 
 from common.model.node import Availability
 from common.model.service import JobStatus, Scaling
+from common.model.stack import STACK_LABEL, Member, Release, Stack
 from common.model.standby import Activation, Stop, StopStage
 from common.model.task import TaskState
 from common.model.volume import Staleness, StaleReason, VolumeUser
@@ -125,8 +126,10 @@ RENAMES = {
     "a new service runs": (known(STOPPED), *successor(), SYNCED),
     "it runs during the sync": (known(REQUESTED), *successor(), SYNCED),
     "it runs beside the old task": (ENDS, *successor(), STOPPING),
-    "it ran 0.5 s before the stop": (known(STOPPED), *successor(runs_at=899.5), SYNCED),
-    "it ran 0.6 s before the stop": (known(STOPPED), *successor(runs_at=899.4), STOPPED),
+    "it ran before the stop": (known(STOPPED), *successor(runs_at=899.9), STOPPED),
+    "the stop is noted after its start": (ENDED, *successor(), replace(SYNCED, at=NOW)),
+    "it ran before the last task ended": (
+        known(STOPPED), ENDED, task(2, TaskState.SHUTDOWN, of=DATABASE, since=850), *successor(runs_at=899.9), STOPPED),
     "it is only starting": (known(STOPPED), *successor(state=TaskState.STARTING), STOPPED),
     "it is as old as the last sync": (known(STOPPED), *successor(created_at=800), STOPPED),
     "it runs before the first sync": (known(STOPPED, data_at=0), *successor(), STOPPED),
@@ -178,6 +181,14 @@ def forgotten_stops(count, *objects):
     return many.keys() - stops.noted(state_with(*objects), standby(stops=many), NOW).stops.keys()
 
 
+def released(began_at, service_id=OTHER.id):
+    """A protected writer that was created long after the stop, and a release of its stack."""
+    members = tuple(Member(name=key, service_id=key, revision=1) for key in (service_id, "cache"))
+    release = Release(id="r", stack="shop", number=1, created_at=began_at, members=members)
+    writer = created(950, labelled(SAFE, {STACK_LABEL: "shop"}))
+    return writer, release, Stack(id="shop", release_ids=("r",))
+
+
 INTERRUPTED = known(STOPPED, interrupted={"db": "db"})
 SAFE = protected(OTHER)
 ACCIDENTS = {
@@ -192,9 +203,12 @@ ACCIDENTS = {
     "its node was drained": (INTERRUPTED, SAFE, replace(DRAINED, status=DEAD.status), ["db"]),
     "all of it is scaled to 0": (INTERRUPTED, protected(AT_ZERO), ["db"]),
     "it was at rest": (known(STOPPED), SAFE, ["db"]),
-    "it was deployed 2 s after the stop": (known(STOPPED), protected(DATABASE), created(902, SAFE), []),
-    "it was deployed 2.1 s after the stop": (known(STOPPED), created(902.1, SAFE), ["db"]),
-    "it was deployed after the last sync": (known(SYNCED), created(902, SAFE), ["db"]),
+    "it was created before the stop": (known(STOPPED), protected(DATABASE), created(900, SAFE), []),
+    "it was created after the stop": (known(STOPPED), created(900.1, SAFE), ["db"]),
+    "its release began before the stop": (known(STOPPED), *released(900), []),
+    "its release began after the stop": (known(STOPPED), *released(900.1), ["db"]),
+    "another release began before the stop": (known(STOPPED), *released(900, "web"), ["db"]),
+    "the stop is synced": (known(SYNCED), created(900, SAFE), ["db"]),
 }  # fmt: skip
 
 
