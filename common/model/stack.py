@@ -25,7 +25,7 @@ def check_stack_name(name: str) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SavedSettings:
-    """The settings of a service at its removal, for the service that takes its place."""
+    """The settings of the routes, volumes and name that a service has given up."""
 
     name: str
     labels: Mapping[str, str]
@@ -36,9 +36,12 @@ class SavedSettings:
     is_updated: bool = False
     """Its spec has changed since its creation."""
     release_id: str = ""
-    """The release that has removed it, or the rollback that has taken its routes, if any."""
+    """The release that has removed it or taken its routes, if any."""
     is_of_routes: bool = False
     """The service has stayed, and has only lost routes."""
+    subjects: tuple[str, ...] = ()
+    """What the settings belong to: ``HOST/PATH``, members of ``data``, and "service NAME". No other record of the
+    stack has the same subject. Empty before the feature ``releases``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

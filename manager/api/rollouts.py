@@ -16,7 +16,6 @@ from common.labels.validation import settings_in
 from common.labels.values import Action, parse_action
 from common.model.node import node_name
 from common.model.service import Service, ServiceSpec
-from common.model.stack import STACK_LABEL
 from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_job_mode, kind_of, pending_run
 from common.services.revisions import (
@@ -41,7 +40,7 @@ from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, difference
 from manager.services.rebalance.planner import Move, plan
 from manager.services.setting_warnings import ineffective_warnings, password_warnings
-from manager.services.stacks import removals
+from manager.services.stacks.settings import remembered
 from manager.store.changes import Change, Update
 from manager.store.state import State
 
@@ -76,7 +75,8 @@ class Rollouts:
             now = self._clock.now()
             after, warnings = acted(state, before, action, now)
             answer.update(revision_field(store.state, after), Warnings=warnings)
-            return [*changes_of(state, before, after, now), *lost_routes(state, before, after)]
+            changes = changes_of(state, before, after, now)
+            return [*changes, *remembered(state, changes)]
 
         await update_in_sequence(store, decide)
         return json_response(answer)
@@ -189,12 +189,6 @@ def changes_of(state: State, before: Service, after: Service, now: float) -> lis
             restarted = transitions.restarted_after(service, tasks, now, name)
             changes.append(Update(object=restarted))
     return changes
-
-
-def lost_routes(state: State, before: Service, after: Service) -> list[Change]:
-    """Records the settings of the routes that a service loses, for their next owner in its stack."""
-    records = removals.of_update(state, before, after)
-    return removals.stored(state, before.spec.labels.get(STACK_LABEL, ""), records)
 
 
 def revision_field(state: State, service: Service) -> dict[str, int]:

@@ -1,13 +1,12 @@
 """What an update stores, and the warnings about a written service. ``stack plan`` runs the same functions."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from enum import Enum, auto
 
 from common.errors import InvalidInputError
 from common.labels.validation import settings_in
 from common.model.service import Global, PinnedImage, Service, ServiceSpec
-from common.model.stack import STACK_LABEL, SavedSettings
 from common.services.jobs import stack_of
 from common.services.revisions import current_revision
 from common.text.warning_lists import first_warnings
@@ -16,13 +15,13 @@ from manager.api.route_checks import label_warnings, route_warnings
 from manager.api.service_checks import check_service, scale_warnings
 from manager.orchestrator import transitions
 from manager.orchestrator.history import digest_of, rolled_back_digest
-from manager.orchestrator.label_settings import Merged, change_warnings, merged, overruled_warnings
+from manager.orchestrator.label_settings import Merged, change_warnings, overruled_warnings
 from manager.orchestrator.spec_changes import image_of
 from manager.orchestrator.tasks import satisfies_placement
 from manager.services.blocked_ports import BlockedPorts
 from manager.services.setting_warnings import ineffective_warnings
 from manager.services.stacks.history import file_settings_of, pending_release_id
-from manager.services.stacks.removals import records_of
+from manager.services.stacks.settings import from_files
 from manager.store.filtered import unfiltered
 from manager.store.state import State
 from manager.volumes.warnings import WARNINGS_MAX, service_warnings
@@ -39,30 +38,6 @@ class Source(Enum):
     """Docker's clients send the same request for both."""
 
 
-def from_files(
-    state: State,
-    records: Sequence[SavedSettings],
-    spec: ServiceSpec,
-    service: Service | None,
-    release_id: str = "",
-) -> Merged:
-    """A spec from the files of a deploy with the settings that outlive it; ``records`` are those of its stack."""
-    if records:
-        from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
-
-        return successors.deployed(state, records, spec, service, release_id)
-    return merged(spec, service.spec, file_settings_of(state, service)) if service else Merged(spec)
-
-
-def created_warnings(state: State, spec: ServiceSpec) -> list[str]:
-    """About the settings that a service does not take over, because no deploy by swarmctl creates it."""
-    if not records_of(state, spec.labels.get(STACK_LABEL, "")):
-        return []
-    from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
-
-    return successors.unknown_source_warnings(state, spec)
-
-
 def updated(  # noqa: PLR0913 - those of the transition
     state: State,
     service: Service,
@@ -72,12 +47,11 @@ def updated(  # noqa: PLR0913 - those of the transition
     source: Source,
     image: PinnedImage | None,
     redeploys: bool,
-    records: Sequence[SavedSettings] = (),
 ) -> tuple[Service, Merged]:
     """The service after a client has sent a spec, and how its settings were merged. See ``checked`` for the rest."""
     names = service.file_settings
     if source is Source.FILES:
-        merge = from_files(state, records, spec, service)
+        merge = from_files(state, spec, service)
         names = file_settings_in(spec) or (() if file_settings_of(state, service) else names)
     else:
         changes = change_warnings(service.spec, spec, "update") if source is Source.UNKNOWN else ()

@@ -59,7 +59,6 @@ from manager.api.rollouts import (
     acted,
     changes_of,
     check_features,
-    lost_routes,
     revision_field,
     split_action,
 )
@@ -74,9 +73,7 @@ from manager.api.service_images import (
 from manager.api.service_updates import (
     Source,
     checked,
-    created_warnings,
     file_settings_in,
-    from_files,
     updated,
     written_warnings,
 )
@@ -88,8 +85,11 @@ from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
 from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.tasks import is_allocated
-from manager.services.stacks import releases, removals
+from manager.services.stacks import releases
 from manager.services.stacks.history import history_of
+from manager.services.stacks.lost_settings import created_warnings, removal_warnings
+from manager.services.stacks.setting_records import recording_stack
+from manager.services.stacks.settings import from_files, remembered
 from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
 from manager.store.watch import WatchLaggedError
@@ -195,10 +195,8 @@ class Services:
     ) -> tuple[Service, Sequence[str]]:
         """The new service, and the warnings about its settings."""
         await store.up_to_date()
-        records = removals.records_of(
-            store.state, releases.open_release(store.state, release_id).stack
-        )
-        merge = from_files(store.state, records, spec, None, release_id)
+        releases.open_release(store.state, release_id)
+        merge = from_files(store.state, spec, None)
         service = self._new_service(store, merge, image)
         service = replace(service, file_settings=file_settings_in(spec) or None)
         changes = [Create(object=service)]
@@ -251,16 +249,8 @@ class Services:
 
         def transition(state: State, service: Service) -> tuple[Service, list[str]]:
             source, now = _source_of(request), self._clock.now()
-            records = removals.records_of(state, service.spec.labels.get(STACK_LABEL, ""))
             after, merge = updated(
-                state,
-                service,
-                spec,
-                now,
-                source=source,
-                image=image,
-                redeploys=redeploys,
-                records=records,
+                state, service, spec, now, source=source, image=image, redeploys=redeploys
             )
             return after, [*ignored, *warnings, *checked(state, service, after, merge)]
 
@@ -301,7 +291,7 @@ class Services:
                     *writes,
                     *opened_paths(state, service, after, release_id, is_named=is_named),
                 ]
-            return [*writes, *lost_routes(state, service, after)]
+            return [*writes, *remembered(state, changes)]
 
         await update_in_sequence(store, decide)
         warnings = [*answer["Warnings"], *await _warnings(store, before.id)]
@@ -317,19 +307,18 @@ class Services:
 
         def decide() -> list[Change]:
             state, delete = store.state, Delete(table="service", id=service.id)
-            records = removals.of_removal(state, [state.find_service(service.id)], release_id)
             writes = releases.recorded(state, release_id, [delete], now) if release_id else [delete]
             return [
                 *writes,
                 *opened_paths(state, service, None, release_id, is_named=False),
-                *removals.stored(state, service.spec.labels.get(STACK_LABEL, ""), records),
+                *remembered(state, [delete]),
             ]
 
         # Removals that update the record of their stack would make each other stale.
-        is_recorded = removals.recording_stack(store.state, [service]) is not None
+        is_recorded = recording_stack(store.state, service) is not None
         async with self._removal_lock if is_recorded else nullcontext():
             await update_in_sequence(store, decide)
-        warnings = removals.removal_warnings(store.state, service)
+        warnings = removal_warnings(store.state, service)
         # `stack rm` removes the releases first, and the other routes next.
         if not release_id and history_of(store.state, service.spec.labels.get(STACK_LABEL, "")):
             warnings += closed_path_warnings(store.state, service)

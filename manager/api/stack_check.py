@@ -5,8 +5,9 @@ The response also has their warnings, the settings that they keep, and the updat
 """
 
 import asyncio
+import math
 from collections import ChainMap
-from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cache, partial
@@ -29,7 +30,6 @@ from common.errors import (
     SwarmdError,
     TooLargeError,
 )
-from common.features import PROTECTION, is_enabled
 from common.labels.table import UPDATE_ACTION
 from common.labels.validation import settings_in
 from common.model.cluster import Cluster
@@ -38,7 +38,7 @@ from common.model.endpoint import Protocol
 from common.model.network import Network
 from common.model.secret import Secret
 from common.model.service import PinnedImage, Service, ServiceSpec
-from common.model.stack import STACK_LABEL, SavedSettings, check_stack_name
+from common.model.stack import STACK_LABEL, Release, Stack, check_stack_name
 from common.model.task import Task, with_registry_auth
 from common.routes.labels import option_of, plain_routes
 from common.services.jobs import slot_count
@@ -59,13 +59,15 @@ from manager.api.parse import no_effect
 from manager.api.parse.references import with_network_ids
 from manager.api.rollouts import check_features
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, check_archive, check_can_generate
-from manager.api.service_updates import Source, checked, from_files, updated
+from manager.api.service_updates import Source, checked, updated
 from manager.api.stack_forecast import Effect, Forecast
 from manager.orchestrator.label_settings import Merged, shown
 from manager.orchestrator.spec_changes import auth_of, image_of
 from manager.orchestrator.transitions import check_same_kind, created
 from manager.routes.forward_auth import missing_auth
-from manager.services.stacks import removals
+from manager.services.stacks.history import history_of, services_of
+from manager.services.stacks.settings import from_files, remembered
+from manager.store.changes import Delete, Update
 from manager.store.filtered import unfiltered
 from manager.store.kinds import StoredObject
 from manager.store.state import State
@@ -76,8 +78,6 @@ WRITES_MAX: Final = 50_000
 ERRORS_MAX: Final = 50
 MESSAGE_CHARACTERS_MAX: Final = 1000
 _KINDS: Final = ("removal", "network", "secret", "config", "service")
-_RELEASE_ID: Final = "planned"
-"""Stands for the release that the deploy would start."""
 _Written = TypeVar("_Written", Service, Network)
 
 
@@ -185,14 +185,19 @@ class _DryRun:
         self._kept_routes: dict[str, tuple[str, str]] = {}
         """The routes that services keep although their files lack them, each with its service and advice."""
         self._engine, self._stack, self._caller = engine, stack, caller
-        self._records = removals.records_of(actual, stack)
-        """With those that the earlier writes would add."""
-
-    def _record(self, new: Sequence[SavedSettings]) -> None:
-        """The stack may have no record yet: the deploy would create it."""
-        is_needed = self._records or any(settings_in(one.labels) for one in new)
-        if new and is_needed and is_enabled(self._actual.cluster(), PROTECTION):
-            self._records = removals.bounded([*self._records, *new])
+        self._pruned = State()
+        """The stack with a pending release, after the removals so far. New services get their settings from it."""
+        release = Release(id="planned", stack=stack, number=0, created_at=math.inf)
+        record = actual.stacks.get(stack) or Stack(id=stack)
+        record = replace(record, release_ids=(*record.release_ids, release.id))
+        items = (
+            actual.cluster(),
+            record,
+            *history_of(actual, stack),
+            release,
+            *services_of(actual, stack),
+        )
+        self._pruned.put(0, [Changed(old=None, new=item) for item in items if item])
 
     def _admit(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """The admission of the write. Registries are not asked: this request has no credentials for them."""
@@ -262,10 +267,13 @@ class _DryRun:
     def _removal(self, name: str) -> Effect:
         if (service := self._actual.service_named(name)) is not None:
             self._admit(service, None)
-            if service.spec.labels.get(STACK_LABEL) == self._stack:
-                self._record(
-                    [replace(removals.saved(self._actual, service), release_id=_RELEASE_ID)]
-                )
+        if stored := self._pruned.service_named(name):
+            for change in remembered(self._pruned, [Delete(table="service", id=stored.id)]):
+                if isinstance(change, Update):
+                    self._pruned.put(
+                        0, [Changed(old=self._pruned.stacks[self._stack], new=change.object)]
+                    )
+            self._pruned.put(0, [Changed(old=stored, new=None)])
         self._state.removed.add(name)
         return Effect(before=service)
 
@@ -321,7 +329,6 @@ class _DryRun:
         check_features(state, spec)
         self._check_kept_routes(spec, merge)
         warnings += checked(state, before, after, merge)
-        self._record(removals.of_lost_routes(self._actual, before, after) if before else ())
         lacking = settings_in(before.spec.labels).keys() - spec.labels.keys() if before else ()
         labels = merge.spec.labels if lacking or merge.spec.labels != spec.labels else None
         spec = after.spec
@@ -351,24 +358,15 @@ class _DryRun:
 
     def _as_written(self, before: Service | None, spec: ServiceSpec) -> tuple[Service, Merged]:
         """The service after the write, if its tag keeps its meaning and it keeps its registry credentials."""
-        state, records = self._actual, self._records
+        state = self._actual
         if before is None:
-            merge = from_files(state, records, spec, None, _RELEASE_ID)
+            merge = from_files(self._pruned, spec, None)
             return created(spec.name, merge.spec, 0.0), merge
         template = with_registry_auth(spec.task_template, auth_of(before.spec))
         spec = without_shown_count(replace(spec, task_template=template), before)
         has_same_image = image_of(spec) == image_of(before.spec)
         image = current_revision(before).image if has_same_image else PinnedImage()
-        return updated(
-            state,
-            before,
-            spec,
-            0.0,
-            source=Source.FILES,
-            image=image,
-            redeploys=True,
-            records=records,
-        )
+        return updated(state, before, spec, 0.0, source=Source.FILES, image=image, redeploys=True)
 
 
 class _ConfinedDryRun:

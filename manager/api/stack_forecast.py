@@ -14,7 +14,11 @@ from common.services.revisions import current_revision
 from manager.api.service_updates import written_warnings
 from manager.services.setting_warnings import handover_warnings
 from manager.services.stacks.history import services_of
-from manager.services.stacks.removals import writer_warnings
+from manager.services.stacks.lost_settings import (
+    opened_path_warnings,
+    path_warnings,
+    writer_warnings,
+)
 from manager.status.progress.services import volume_warnings
 from manager.store.filtered import FilteredState
 from manager.store.state import State
@@ -67,13 +71,9 @@ class Forecast:
         if effect.before and not effect.after:
             found += writer_warnings(effect.before.spec, self._staying(effect.before.spec))
         if effect.before and (lost := self._lost_paths(old := effect.before.spec)):
-            from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
-
-            found += successors.opened_path_warnings(old, lost, self._staying(old))
+            found += opened_path_warnings(old, lost, self._staying(old))
         if effect.after and any(one.path for one in plain_routes(effect.after.spec.labels)):
-            from manager.services.stacks import successors  # noqa: PLC0415 - loaded on first use
-
-            found += successors.path_warnings(self._stored, effect.after.spec)
+            found += path_warnings(self._stored, effect.after.spec)
         return found
 
     def _lost_paths(self, old: ServiceSpec) -> set[str]:

@@ -51,18 +51,24 @@ class Merged(NamedTuple):
     """The routes exceed a limit together with the kept settings, so none of them would be served."""
 
 
-def merged(wanted: ServiceSpec, present: ServiceSpec, last_file: Collection[str] | None) -> Merged:
+def merged(
+    wanted: ServiceSpec,
+    present: ServiceSpec,
+    last_file: Collection[str] | None,
+    settled: Collection[str] = (),
+) -> Merged:
     """The wanted spec with the present settings, except those that a deploy's files decide.
 
     Args:
         wanted: From the files of a deploy, or the spec that a rollback returns to.
         present: The stored spec.
         last_file: The settings that the files had at the last deploy; None for a rollback, which decides none.
+        settled: The new routes that bring their own settings, and so are not a renamed route.
     """
     if not (settings_in(wanted.labels) or settings_in(present.labels)):
         return Merged(wanted)
     merge = _Merge(wanted, present, last_file)
-    merge.follow_routes()
+    merge.follow_routes(settled)
     merge.meet_needs()
     return merge.result()
 
@@ -145,7 +151,7 @@ class _Merge:
 
     # -------------------------------------------------------------------------------------- routes
 
-    def follow_routes(self) -> None:
+    def follow_routes(self, settled: Collection[str]) -> None:
         """Keeps closed what the settings of a single route have closed, whichever route now gets its requests."""
         old, new = plain_routes(self._present.labels), plain_routes(self._wanted.labels)
         added, gone = _without(new, old), _without(old, new)
@@ -153,7 +159,8 @@ class _Merge:
         for route in added:
             if parent := serving(old, route.host, route.path):
                 self._inherit(closing.get(parent.name, ()), route)
-        extra = self._replace_gone(gone, new, added, closing)
+        unsettled = [route for route in added if route.name not in settled]
+        extra = self._replace_gone(gone, new, unsettled, closing)
         if extra:
             self._add_routes(new, list(extra.values()))
         if self._is_rollback:

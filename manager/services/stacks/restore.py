@@ -6,7 +6,7 @@ from typing import Final
 
 from common.encoding.codec import encode
 from common.model.service import JobStatus, Outcome, Replicated, Service, ServiceSpec
-from common.model.stack import STACK_LABEL, Member, Release, SavedSettings
+from common.model.stack import STACK_LABEL, Member, Release
 from common.model.task import with_registry_auth
 from common.routes.labels import plain_routes
 from common.services.revisions import current_revision, is_paused, revision_numbered, spec_of
@@ -14,7 +14,6 @@ from common.services.scaling import autoscale_of, shown_spec
 from common.services.written_data import may_share, written_data
 from common.text.warning_lists import first_warnings
 from manager.orchestrator import runs, transitions
-from manager.orchestrator.label_settings import Merged
 from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
 from manager.services.setting_warnings import (
@@ -22,7 +21,7 @@ from manager.services.setting_warnings import (
     ineffective_warnings,
     password_warnings,
 )
-from manager.services.stacks import removals, successors
+from manager.services.stacks import settings
 from manager.services.stacks.history import (
     History,
     file_settings_of,
@@ -56,26 +55,19 @@ def warnings_of(state: State, target: Release | None) -> tuple[str, ...]:
 def with_present_settings(state: State, target: Release) -> Release:
     """The target for a leader of release 0.3.0, which restores the saved specs as they are."""
     members = (
-        replace(one, spec=_with_settings(state, target, one, one.spec)[0].spec) if one.spec else one
+        replace(one, spec=settings.from_release(state, target, one, one.spec)[0].spec)
+        if one.spec
+        else one
         for one in target.members
     )
     return replace(target, members=tuple(members))
-
-
-def _with_settings(
-    state: State, target: Release, member: Member, spec: ServiceSpec
-) -> tuple[Merged, tuple[str, ...] | None]:
-    """The saved spec of a member with the present settings, and its ``file_settings``."""
-    if service := state.service_holding_name(member.name):
-        return successors.returned(state, target, spec, service)
-    return successors.recreated(state, target, spec) or (Merged(spec), member.file_settings)
 
 
 def _warnings(state: State, target: Release, member: Member) -> Iterator[str]:
     spec, service = saved_spec(state, member), state.service_named(member.name)
     if spec is None:
         return
-    merged = _with_settings(state, target, member, spec)[0]
+    merged = settings.from_release(state, target, member, spec)[0]
     hosts = {route.host for route in plain_routes(merged.spec.labels)}
     owners = {one.id: one.spec for host in sorted(hosts) for one in state.services_with_host(host)}
     for owner in owners.values():
@@ -127,10 +119,8 @@ def advance(state: State, history: History, now: float, new_id: NewId) -> Decisi
         return Decision(look_again_at=due)
     if surplus:
         leaving = surplus[:SERVICES_PER_ENTRY_MAX]
-        deletes = (Delete(table="service", id=one.id) for one in leaving)
-        records = removals.stored(
-            state, release.stack, removals.of_removal(state, leaving, release.id)
-        )
+        deletes = [Delete(table="service", id=one.id) for one in leaving]
+        records = settings.remembered(state, deletes)
         return Decision(changes=(*deletes, *records, Update(object=release)))
     return Decision(changes=(Update(object=_submitted(state, release, wanted)),))
 
@@ -170,12 +160,11 @@ def _restore_some(
     new_id: NewId,
 ) -> tuple[Change, ...]:
     changes: list[Change] = []
-    records: list[SavedSettings] = []
     members, size = list(release.members), 0
     for member in todo[:SERVICES_PER_ENTRY_MAX]:
         spec, before = saved_spec(state, member), state.service_holding_name(member.name)
         assert spec is not None  # noqa: S101 - it is restorable
-        merged, in_files = _with_settings(state, target, member, spec)
+        merged, in_files = settings.from_release(state, target, member, spec)
         spec = merged.spec
         if before and (type(before.spec.mode), before.spec.name) == (type(spec.mode), spec.name):
             after = runs.restored(before, _restored(state, before, member, spec, now), now)
@@ -189,12 +178,11 @@ def _restore_some(
             after = _attributed(None, replace(after, file_settings=in_files), member, release)
             changes += [Delete(table="service", id=before.id)] if before else []
             changes.append(Create(object=after))
-        records += removals.of_update(state, before, after, release.id) if before else ()
         members.append(member_of(after, current_revision(after), now))
         size += len(encode(after))
         if size >= ENTRY_BYTES:
             break
-    changes += removals.stored(state, release.stack, records)
+    changes += settings.remembered(state, changes)
     if state.protected_stacks.keys():
         changes = with_protection(state, changes)
     return (*changes, Update(object=replace(release, members=tuple(members))))

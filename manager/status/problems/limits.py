@@ -65,7 +65,7 @@ def _full_lists(state: State) -> Iterator[str]:
             "forge a client's address from a further one in a trusted subnet, so list proxies by their exact addresses"
         )
     if stacks := [stack for stack in state.stacks.values() if stack.removed]:
-        from manager.services.stacks.removals import is_full  # noqa: PLC0415 - only with stacks
+        from manager.services.stacks.setting_records import is_full  # noqa: PLC0415 - only with stacks
 
         if counts := {stack.id: len(stack.removed) for stack in stacks if is_full(stack.removed)}:
             count, names = min(counts.values()), and_more([*counts])

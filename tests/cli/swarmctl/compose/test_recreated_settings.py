@@ -9,7 +9,7 @@ from common.features import PROTECTION, SUPPORTED
 from common.labels.validation import settings_in
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
-from manager.services.stacks import history, removals, restore
+from manager.services.stacks import history, restore, setting_records
 from tests.cli.swarmctl.compose.test_settings import (
     FAILOVER,
     OFFICE,
@@ -42,6 +42,18 @@ def remove(name):
     return lambda stack: stack.swarm.call("DELETE", f"/services/shop_{name}")
 
 
+async def renamed_by_docker(stack):
+    _, found = await stack.swarm.call("GET", "/services/shop_web")
+    spec = found["Spec"] | {"Name": "shop_www"}
+    spec["Labels"] = {key: text for key, text in spec["Labels"].items() if key not in NONE}
+    await remove("web")(stack)
+    assert (await stack.swarm.call("POST", "/services/create", json=spec))[0] == 201
+
+
+async def forget_removals(stack):
+    await stack.store(replace(stack.state.stacks["shop"], removed=()))
+
+
 async def roll_back_to_first(stack):
     """Returns the warnings."""
     _, release = await stack.swarm.call("POST", "/swarmd/stacks/shop/rollback?to=1")
@@ -67,6 +79,25 @@ CASES = {  # the first file's settings, what follows, the settings at the end, a
         [command("web", ALL), deploy("www"), command("www", OFFICE), command("www", NONE)],
         {},
         {},
+    ),
+    "dropped by Docker's CLI": ({}, [command("web", ALL), renamed_by_docker], ALL, {}),
+    "dropped by Docker's CLI, and updated since": (
+        {},
+        [command("web", ALL), renamed_by_docker, command("www", MAINTENANCE)],
+        MAINTENANCE,
+        {},
+    ),
+    "removed between two renames": (
+        {},
+        [command("web", ALL), deploy("www"), command("www", NONE), deploy("w3")],
+        {},
+        {},
+    ),
+    "removed without a record": (
+        OFFICE,
+        [command("web", MAINTENANCE), remove("web"), forget_removals],
+        OFFICE,
+        OFFICE,
     ),
     "a removed successor": ({}, [deploy("www"), command("www", ALL), remove("www")], ALL, {}),
     "set before the removal": ({}, [command("web", ALL), remove("web")], ALL, {}),
@@ -106,11 +137,11 @@ async def test_a_recreated_service_gets_the_latest_settings(shop, case):  # noqa
 
 
 async def test_the_records_are_bounded(shop, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(removals, "RECORDS_MAX", 2)
+    monkeypatch.setattr(setting_records, "RECORDS_MAX", 2)
     for name in "abcd":
         await shop.deploy(name=name, labels=OFFICE)
     assert [one.name for one in shop.state.stacks["shop"].removed] == ["shop_b", "shop_c"]
-    monkeypatch.setattr(removals, "RECORDS_BYTES_MAX", 200)
+    monkeypatch.setattr(setting_records, "RECORDS_BYTES_MAX", 200)
     await shop.deploy(name="e", labels=OFFICE)
     assert [one.name for one in shop.state.stacks["shop"].removed] == ["shop_d"]
 

@@ -7,9 +7,10 @@ import pytest
 from common.labels.validation import settings_in
 from common.model.service import Outcome
 from common.model.stack import STACK_LABEL
+from common.services.revisions import current_revision
 from manager.api.stacks import RELEASE_HEADER
 from manager.orchestrator import transitions
-from manager.services.stacks import history, removals
+from manager.services.stacks import history, setting_records
 from tests.cli.swarmctl.compose.test_recreated_settings import (
     ALL,
     MAINTENANCE,
@@ -34,6 +35,7 @@ from tests.support.api_swarm import NOW
 
 OTHER_ROUTE, BOTH_ROUTES = UNRELATED["labels"], {"swarmd.route": "shop.test:80,other.test:80"}
 HOME = {ALLOW: "198.51.100.0/24"}
+LIMIT, LEASE = {"swarmd.update.max-error-rate": "2%"}, {"swarmd.disconnect.stop-after": "30s"}
 WRITER = {"image": "a:1", "volumes": ["data:/data"]}
 
 
@@ -65,12 +67,30 @@ async def forget_releases(stack):
 
 REOPENED = OFFICE | {PAGE: None}
 BROKEN = {"broken": {"image": "a:1"}}
+PEERS = {"cron": WRITER, "idle": {"image": "a:1"}}
 SET = [deploy("web"), command("web", ALL)]
 CASES = {  # what happens, the last deploy, and the settings of its service
     "renamed": ([*SET, command("web", MAINTENANCE)], {"name": "www"}, ALL | MAINTENANCE),
     "renamed twice": ([*SET, deploy("www")], {"name": "w3"}, ALL),
     "deployed again after the rename": ([*SET, deploy("www")], {"name": "www"}, ALL),
-    "renamed with its route": (SET, {"name": "www", "labels": OTHER_ROUTE}, ALL),
+    "renamed with its route": (SET, {"name": "www", "labels": OTHER_ROUTE}, FAILOVER),
+    "renamed with a further route": (SET, {"name": "www", "labels": BOTH_ROUTES}, ALL),
+    "renamed with an error limit": ([*SET, command("web", LIMIT)], {"name": "www"}, ALL | LIMIT),
+    "recreated with another route": (
+        [*SET, command("web", LIMIT), remove("web")],
+        {"name": "web", "labels": OTHER_ROUTE},
+        ALL | LIMIT,
+    ),
+    "recreated with other data": (
+        [*SET, remove("web")],
+        {"name": "web", "volumes": ["/srv:/data"]},
+        OFFICE | LEASE,
+    ),
+    "recreated together with another writer": (
+        [deploy("web", others=PEERS), command("web", ALL), remove("web"), remove("cron")],
+        {"name": "web", "others": PEERS},
+        ALL,
+    ),
     "recreated": ([*SET, remove("web")], {"name": "web"}, ALL),
     "removed, then deployed under another name": ([*SET, remove("web")], {"name": "www"}, ALL),
     "the new file decides": (SET, {"name": "www", "labels": HOME}, FAILOVER | HOME),
@@ -183,6 +203,23 @@ async def test_a_rename_names_the_settings_that_it_keeps(shop):  # noqa: F811
     assert (await shop.deploy(name="www")).out.endswith("No changes to stack shop.\n")
 
 
+async def test_a_rename_of_both_service_and_route_names_the_settings_that_stay_behind(shop):  # noqa: F811
+    await shop.deploy()
+    await shop.update(OFFICE)
+    expected = f"has the data of service shop_web but other routes, so it does not get {ALLOW}"
+    assert expected in (await shop.deploy(name="www", labels=OTHER_ROUTE)).err
+
+
+async def test_a_command_closes_a_route_on_both_of_its_owners_without_a_restart(shop):  # noqa: F811
+    await shop.deploy(volumes=[])
+    await shop.swarm.add(
+        transitions.created("www", replace(shop.service.spec, name="shop_www"), NOW)
+    )
+    assert "refused" not in await shop.update(OFFICE)
+    other = shop.swarm.service("shop_www")
+    assert (settings_in(other.spec.labels), current_revision(other).number) == (OFFICE, 1)
+
+
 async def test_dockers_cli_is_warned_when_its_new_service_opens_a_route(shop):  # noqa: F811
     await shop.deploy()
     await shop.update(OFFICE)
@@ -236,7 +273,7 @@ async def test_a_deploy_warns_of_a_path_that_leaves_a_closed_route(shop):  # noq
 
 
 async def test_a_plan_forgets_as_many_removals_as_the_deploy(shop, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(removals, "RECORDS_MAX", 1)
+    monkeypatch.setattr(setting_records, "RECORDS_MAX", 1)
     await shop.deploy(name="last", **UNRELATED, others=web_with({}))
     await shop.update(FAILOVER)
     _, planned = await shop.plan(name="www")

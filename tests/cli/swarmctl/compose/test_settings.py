@@ -286,6 +286,17 @@ async def test_a_rollback_of_the_stack_keeps_the_present_settings(shop):
     assert (shop.service.spec.task_template.container_spec.image, shop.settings) == ("a:1", OFFICE)
 
 
+async def test_the_setting_of_a_failed_deploy_outlasts_its_rollback_until_the_next_deploy(shop):
+    await shop.deploy()
+    await asyncio.to_thread(
+        lambda: deploy(shop.client, shop._planner("a:2", OFFICE), Waiting(waits=False))
+    )
+    await shop.store(transitions.failed(shop.service, (), NOW, "due to a crash", rolls_back=True))
+    assert (shop.service.spec.task_template.container_spec.image, shop.settings) == ("a:1", OFFICE)
+    await shop.deploy()
+    assert shop.settings == {}
+
+
 async def test_a_rollback_of_a_rename_names_the_access_rule_that_it_keeps(shop):
     await shop.deploy()
     await shop.deploy(name="www", labels=OFFICE)
