@@ -16,7 +16,7 @@ from typing_extensions import override
 
 from common.errors import InvalidInputError
 from common.model.node import Node
-from common.model.placement import Platform
+from common.model.placement import Placement, Platform
 
 OPERATORS = ("==", "!=")
 NODE_LABEL_PREFIX = "node.labels."
@@ -100,6 +100,19 @@ def attribute(node: Node, key: str) -> str | None:
     return None
 
 
+def spread_keys(placement: Placement) -> tuple[str, ...]:
+    """The keys of the spread preferences. As in SwarmKit, a preference for an unknown key has no effect."""
+    spreads = (preference.spread for preference in placement.preferences)
+    keys = (spread.spread_descriptor for spread in spreads if spread is not None)
+    return tuple(key for key in keys if attribute(_ANY_NODE, key) is not None)
+
+
+def spread_branch(node: Node, keys: Iterable[str]) -> tuple[str, ...]:
+    """The node's values of the spread keys."""
+    return tuple(attribute(node, key) or "" for key in keys)
+
+
+_ANY_NODE = Node(id="")
 _PLAIN_KEYS: dict[str, Callable[[Node], str]] = {
     "node.id": lambda node: node.id,
     "node.hostname": lambda node: node.description.hostname,

@@ -7,9 +7,11 @@ from itertools import chain, count, islice
 from common.encoding.codec import encode
 from common.model.service import Replicated
 from common.model.task import Task, TaskState, keeps_running
+from common.services.constraints import spread_branch, spread_keys
 from common.services.disconnect import must_end_first
 from common.services.revisions import is_under_way
 from common.services.scaling import sleeping_slots, wanted_replicas
+from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.restart import is_settled
 from manager.orchestrator.slot_reconciler import (
     reconcile_slot,
@@ -128,14 +130,19 @@ def _slots(view: ServiceView) -> _Slots:
 
 
 def _excess(slots: _Slots, replicas: int, view: ServiceView) -> list[int]:
-    if (
-        view.volumes is not None
-    ):  # the highest numbers, so that scaling up again returns to the same data
+    template = view.service.spec.task_template
+    hostname = template.container_spec.hostname if template.container_spec else ""
+    if view.volumes is not None or ".Task.Slot" in hostname:
+        # Scaling up again returns to the same data, and peers expect host names without gaps.
         return sorted((*slots.steady, *slots.occupied))[replicas:]
     steady = ((not is_running(task), number, task.node_id) for number, task in slots.steady.items())
     others = (standing(slot, is_broken=_is_broken(slot, view)) for slot in slots.occupied.values())
     measured = (task for task in view.tasks if task.id in view.busy and keeps_running(task))
-    return surplus((*steady, *others), replicas, {one.slot: view.busy[one.id] for one in measured})
+    busy = {task.slot: view.busy[task.id] for task in measured}
+    keys = spread_keys(template.placement) if template.placement else ()
+    nodes = filter(None, map(view.nodes.get, {task.node_id for task in view.tasks} if keys else ()))
+    branches = {node.id: spread_branch(node, keys) for node in nodes if not takes_no_tasks(node)}
+    return surplus((*steady, *others), replicas, busy, branches)
 
 
 def _is_broken(slot: Slot, view: ServiceView) -> bool:

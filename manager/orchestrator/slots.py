@@ -1,8 +1,10 @@
 """Slots of services. Tasks are replaced within a slot; a service counts slots, never tasks."""
 
 import math
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import count
 
 from common.model.node import Node
 from common.model.routes import RouteFailure
@@ -165,26 +167,46 @@ def standing(slot: Slot, *, is_broken: bool = False) -> Standing:
 
 
 def surplus(
-    standings: Iterable[Standing], replicas: int, busy: Mapping[int, Busyness] | None = None
+    standings: Iterable[Standing],
+    replicas: int,
+    busy: Mapping[int, Busyness] | None = None,
+    branches: Mapping[str, tuple[str, ...]] | None = None,
 ) -> list[int]:
     """The numbers of the slots to remove so that ``replicas`` remain.
 
-    The least ``busy`` go first. Among equals, those without a node go first, then those on nodes with the most
-    replicas, then those that do not run, then higher numbers.
+    ``branches`` has each node's values of the spread preferences. The fullest branch loses a slot first, level by
+    level, which reverses the scheduler's order. Then the least ``busy`` go first. Among equals, those without a node go
+    first, then those on nodes with the most replicas, then those that do not run, then higher numbers.
     """
 
     def idleness(number: int) -> tuple[float, ...]:
         return tuple(-value for value in busy.get(number, IDLE)) if busy else ()
 
     copies: dict[str, int] = {}
-    ranked: list[tuple[tuple[float, ...], float, bool, int]] = []
+    ranked: list[tuple[tuple[float, ...], float, bool, int, str]] = []
     for idle, is_stopped, number, node_id in sorted((idleness(one[1]), *one) for one in standings):
         nth_copy = float("inf")
         if node_id:
             nth_copy = copies[node_id] = copies.get(node_id, 0) + 1
-        ranked.append((idle, nth_copy, is_stopped, number))
-    ranked.sort()
-    return [number for *_, number in ranked[replicas:]]
+        ranked.append((idle, nth_copy, is_stopped, number, node_id))
+    slots = [(number, node_id) for *_, number, node_id in sorted(ranked)]
+    if branches:
+        for depth in range(max(map(len, branches.values())), 0, -1):
+            slots = _interleaved(slots, branches, depth)
+    return [number for number, _ in slots[replicas:]]
+
+
+def _interleaved(
+    slots: Iterable[tuple[int, str]], branches: Mapping[str, tuple[str, ...]], depth: int
+) -> list[tuple[int, str]]:
+    """Orders slots round-robin over the branches at this depth. The sort is stable, so deeper levels stay balanced."""
+    turns: defaultdict[tuple[str, ...], count[int]] = defaultdict(count)
+
+    def turn(slot: tuple[int, str]) -> float:
+        branch = branches.get(slot[1])
+        return math.inf if branch is None else next(turns[branch[:depth]])
+
+    return sorted(slots, key=turn)
 
 
 def _runs(slot: Slot) -> bool:

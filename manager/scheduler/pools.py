@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Generic, TypeVar
 
 from common.cache import BoundedCache
-from common.services.constraints import attribute
+from common.services.constraints import spread_branch
 from manager.scheduler.filters import Filter, load_filters, site_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import Requirement, Site
@@ -128,7 +128,7 @@ class Pool:
         node = load.node
         if node is None or not self._spread_over:
             return ()
-        return tuple(attribute(node, key) or "" for key in self._spread_over)
+        return spread_branch(node, self._spread_over)
 
     def judge(self, load: NodeLoad) -> None:
         """Evaluates a new or changed node."""

@@ -8,13 +8,13 @@ from typing_extensions import override
 from common.cache import BoundedCache
 from common.features import ACCESS, JOBS, PROTECTION
 from common.model.endpoint import PortConfig, Protocol, PublishMode
-from common.model.node import OVERLAYS, Node, Plugin
+from common.model.node import OVERLAYS, Plugin
 from common.model.placement import Placement, Platform
 from common.model.resources import Resources
 from common.model.service import Service
 from common.model.task import Task, TaskSpec
 from common.network.host_ports import ports_at_of
-from common.services.constraints import Constraint, attribute, parse_constraints
+from common.services.constraints import Constraint, parse_constraints, spread_keys
 from manager.volumes.location import ANYWHERE, Location
 from manager.volumes.needed_features import features_of_spec, features_to_run
 
@@ -23,7 +23,6 @@ REQUIREMENTS_MAX = 4096
 _Asked = tuple[Placement | None, Resources | None, tuple[PortConfig, ...], bool]
 HostPortKey = tuple[Protocol, int, str]
 """A port of a node, and the address that it is published at; "" is all."""
-_NOWHERE = Node(id="")
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,16 +190,10 @@ def requirement_from(
 
 
 def _site(placement: Placement, ports: Iterable[PortConfig], *, joins: bool) -> Site:
-    descriptors = [
-        preference.spread.spread_descriptor
-        for preference in placement.preferences
-        if preference.spread is not None
-    ]
     return Site(
         constraints=parse_constraints(placement.constraints),
         platforms=placement.platforms,
-        # As in SwarmKit, a preference for an unknown key has no effect.
         plugins=(OVERLAYS,) if joins else (),
         wants_host_address=any(port.host_ip for port in ports),
-        spread_over=tuple(key for key in descriptors if attribute(_NOWHERE, key) is not None),
+        spread_over=spread_keys(placement),
     )
