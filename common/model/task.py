@@ -124,6 +124,21 @@ class PortStatus:
     """Those at one address of the host; shown with the others."""
 
 
+PortMapping = tuple[int, int]
+"""A published TCP port, 0 if its node chooses it, and its target port."""
+AWAITED_PORTS_MAX: Final = 64
+"""Of a large range, only the lowest ports are reported and awaited."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ListeningPorts:
+    """The published ports behind which a task listens."""
+
+    query: int
+    """The ``Task.port_query`` that this answers."""
+    ports: tuple[PortMapping, ...] = ()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputLine:
     """A log line, without its newline."""
@@ -180,6 +195,8 @@ class TaskStatus:
     """The state that it had reached when its lease expired. Stored with the feature ``protection``."""
     acknowledged_lease: int = field(default=0, metadata=NOT_IN_JSON)
     """The highest ``TaskLease.number`` that the agent and the supervisor of its node have enforced."""
+    listening: ListeningPorts | None = field(default=None, metadata=NOT_IN_JSON)
+    """Reported only when an update asks for it. Stored with the feature ``releases``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -286,6 +303,10 @@ class Task(Stored):
     """Set if its stack is a clone: it yields to all other tasks. Written by the store with NEW -> PENDING."""
     log_owner: str = field(default="", metadata=NOT_IN_JSON)
     """``Clone.log_owner``. Written with ``clone_mode``, once the feature ``guards`` is enabled."""
+    awaited_ports: tuple[PortMapping, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """The ports that its predecessor served. Without a healthcheck, it runs once it listens behind them."""
+    port_query: int = field(default=0, metadata=NOT_IN_JSON)
+    """The ``Revision.version`` of an update that needs ``TaskStatus.listening``. Only in assignments."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

@@ -4,12 +4,13 @@
 agent that does not know it publishes nothing, and never on all addresses.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import chain
 from typing import Final
 
 from common.labels import table
 from common.model.endpoint import HostPort, Protocol, PublishMode
-from common.model.task import TaskSpec
+from common.model.task import PortMapping, Task, TaskSpec
 from common.network.addresses import ip_address
 from common.text.numbers import digits
 
@@ -94,3 +95,11 @@ def known_ports_at(labels: Mapping[str, str]) -> tuple[HostPort, ...]:
 def ports_at_of(spec: TaskSpec) -> tuple[HostPort, ...]:
     """The ports that tasks with this spec publish at one address."""
     return known_ports_at(spec.container_spec.labels) if spec.container_spec else ()
+
+
+def tcp_mappings(task: Task) -> Iterator[PortMapping]:
+    """The task's published TCP ports, of any mode and address. A task on the host's network publishes none."""
+    if all(network.target != "host" for network in task.spec.networks):
+        for port in chain(task.ports, ports_at_of(task.spec)):
+            if port.protocol is Protocol.TCP:
+                yield port.published_port, port.target_port

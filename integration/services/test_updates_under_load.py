@@ -137,6 +137,23 @@ def test_nothing_fails_while_an_update_leads_a_port_elsewhere(cluster: Cluster) 
     manager.ctl("service", "rm", "moving")
 
 
+def test_nothing_fails_while_tasks_without_a_healthcheck_start_slowly(cluster: Cluster) -> None:
+    manager = cluster["m1"]
+    create(
+        cluster, "slow", "--replicas", "2", "--publish", "8085:80", "--no-healthcheck", "--init",
+        "--update-order", "start-first", "--update-parallelism", "2", *PATIENT,
+    )  # fmt: skip
+    wait_for("it to listen", lambda: all(manager.page(8085, check=False) for _ in range(4)))
+    serve = f"sleep {8 if IS_EXHAUSTIVE else 2}; mkdir -p /www; echo slow >/www/index.html; exec httpd -f -h /www"
+    with manager.load(8085, connections=2) as load:
+        manager.ctl(
+            "service", "update", "--args", f"sh -c '{serve}'", "--update-monitor", "500ms", "slow"
+        )
+    assert load.failures == []
+    assert "slow" in load.result["pages"]
+    manager.ctl("service", "rm", "slow")
+
+
 def test_a_port_that_an_update_takes_away_answers_until_all_tasks_are_replaced(
     cluster: Cluster,
 ) -> None:

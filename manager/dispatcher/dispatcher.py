@@ -30,6 +30,7 @@ from common.protocol.messages import (
     SessionRefused,
     TaskReport,
 )
+from common.services.revisions import current_revision
 from common.system.clock import Clock
 from manager.autoscaling.measurements import Measurements
 from manager.cluster.rate_limit import RegistrationLimits
@@ -55,6 +56,7 @@ from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
 from manager.images.resolver import AskRegistry, ask_no_registry
 from manager.images.sharing import ImageSharing
 from manager.orchestrator.lockstep import replaced_in_step
+from manager.orchestrator.readiness import port_query
 from manager.store.changes import Change
 from manager.store.state import State
 from manager.store.store import Store
@@ -215,6 +217,7 @@ class Dispatcher:
                 self._notify_routers()
                 for item in committed.changed:
                     self._notify_kinds(item)
+                    self._send_port_queries(item)
                     if self._is_latest(item):
                         self._notify(item)
                     if self._clock.monotonic() >= ends:
@@ -287,6 +290,15 @@ class Dispatcher:
             for node_id in kind.affected_nodes(self._store.state, item):
                 if (session := self._sessions.get(node_id)) is not None:
                     session.kind_changed(kind)
+
+    def _send_port_queries(self, item: Changed) -> None:
+        old, new = item.old, item.new
+        if not (isinstance(old, Service) and isinstance(new, Service)):
+            return
+        if current_revision(old).version != current_revision(new).version:
+            for task in self._store.state.tasks_of_service(new.id):
+                if port_query(task, new):
+                    self._touch(task.id)
 
     def _notify(self, item: Changed) -> None:
         seen = item.new or item.old

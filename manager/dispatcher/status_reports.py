@@ -4,11 +4,18 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from common.encoding.codec import encode
-from common.features import PROTECTION, is_enabled
+from common.features import PROTECTION, RELEASES, is_enabled
 from common.model import task_errors
 from common.model.copy import changed
 from common.model.node import EVENTS_KEPT, Node, NodeDescription, NodeState, NodeStatus, Role
-from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, may_run
+from common.model.task import (
+    AWAITED_PORTS_MAX,
+    NetworkAttachment,
+    Task,
+    TaskState,
+    TaskStatus,
+    may_run,
+)
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
 from common.services.disconnect import granting_standbys, is_leased
@@ -177,6 +184,8 @@ def _observation(
         status = whole = _with_lease_expiry(seen, task, _with_acknowledgement(task, reported))
         if status.state < task.status.state:
             return None
+        if status.listening and not is_enabled(seen.cluster(), RELEASES):
+            status = changed(status, listening=None)
         if status.output is not None or status.is_out_of_memory:
             status = changed(status, output=None, is_out_of_memory=False)
         if changed(status, applied_at=task.status.applied_at) == task.status:
@@ -223,6 +232,8 @@ def _bounded(status: TaskStatus) -> TaskStatus:
         status = changed(
             status, start_period_seconds=START_PERIOD_SECONDS_MAX if seconds > 0.0 else 0.0
         )
+    if status.listening and len(status.listening.ports) > AWAITED_PORTS_MAX:
+        status = changed(status, listening=None)
     if status.needs_predecessor_stopped:  # only the scheduler sets it
         status = changed(status, needs_predecessor_stopped=False)
     if len(encode((status.container_status, status.port_status))) > CONTAINER_BYTES_MAX:

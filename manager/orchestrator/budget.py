@@ -29,6 +29,7 @@ from common.services.rollout_labels import drain_started_at
 from manager.autoscaling.sleep import woken_at
 from manager.orchestrator.lockstep import step_waits
 from manager.orchestrator.node_loss import is_leaving, will_report_stop
+from manager.orchestrator.readiness import report_due_at
 from manager.orchestrator.restart import start_at
 from manager.orchestrator.slot_rollouts import (
     SlotRollout,
@@ -375,6 +376,8 @@ class _Budget:
                 canaries -= 1
             elif not _has_no_node(slot_rollout):
                 self._in_flight += 1
+            if reason is UPDATE and self._waits(report_due_at(slot_rollout.incumbent, self._view)):
+                continue  # it keeps its turn
             if slot_rollout.slot.key not in busy:  # else its turn is kept for the next look
                 yield slot_rollout, reason
 
@@ -583,6 +586,6 @@ def _start(
         order = UpdateOrder.START_FIRST
     elif not is_running(old) and has_exclusive_data(old, view):
         order = UpdateOrder.STOP_FIRST  # neither has a file open yet, so both would start
-    created = create_successor(old, reason, order, view, now, new_id)
+    created = create_successor(old, reason, order, view, now, new_id, past=slot.past)
     cancelled = stop(filter(None, (slot_rollout.successor,)), view)
     return replace(created, changes=(*cancelled, *created.changes))

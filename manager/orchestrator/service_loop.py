@@ -354,7 +354,8 @@ def _is_step(old: Task, new: Task, service: Service) -> bool:
     is_replacing = new.replacement is not None or is_under_way(service)
     if old.status.state == new.status.state:
         is_other = old.desired_state != new.desired_state or _became_unschedulable(old, new)
-        return (is_other and is_replacing) or old.move_to != new.move_to
+        has_reported = old.status.listening != new.status.listening
+        return (is_other and is_replacing) or has_reported or old.move_to != new.move_to
     if new.status.state in (TaskState.READY, TaskState.RUNNING):
         return is_replacing or update_order(service) is UpdateOrder.START_FIRST
     return has_ended(new)

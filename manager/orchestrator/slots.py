@@ -249,6 +249,8 @@ class ServiceView:
     """Of a migration: the volumes that have gone back in time during its pending run."""
     pulling: frozenset[str] = frozenset()
     """The successors without a node whose image the node of their predecessor is pulling."""
+    queries_ports: bool = False
+    """The dispatcher asks for the listening ports of old tasks (``readiness``)."""
 
     @property
     def deadline_seconds(self) -> float:

@@ -19,6 +19,7 @@ from common.services.revisions import (
 from common.services.volume_labels import keeps_anonymous_volumes
 from manager.autoscaling.sleep import revision_before_sleep
 from manager.orchestrator.node_loss import is_leaving, why_stopped
+from manager.orchestrator.readiness import with_awaited_ports
 from manager.orchestrator.restart import should_restart, start_at
 from manager.orchestrator.slots import (
     ServiceView,
@@ -98,7 +99,10 @@ def start_task(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Deci
     """Creates the task of an empty slot. An outdated last task is no model for it: it may have stopped long ago."""
     last = slot.last_tried
     last = None if last is None or view.is_dirty(last) else last
-    return _created(_restart(slot, last, view, now, new_id), slot, view, now)
+    task = _restart(slot, last, view, now, new_id)
+    if slot.past:
+        task = with_awaited_ports(task, slot.past[-1], slot.past, view)
+    return _created(task, slot, view, now)
 
 
 def stop_and_fill(  # noqa: PLR0913 - one of the two keywords
@@ -125,6 +129,8 @@ def stop_and_fill(  # noqa: PLR0913 - one of the two keywords
         if was_assigned(updates) or updates.replacement is not None:  # the slot has had a node
             replacement = Replacement(task_id=updates.id, reason=UPDATE, started_at=now)
             task = replace(task, replacement=replacement)
+    if slot.past:
+        task = with_awaited_ports(task, updates or restarts or slot.past[-1], slot.past, view)
     created = _created(task, slot, view, now)
     return replace(created, changes=(*stop(tasks, view), *created.changes))
 
@@ -261,15 +267,18 @@ def create_successor(  # noqa: PLR0913 - the inputs of one step
     new_id: NewId,
     *,
     retries: Slot | None = None,
+    past: tuple[Task, ...] = (),
 ) -> Decision:
     """Creates a task beside a running one. Only an update changes the revision.
 
-    ``retries`` is the slot, if the task follows a successor that has failed: the restart delay applies.
+    ``retries`` is the slot, if the task follows a successor that has failed: the restart delay applies. Otherwise
+    ``past`` has the stopped tasks of the slot.
     """
     slot = retries or Slot(number=old.slot, node_id="" if old.slot else old.node_id)
     task = _new(slot, view, now, new_id)
     if reason is not UPDATE and view.is_dirty(old):
         task = with_revision_of(task, old, view.service)
+    task = with_awaited_ports(task, old, past or slot.past, view)
     earlier = (one.replacement for one in slot.past if one.replacement is not None)
     continued = [one for one in earlier if (one.task_id, one.reason) == (old.id, reason)]
     task = replace(

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
+from common.features import RELEASES, is_enabled
 from common.labels.table import MAX_ERROR_RATE
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
@@ -90,6 +91,7 @@ class ServiceViews:
             load=self._load_of(state, service) if _is_judged_by_responses(service) else None,
             route_failure=state.route_failures.get(service.id),
             busy=busyness(self._load_of(state, service)) if is_autoscaled else {},
+            queries_ports=is_enabled(state.cluster(), RELEASES),
             pulling=frozenset(self._pulling(state, service) if is_under_way(service) else ()),
         )
 

@@ -50,6 +50,11 @@ class FakeConnections:
     def __init__(self, calls: list[str]) -> None:
         self._calls = calls
         self.closed_ports: set[int] = set()
+        self.listening: dict[int, set[int]] = {}
+
+    async def listening_ports(self, pid: int) -> set[int]:
+        self._calls.append(f"listeners {pid}")
+        return self.listening.get(pid, set())
 
     async def accepts(self, address: str, port: int) -> bool:
         return port not in self.closed_ports

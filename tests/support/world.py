@@ -16,7 +16,7 @@ from common.model.cluster import Cluster
 from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, Node, NodeState
 from common.model.service import Outcome, PinnedImage, Replicated, Service, ServiceSpec
-from common.model.task import Task, TaskState, TaskStatus
+from common.model.task import ListeningPorts, Task, TaskState, TaskStatus
 from common.services.revisions import current_revision, is_under_way, is_unfinished
 from manager.api.rollouts import acted, changes_of
 from manager.autoscaling.measurements import Measurements
@@ -24,6 +24,7 @@ from manager.cluster.clock.clocks import DerivedClock
 from manager.cluster.control_loop import run_together
 from manager.data.moves.drains import with_spec
 from manager.data.restores.rolled_back_state import rolled_back_objects
+from manager.dispatcher.assignments.tasks import with_port_query
 from manager.node import run_loops
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import image_of
@@ -341,6 +342,13 @@ def _error(task: Task, seen: TaskState) -> str:
     return "unauthorized: authentication required" if is_private else "No such image: missing"
 
 
+def _listening_report(state: State, task: Task) -> ListeningPorts | None:
+    """The answer to an open port query: these tasks listen on no port."""
+    report = ListeningPorts(query=with_port_query(state, task).port_query)
+    is_open = report.query and task.status.state is S.RUNNING and report != task.status.listening
+    return report if is_open else None
+
+
 class Agents:
     """The agents of all nodes, as a loop over tasks."""
 
@@ -380,6 +388,8 @@ class Agents:
             return Decision(look_again_at=again)
         elif task.status.state is S.RUNNING and number != task.status.acknowledged_lease:
             status = replace(task.status, acknowledged_lease=number)
+        elif report := _listening_report(state, task):
+            status = replace(task.status, listening=report)
         else:
             return Decision(look_again_at=again)
         return Decision(changes=(ObserveTask(task_id=key, node_id=own.id, status=status),))

@@ -182,5 +182,6 @@ def _is_changed(before: Task | None, now: Task) -> bool:
     return before is not None and (
         before.desired_state != now.desired_state
         or before.lease != now.lease
+        or before.port_query != now.port_query
         or (now.status.state > TaskState.RUNNING) != (before.status.state > TaskState.RUNNING)
     )

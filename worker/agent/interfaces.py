@@ -184,6 +184,10 @@ class Connections(Protocol):
         """As ``drained``, for the connections of routers only."""
         ...
 
+    async def listening_ports(self, pid: int) -> set[int]:
+        """The TCP ports on which the process's network namespace listens, except on loopback addresses."""
+        ...
+
     async def accepts(self, address: str, port: int) -> bool:
         """Whether a router could connect to a task's address on the ingress network."""
         ...

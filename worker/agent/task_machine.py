@@ -27,6 +27,7 @@ from common.model.task import (
     TaskStatus,
     restarts_after_success,
 )
+from common.routes.labels import routed_ports
 from common.services.disconnect import stop_grace_seconds
 from common.services.task_output import bounded_output, summary
 from worker.agent.exclusion import Conflict
@@ -44,7 +45,7 @@ PULL_RETRY_SECONDS_MAX: Final = 30.0
 PULL_ATTEMPTS_MAX: Final = 7
 """Temporary errors in a row before the task is rejected: a minute of waiting."""
 LISTEN_LOOK_SECONDS_MIN, LISTEN_LOOK_SECONDS_MAX = 0.01, 1.0
-"""Between two attempts to connect to the port of a route: a tenth of the container's age, within these."""
+"""Between two checks of a closed port: a tenth of the container's age, within these."""
 LISTEN_SILENT_SECONDS: Final = 2.0
 """How long a task may take to listen before its status says so."""
 UNHEALTHY: Final = "task: unhealthy container"
@@ -169,7 +170,7 @@ class TaskView:
     last_lines: tuple[OutputLine, ...] | None = None
     """The end of the container's log; None before it was read."""
     closed_port: int = 0
-    """A port of its routes at which the starting task accepts no connection yet; 0: none."""
+    """A routed or awaited port at which the starting task accepts no connection yet; 0: none."""
     disk_shortage: str = ""
     """Why this task of a clone must not write any more; "" if it may."""
 
@@ -328,8 +329,10 @@ def _follow_health(view: TaskView, container: Container) -> Decision:
 
 
 def _wait_for_port(view: TaskView, age_seconds: float) -> Decision:
-    """A task with a route does not run until it listens, or a deploy to a wrong port would succeed."""
-    message = f"waiting for it to listen on 0.0.0.0:{view.closed_port}, the port of its route"
+    """A task does not run until it listens, or a deploy to a wrong port would succeed."""
+    is_routed = view.task is not None and view.closed_port in routed_ports(view.task.service_labels)
+    role = "the port of its route" if is_routed else "the target of a published port"
+    message = f"waiting for it to listen on 0.0.0.0:{view.closed_port}, {role}"
     if age_seconds >= LISTEN_SILENT_SECONDS and view.status.message != message:
         return Become(status=replace(view.status, message=message))
     pause = min(max(age_seconds / 10, LISTEN_LOOK_SECONDS_MIN), LISTEN_LOOK_SECONDS_MAX)

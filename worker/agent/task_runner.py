@@ -17,6 +17,7 @@ from common.model.container_spec import ContainerSpec
 from common.model.endpoint import HostPort, PortConfig, PublishMode
 from common.model.node import NodeDescription
 from common.model.task import OutputLine, PortStatus, Task, TaskState, TaskStatus
+from common.network.host_ports import tcp_mappings
 from common.routes.labels import routed_ports
 from common.services.disconnect import PROTECTED_GRACE_SECONDS_MAX, enforced_lease, grantor_of
 from common.services.rollout_labels import update_deadline_seconds
@@ -33,6 +34,7 @@ from worker.agent.lease import Lease
 from worker.agent.open_files import is_writing
 from worker.agent.port_table import PortTable
 from worker.agent.published import LiveTask, ports_of, with_given_ports
+from worker.agent.readiness import awaited_targets, listening_report
 from worker.agent.secrets_and_configs import SecretsAndConfigs
 from worker.agent.state_file import StateFile
 from worker.agent.task_machine import (
@@ -74,6 +76,9 @@ them writes it down."""
 PROGRESS_SECONDS_MAX: Final = 60.0
 PROGRESS_REPORTS_PER_DEADLINE: Final = 4
 """An advancing pull is reported at least this often within the progress deadline of its service."""
+PORT_RECHECK_SECONDS: Final = 2.0
+PORT_RECHECKS_MAX: Final = 30
+"""After a port query, a task with a closed port is checked again for a while: it may still be starting."""
 _LOG_EVERY: Final = 60
 _log = logging.getLogger(__name__)
 
@@ -122,6 +127,7 @@ class TaskRunner:
         self._deps = deps
         self.is_lost_with_host = self.is_shutting_down = False
         self._acknowledged_lease = 0
+        self._port_rechecks = 0
         self._has_reported = status.state >= TaskState.ACCEPTED
         """Whether ``status`` may be reported: it is not while it waits for the task's ports."""
         self._container_id = ""
@@ -257,12 +263,15 @@ class TaskRunner:
             if self._container_id or is_final(self.status):
                 self.has_container_or_end.set()
             self._keep_secrets()
+            await self._answer_port_query()
             await self._find_writers()
             closed_port = await self._find_closed_port()
             self._find_conflict()
             match decide(view := self._view(closed_port)):
                 case Become(status=status):
                     await self._become(status)
+                case Wait(until=None) if self._port_rechecks:
+                    await self._wait(PORT_RECHECK_SECONDS)
                 case Wait(until=until):
                     await self._wait(None if until is None else until - view.now)
                 case Gone():
@@ -311,13 +320,39 @@ class TaskRunner:
             disk_shortage=self._disk_shortage,
         )
 
+    async def _answer_port_query(self) -> None:
+        """Reports the listening ports of a running task that an update is about to replace."""
+        task, connections, before = self.task, self._deps.connections, self.status.listening
+        rechecks, self._port_rechecks = self._port_rechecks, 0
+        if task is None or not task.port_query or self.status.state is not TaskState.RUNNING:
+            return
+        if before is None or before.query != task.port_query:
+            before, rechecks = None, PORT_RECHECKS_MAX
+        container = self.container()
+        if not rechecks or container is None or not container.has_process:
+            return
+        listening = await connections.listening_ports(container.pid) if connections else set()
+        if any(target not in listening for _, target in tcp_mappings(task)):
+            self._port_rechecks = rechecks - 1
+        report = listening_report(task, listening)
+        if self.task is not None and (before is None or len(report.ports) > len(before.ports)):
+            self.status = replace(self.status, listening=report)
+            self._deps.state_file.save(self.task, self.status)
+            self._report()
+
     async def _find_closed_port(self) -> int:
-        """A port of its routes that the starting task does not listen on, or 0."""
+        """A routed or awaited port that the starting task does not listen on, or 0."""
         task, connections = self.task, self._deps.connections
         if task is None or connections is None or self.status.state is not TaskState.STARTING:
             return 0
         ports, container = sorted(routed_ports(task.service_labels)), self.container()
-        if not ports or container is None or not task.networks or not container.has_process:
+        if container is None or not container.has_process:
+            return 0
+        if task.awaited_ports and container.health.state is Health.NONE:
+            listening = await connections.listening_ports(container.pid)
+            if missing := awaited_targets(task) - listening:
+                return min(missing)
+        if not ports or not task.networks:
             return 0
         if container.health.state is Health.STARTING:
             return ports[0]

@@ -122,7 +122,7 @@ async def _connect(network: ProcessNetwork, listeners: list[Listener], name: str
     reason = "timed out"
     with suppress(TimeoutError):
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
-            for address, port in dict.fromkeys(listeners):
+            for address, port in dict.fromkeys(listener[:2] for listener in listeners):
                 with ExitStack() as on_failure:
                     server = on_failure.enter_context(network.new_socket(address))
                     try:

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final, Protocol
 
 from common.model.task import Task, TaskState
@@ -28,6 +29,7 @@ from manager.dispatcher.assignments.tasks import (
     incremental_messages,
     sent_state_of,
     with_default_log_driver,
+    with_port_query,
 )
 from manager.dispatcher.drain_rounds import AcknowledgedRounds
 from manager.store.state import State
@@ -135,7 +137,7 @@ class AssignmentSet:
             sent = self._sent.get(one.task_id)
             if task is not None and sent is not None and task.status.state is one.status.state:
                 self._sent[one.task_id] = SentTask(
-                    sent.desired_state, sent_state_of(task).is_finished
+                    sent.desired_state, sent_state_of(task).is_finished, port_query=sent.port_query
                 )
 
     def apply(self, number: int) -> None:
@@ -162,6 +164,7 @@ class AssignmentSet:
         source = self._source
         own_tasks = source.state.tasks_of_node(self._node_id)
         tasks = assigned_tasks(own_tasks, self._node_id, source.is_draining)
+        tasks = [with_port_query(source.state, task) for task in tasks]
         self._sent = {task.id: sent_state_of(task) for task in tasks}
         self._dependencies = Dependencies()
         dependency_diff = self._update_dependencies(self._sent)
@@ -191,7 +194,10 @@ class AssignmentSet:
         """
         dirty, self._dirty = self._dirty, {}
         source = self._source
-        what = diff_tasks(self._node_id, dirty, source.state.tasks, self._sent, source.is_draining)
+        with_query = partial(with_port_query, source.state)
+        what = diff_tasks(
+            self._node_id, dirty, source.state.tasks, self._sent, source.is_draining, with_query
+        )
         dependency_diff = self._update_dependencies(dirty)
         records = self._update_records(dirty, may_wait=records_may_wait and not what)
         messages: list[Assignments] = []

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from common.features import RELEASES, is_enabled
 from common.images.reference import is_image_reference, parse_reference
 from common.model.config import Config
 from common.model.container_spec import LOG_DRIVERS, Driver
@@ -15,6 +16,8 @@ from common.protocol.messages import TASKS_PER_MESSAGE_MAX, Assignments
 from common.services.disconnect import with_lease_labels
 from common.services.task_image import task_image
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
+from manager.orchestrator.readiness import port_query
+from manager.store.state import State
 from manager.store.weights import WEIGHT_MAX, task_weight
 
 ASSIGNMENTS_BYTES_MAX: Final = WEIGHT_MAX
@@ -32,6 +35,7 @@ class SentTask:
     desired_state: TaskState
     is_finished: bool
     lease: TaskLease | None = None
+    port_query: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +59,17 @@ def is_assigned(task: Task | None, node_id: str) -> bool:
 
 def sent_state_of(task: Task) -> SentTask:
     """The state of a task after it was sent to its agent."""
-    return SentTask(task.desired_state, task.status.state > TaskState.RUNNING, task.lease)
+    return SentTask(
+        task.desired_state, task.status.state > TaskState.RUNNING, task.lease, task.port_query
+    )
+
+
+def with_port_query(state: State, task: Task) -> Task:
+    """The task with the query for its listening ports, if an update of its service needs them."""
+    service = state.services.get(task.service_id)
+    query = port_query(task, service) if service else 0
+    is_asked = query and is_enabled(state.cluster(), RELEASES)
+    return changed_copy(task, port_query=query) if is_asked else task
 
 
 def is_nothing_draining(_: str) -> bool:
@@ -69,6 +83,7 @@ def diff_tasks(
     tasks: Mapping[str, Task],
     sent: Mapping[str, SentTask],
     is_draining: Callable[[str], bool] = is_nothing_draining,
+    with_query: Callable[[Task], Task] = lambda task: task,
 ) -> TaskDiff:
     """Compares some tasks with what the agent was sent; ``is_draining`` as in ``as_sent``."""
     changed, removed = [], []
@@ -78,7 +93,7 @@ def diff_tasks(
             if task_id in sent:
                 removed.append(task_id)
         else:
-            shown = as_sent(task, is_draining)
+            shown = with_query(as_sent(task, is_draining))
             if sent.get(task_id) != sent_state_of(shown):
                 changed.append(shown)
     return TaskDiff(tasks=tuple(changed), removed=tuple(removed))

@@ -113,6 +113,7 @@ def without_kept_back(value: Any) -> Any:
                 output=None,
                 cut_off_in=None,
                 acknowledged_lease=0,
+                listening=None,
             )
             spec = with_registry_auth(value.spec, "")
             return replace(
@@ -134,6 +135,8 @@ def without_kept_back(value: Any) -> Any:
                 lease=None,
                 clone_mode=None,
                 log_owner="",
+                awaited_ports=(),
+                port_query=0,
             )
         case Service():
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)

@@ -3,12 +3,14 @@
 import asyncio
 import socket
 from collections.abc import Iterable
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 from common.aio.backoff import doubling
 from common.network.data_path import stand_in_text
 from common.system.clock import Clock
+from worker.kernel.net.listeners import ProcessNetwork
 
 LOOK_SECONDS: Final = 0.02
 LOOK_SECONDS_MAX: Final = 0.25
@@ -50,6 +52,10 @@ class Established:
                 return False
         return True
 
+    async def listening_ports(self, pid: int) -> set[int]:
+        """The TCP ports that listen for outside clients in the process's network namespace. It opens no connection."""
+        return await asyncio.to_thread(_listening_ports, pid)
+
     async def _wait(self, pid: int, limit_seconds: float, client_suffix: str) -> bool:
         until = self._clock.monotonic() + limit_seconds
         pauses = doubling(LOOK_SECONDS, LOOK_SECONDS_MAX)
@@ -71,6 +77,14 @@ class Established:
             return (self._proc / str(pid) / "net" / name).read_text().splitlines()
         except OSError:  # the process has ended, or the kernel has no IPv6
             return []
+
+
+def _listening_ports(pid: int) -> set[int]:
+    try:
+        with closing(ProcessNetwork(pid)) as network:
+            return {listener.port for listener in network.listeners() if not listener.is_local}
+    except OSError:  # the process has ended
+        return set()
 
 
 def _has_no_connection(snmp: Iterable[str]) -> bool:

@@ -21,6 +21,8 @@ class Listener(NamedTuple):
 
     address: IPv4Address | IPv6Address
     port: int
+    is_local: bool = False
+    """It is bound to a loopback address."""
 
 
 class ProcessNetwork:
@@ -79,5 +81,7 @@ def parse_listeners(rows: Iterable[str]) -> Iterator[Listener]:
             # Without IPv6 on lo, a socket for both families is still reachable over IPv4.
             yield Listener(IPv6Address("::1"), int(port, 16))
         yield Listener(
-            IPv4Address("127.0.0.1") if address.is_unspecified else address, int(port, 16)
+            IPv4Address("127.0.0.1") if address.is_unspecified else address,
+            int(port, 16),
+            address.is_loopback,
         )

@@ -1,4 +1,6 @@
 import asyncio
+import os
+import socket
 from pathlib import Path
 
 import pytest
@@ -87,3 +89,10 @@ async def test_clients_are_waited_for_up_to_the_limit(tmp_path: Path) -> None:
     waiting = asyncio.ensure_future(Established(clock, tmp_path).drained(7, limit_seconds=2.0))
     await clock.advance(2.0)
     assert not await waiting
+
+
+@pytest.mark.parametrize(("address", "is_listed"), [("", True), ("127.0.0.1", False)])
+async def test_listening_ports_exclude_loopback_addresses(address: str, is_listed: bool) -> None:
+    with socket.create_server((address, 0)) as server:
+        ports = await Established(FakeClock()).listening_ports(os.getpid())
+        assert (server.getsockname()[1] in ports) is is_listed
