@@ -24,7 +24,7 @@ from manager.cluster.clock.clocks import DerivedClock
 from manager.cluster.control_loop import run_together
 from manager.data.moves.drains import with_spec
 from manager.data.restores.rolled_back_state import rolled_back_objects
-from manager.dispatcher.assignments.tasks import with_port_query
+from manager.dispatcher.assignments.assignment_set import with_port_query
 from manager.node import run_loops
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import image_of

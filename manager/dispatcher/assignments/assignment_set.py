@@ -5,6 +5,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
 
+from common.features import RELEASES, is_enabled
+from common.model.copy import changed
 from common.model.task import Task, TaskState
 from common.protocol.image_messages import PROTOCOL_OF_IMAGES, PROTOCOL_OF_TAGS
 from common.protocol.messages import (
@@ -29,15 +31,23 @@ from manager.dispatcher.assignments.tasks import (
     incremental_messages,
     sent_state_of,
     with_default_log_driver,
-    with_port_query,
 )
 from manager.dispatcher.drain_rounds import AcknowledgedRounds
+from manager.orchestrator.readiness import port_query
 from manager.store.state import State
 
 PROTOCOL_OF_NODE_TOLD: Final = 2
 """The first protocol version with ``NodeTold``."""
 PROTOCOL_OF_PAYLOADS: Final = 2
 """Agents with an older protocol get no secrets and configs: they reject tasks that need some."""
+
+
+def with_port_query(state: State, task: Task) -> Task:
+    """The task with the query for its listening ports, if an update of its service needs them."""
+    service = state.services.get(task.service_id)
+    query = port_query(task, service) if service else 0
+    is_asked = query and is_enabled(state.cluster(), RELEASES)
+    return changed(task, port_query=query) if is_asked else task
 
 
 class AssignmentSource(Protocol):

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from common.features import RELEASES, is_enabled
 from common.images.reference import is_image_reference, parse_reference
 from common.model.config import Config
 from common.model.container_spec import LOG_DRIVERS, Driver
@@ -16,8 +15,6 @@ from common.protocol.messages import TASKS_PER_MESSAGE_MAX, Assignments
 from common.services.disconnect import with_lease_labels
 from common.services.task_image import task_image
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
-from manager.orchestrator.readiness import port_query
-from manager.store.state import State
 from manager.store.weights import WEIGHT_MAX, task_weight
 
 ASSIGNMENTS_BYTES_MAX: Final = WEIGHT_MAX
@@ -62,14 +59,6 @@ def sent_state_of(task: Task) -> SentTask:
     return SentTask(
         task.desired_state, task.status.state > TaskState.RUNNING, task.lease, task.port_query
     )
-
-
-def with_port_query(state: State, task: Task) -> Task:
-    """The task with the query for its listening ports, if an update of its service needs them."""
-    service = state.services.get(task.service_id)
-    query = port_query(task, service) if service else 0
-    is_asked = query and is_enabled(state.cluster(), RELEASES)
-    return changed_copy(task, port_query=query) if is_asked else task
 
 
 def is_nothing_draining(_: str) -> bool:

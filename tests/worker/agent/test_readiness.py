@@ -165,7 +165,7 @@ async def test_an_update_with_nothing_to_wait_for_is_not_delayed(deployed, setup
 
 @pytest.mark.parametrize(("agent", "is_awaited"), [(SUPPORTED, True), (OLD, False)])
 async def test_a_missing_report_does_not_block_the_update(deployed, monkeypatch, agent, is_awaited):
-    monkeypatch.setattr("manager.dispatcher.assignments.tasks.port_query", lambda *_: 0)
+    monkeypatch.setattr("manager.dispatcher.assignments.assignment_set.port_query", lambda *_: 0)
     async with deployed(agent=agent) as swarm:
         await swarm.update("", seconds=1)
         assert swarm.running_revisions() == ([1, 1] if is_awaited else [2, 2])

@@ -82,7 +82,7 @@ class Established:
 def _listening_ports(pid: int) -> set[int]:
     try:
         with closing(ProcessNetwork(pid)) as network:
-            return {listener.port for listener in network.listeners() if not listener.is_local}
+            return network.open_ports()
     except OSError:  # the process has ended
         return set()
 

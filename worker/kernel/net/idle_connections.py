@@ -7,8 +7,8 @@ from typing import Final
 
 from worker.kernel.net.netlink_socket import Message, NetlinkSocket, attributes
 
-_NETLINK_SOCK_DIAG: Final = 4
-_SOCK_DIAG_BY_FAMILY: Final = 20
+NETLINK_SOCK_DIAG: Final = 4
+SOCK_DIAG_BY_FAMILY: Final = 20
 _INET_DIAG_INFO: Final = 2
 _ESTABLISHED: Final = 1
 _REQUEST: Final = struct.pack(
@@ -24,8 +24,8 @@ _LAST_DATA: Final = struct.Struct("=44xI4xI")
 def idle_seconds(peers: Container[str]) -> dict[str, float]:
     """For each of these IPv4 addresses that has connections, the time since any carried data. It blocks."""
     found: dict[str, float] = {}
-    with NetlinkSocket(_NETLINK_SOCK_DIAG) as netlink:
-        for body in netlink.dump(Message(_SOCK_DIAG_BY_FAMILY, _REQUEST)):
+    with NetlinkSocket(NETLINK_SOCK_DIAG) as netlink:
+        for body in netlink.dump(Message(SOCK_DIAG_BY_FAMILY, _REQUEST)):
             peer = socket.inet_ntoa(*_SOCKET.unpack_from(body))
             if peer in peers:
                 info = attributes(body, _SOCKET.size).get(_INET_DIAG_INFO)

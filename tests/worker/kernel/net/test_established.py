@@ -1,6 +1,7 @@
 import asyncio
 import os
 import socket
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -91,8 +92,15 @@ async def test_clients_are_waited_for_up_to_the_limit(tmp_path: Path) -> None:
     assert not await waiting
 
 
+@pytest.mark.parametrize("has_sock_diag", [True, False])
 @pytest.mark.parametrize(("address", "is_listed"), [("", True), ("127.0.0.1", False)])
-async def test_listening_ports_exclude_loopback_addresses(address: str, is_listed: bool) -> None:
+async def test_listening_ports_exclude_loopback_addresses(
+    monkeypatch, address, is_listed, has_sock_diag
+) -> None:
+    # Entering even the own namespace needs a privilege.
+    monkeypatch.setattr("worker.kernel.net.listeners.in_network_namespace", nullcontext)
+    if not has_sock_diag:
+        monkeypatch.setattr("worker.kernel.net.listeners._has_sock_diag", lambda: False)
     with socket.create_server((address, 0)) as server:
         ports = await Established(FakeClock()).listening_ports(os.getpid())
         assert (server.getsockname()[1] in ports) is is_listed
