@@ -1,6 +1,7 @@
-"""Stops or removes a stack: its services, then what they used, when their tasks are gone."""
+"""Stops or removes a stack: its services in reverse dependency order, then what they used."""
 
-from collections.abc import Collection, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -21,11 +22,17 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import job_kind
 from cli.swarmctl.output.status_screen import StatusScreen
 from cli.swarmctl.output.table import show_warnings
-from common.operation import OperationState
+from common.operation import OperationState, Status
+from common.services.depends_on import known_dependencies
 from common.system.stopwatch import Stopwatch
+from common.text.wording import and_more
 
 _NOUNS: Final = ("service", "secret", "config", "network")
-_NO_NODE: Final = "node.id==stopped"
+NO_NODE: Final = "node.id==stopped"
+STOP_MARGIN_SECONDS: Final = 45.0
+"""How long dependencies wait beyond a dependent's grace period. It covers the default period and a node's failure."""
+_IDS_PER_REQUEST: Final = 100
+_INTERRUPTED: Final = "\nSome services keep running: `swarmctl stack rm {0}` removes them."
 
 
 def remove_stack(
@@ -37,7 +44,7 @@ def remove_stack(
         client: Of the cluster.
         name: The stack's.
         screen: Where it tells what it does.
-        waits: Whether to return when the containers are gone.
+        waits: Whether to wait for all containers, and not only for those that depend on another service.
         removes_volumes: Whether the caller removes the volumes next, so that no standby will stay.
 
     Raises:
@@ -55,35 +62,111 @@ def remove_stacks(
     reports_empty: bool = False,
     removes_volumes: bool = False,
 ) -> bool:
-    """As ``remove_stack``, but waits only after the services of all stacks are removed.
+    """As ``remove_stack``, but the services of all stacks stop together.
 
     ``reports_empty`` names each empty stack at once, so that the failure of another does not hide it.
     """
-    failed: list[str] = []
-    networks: dict[str, list[Json]] = {}
-    for name in dict.fromkeys(names):
-        _forget_releases(client, name)
-        asked = dict.fromkeys(_NOUNS, in_stack(name))
-        asked["config"] = in_stack(name) | WITHOUT_ARCHIVE_DATA
-        found = {noun: client.get(f"/{noun}s", **asked[noun]) for noun in _NOUNS}
-        if not any(found.values()):
-            if reports_empty:
+    stacks: dict[str, dict[str, list[Json]]] = {}
+    remove = partial(
+        _remove_objects, client, stacks, screen, waits=waits, removes_volumes=removes_volumes
+    )
+    try:
+        for name in dict.fromkeys(names):
+            _forget_releases(client, name)
+            asked = dict.fromkeys(_NOUNS, in_stack(name))
+            asked["config"] = in_stack(name) | WITHOUT_ARCHIVE_DATA
+            found = {noun: client.get(f"/{noun}s", **asked[noun]) for noun in _NOUNS}
+            if any(found.values()):
+                stacks[name] = found
+            elif reports_empty:
                 echo(f"Nothing found in stack: {name}", err=True)
-            continue
-        networks[name] = found.pop("network")
-        for noun, items in found.items():
-            query = {"removesVolumes": "1"} if removes_volumes and noun == "service" else {}
-            failed += _remove_all(client, noun, items, screen, **query)
-    for name, items in networks.items():
+    except ApiError:
+        remove()  # the stacks before the refused one have already lost their releases
+        raise
+    remove()
+    return bool(stacks)
+
+
+def _remove_objects(
+    client: Client,
+    stacks: Mapping[str, Mapping[str, list[Json]]],
+    screen: Screen,
+    *,
+    waits: bool,
+    removes_volumes: bool,
+) -> None:
+    failed: list[str] = []
+    query = {"removesVolumes": "1"} if removes_volumes else {}
+
+    def remove(service: Json) -> bool:
+        errors = _remove_all(client, "service", [service], screen, **query)
+        failed.extend(errors)
+        return not errors
+
+    progress = StatusScreen(is_quiet=True)
+    services = [service for found in stacks.values() for service in found["service"]]
+    _stop_in_order(client, services, remove, progress)
+    for found in stacks.values():
+        for noun in ("secret", "config"):
+            failed += _remove_all(client, noun, found[noun], screen)
+    for name, found in stacks.items():
         try:
             if waits:
-                _wait_for_tasks(client, name)
-            failed += _remove_all(client, "network", items, screen)
+                _wait_for_tasks(client, name, progress)
+            failed += _remove_all(client, "network", found["network"], screen)
         except FailureError as error:
             failed.append(error.message)
     if failed:
         raise failure("\n".join(failed))
-    return bool(networks)
+
+
+def stop_levels(services: Sequence[Json]) -> list[list[Json]]:
+    """Groups the services so that each comes after all that depend on it. A cycle is in the last group."""
+    dependents = Counter(name for service in services for name in _dependencies(service))
+    needed = {_name(service): service for service in services if dependents[_name(service)]}
+    levels = [[service for service in services if _name(service) not in needed]]
+    while levels[-1]:
+        names = [name for service in levels[-1] for name in _dependencies(service)]
+        dependents.subtract(names)
+        levels.append(
+            [needed.pop(name) for name in names if name in needed and not dependents[name]]
+        )
+    return [level for level in (*levels, list(needed.values())) if level]
+
+
+def _stop_in_order(
+    client: Client, services: Sequence[Json], stop: Callable[[Json], bool], progress: StatusScreen
+) -> None:
+    """Calls ``stop`` for each service once the tasks of its dependents have ended; it returns False if it fails."""
+    running = {_name(service): service for service in services}
+    for level in stop_levels(services):
+        for service in level:
+            running.pop(_name(service), None)
+        dependents: dict[str, list[Json]] = {}
+        for service in level:
+            if stop(service) and any(name in running for name in _dependencies(service)):
+                dependents.setdefault(_stack(service), []).append(service)
+        try:
+            for stack, stopping in dependents.items():
+                for start in range(0, len(stopping), _IDS_PER_REQUEST):
+                    _wait_for_dependents(
+                        client, stack, stopping[start : start + _IDS_PER_REQUEST], progress
+                    )
+        except KeyboardInterrupt:
+            echo(_INTERRUPTED.format(" ".join(sorted({*map(_stack, services)}))), err=True)
+            raise
+
+
+def _wait_for_dependents(
+    client: Client, stack: str, services: Sequence[Json], progress: StatusScreen
+) -> None:
+    containers = (service["Spec"]["TaskTemplate"]["ContainerSpec"] for service in services)
+    grace = max(container.get("StopGracePeriod") or 0 for container in containers) / 1e9
+    ids = [service["ID"] for service in services]
+    status = _follow_removal(client, stack, progress, ids, grace + STOP_MARGIN_SECONDS)
+    if status.state is not OperationState.SUCCEEDED:
+        names = and_more([_name(service) for service in services])
+        progress.warn([f"timed out waiting for {names} to stop; stopping the dependencies anyway"])
 
 
 def note_kept_secrets(client: Client, name: str) -> None:
@@ -106,7 +189,8 @@ def _remove_all(
         try:
             show_warnings(client.delete(f"/{noun}s/{item.get('ID') or item['Id']}", **query))
         except ApiError as error:
-            failed.append(f"failed to remove {noun} {_name(item)}: {error}")
+            if error.status != HTTPStatus.NOT_FOUND:  # another client may remove it during a wait
+                failed.append(f"failed to remove {noun} {_name(item)}: {error}")
     return failed
 
 
@@ -134,18 +218,26 @@ def stop_stack(client: Client, name: str, screen: Screen, only: Collection[str] 
     if not kept and len(services) == len(everything):
         remove_stack(client, name, screen, waits=True)
         return
-    for service in services:
+    is_ordered = len(stop_levels(services)) > 1
+
+    def stop(service: Json) -> bool:
         path = f"/services/{service['ID']}"
         if service in kept:
             screen.say(f"Stopping service {_name(service)}")
+            if is_ordered:  # its version may have changed during a wait
+                service = client.get(path)
             spec = _stopped(service["Spec"])
             version = str(service["Version"]["Index"])
             client.post(f"{path}/update", spec, version=version, registryAuthFrom="spec")
         else:
             screen.say(f"Removing service {_name(service)}")
             show_warnings(client.delete(path))
+        return True
+
+    progress = StatusScreen(is_quiet=True)
+    _stop_in_order(client, services, stop, progress)
     if services:
-        _wait_for_tasks(client, name, [one["ID"] for one in services] if only else ())
+        _wait_for_tasks(client, name, progress, [one["ID"] for one in services] if only else ())
 
 
 def _stopped(spec: Json) -> Json:
@@ -154,7 +246,7 @@ def _stopped(spec: Json) -> Json:
     if "Replicated" in spec["Mode"]:
         return {**spec, "Mode": {"Replicated": {"Replicas": 0}}}
     task = spec["TaskTemplate"]
-    placement = {**(task.get("Placement") or {}), "Constraints": [*constraints(spec), _NO_NODE]}
+    placement = {**(task.get("Placement") or {}), "Constraints": [*constraints(spec), NO_NODE]}
     return {**spec, "TaskTemplate": {**task, "Placement": placement}}
 
 
@@ -162,11 +254,31 @@ def _name(item: Json) -> str:
     return str(item.get("Name") or item["Spec"]["Name"])
 
 
-def _wait_for_tasks(client: Client, name: str, only: Collection[str] = ()) -> None:
+def _stack(service: Json) -> str:
+    return str(service["Spec"]["Labels"][NAMESPACE_LABEL])
+
+
+def _dependencies(service: Json) -> list[str]:
+    return [needed.service for needed in known_dependencies(service["Spec"].get("Labels") or {})]
+
+
+def _wait_for_tasks(
+    client: Client, name: str, progress: StatusScreen, only: Collection[str] = ()
+) -> None:
     """Returns when no container of the stack runs on a live node, or ``only`` none of the services with these ids."""
-    read = partial(legacy_status.stack_removal, client, f"{NAMESPACE_LABEL}={name}", only)
-    fallback = legacy_status.patient(read, legacy_status.STALLED_SECONDS)
-    operation = Operation("stack-removal", name, {"services": ",".join(only)}, fallback=fallback)
-    status = follow(client, operation, StatusScreen(is_quiet=True))
+    status = _follow_removal(client, name, progress, only)
     if status.state is not OperationState.SUCCEEDED:
         raise failure(status.reason)
+
+
+def _follow_removal(
+    client: Client,
+    name: str,
+    progress: StatusScreen,
+    only: Collection[str],
+    timeout_seconds: float = 0.0,
+) -> Status:
+    read = partial(legacy_status.stack_removal, client, f"{NAMESPACE_LABEL}={name}", only)
+    fallback = legacy_status.patient(read, timeout_seconds or legacy_status.STALLED_SECONDS)
+    operation = Operation("stack-removal", name, {"services": ",".join(only)}, fallback=fallback)
+    return follow(client, operation, progress, timeout_seconds=timeout_seconds)

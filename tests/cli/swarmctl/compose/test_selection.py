@@ -93,7 +93,7 @@ def test_a_stack_that_does_not_stop_delays_no_other(api, run):
     code, _, err = run("stack", "rm", "a", "b")
     assert (code, err) == (1, "Error: still stopping\n")
     steps = [one.path for one in api.requests if one.method != "GET" or "removal" in one.path]
-    assert [one.rpartition("/")[2] for one in steps] == ["a", "web", "b", "web", "a", "b"]
+    assert [one.rpartition("/")[2] for one in steps] == ["a", "b", "web", "web", "a", "b"]
 
 
 def test_an_unknown_service_is_an_error(run, tmp_path):
