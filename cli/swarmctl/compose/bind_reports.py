@@ -91,7 +91,7 @@ def _fix(project: Project, mount: shipping.Json) -> str:
     """What makes a relative bind work on every node."""
     source = mount["source"]
     if not os.path.exists(source):  # noqa: PTH110 - false without permission, too
-        return "correct the path or create the missing file; for data, use a named volume"
+        return "correct the path or create the missing file; for new data, use a named volume"
     if is_shippable(project, source):
         return KEY_HINT
     key = (
@@ -99,7 +99,10 @@ def _fix(project: Project, mount: shipping.Json) -> str:
     )
     written = shown_path(project, shipping.writable_directory(project, source))
     where = f" to the writable bind of {written}" if mount.get("read_only") else ""
-    return f"for data, `swarmctl volume import` it into a named volume; to ship project files, add :ro{where}{key}"
+    return (
+        "for data, use a named volume, which starts empty: if the bind is deployed, `swarmctl stack plan` then prints "
+        f"the command that fills it, otherwise use `swarmctl volume import`; to ship project files, add :ro{where}{key}"
+    )
 
 
 def pinned_services(project: Project) -> Iterator[Fault]:
@@ -115,31 +118,6 @@ def pinned_services(project: Project) -> Iterator[Fault]:
                 f"runs only on this node, because it mounts {and_more(paths)}",
             )
             yield Fault(project.place(way), key_text(way), message, KEY_HINT)
-
-
-def abandoned_binds(plan: Plan) -> Iterator[str]:
-    """A warning for each writable bind whose target gets another source: a volume, or another checkout's path."""
-    for step in plan.of(Action.UPDATE, noun="service"):
-        before, after = _writable_mounts(step.found["Spec"]), _writable_mounts(step.spec)
-        for target, (kind, old) in before.items():
-            new_kind, new = after.get(target, (kind, old))
-            if kind == "bind" and new and os.path.normpath(new) != os.path.normpath(old):
-                command = (
-                    f"tar -C {shlex.quote(old)} -c . | swarmctl volume import {shlex.quote(new)} -"
-                )
-                how = f"; `{command}` on their node fills a new volume" * (new_kind == "volume")
-                yield escaped(
-                    f"service {step.name} gets {new} at {target}, and the files in {old} are not copied{how}"
-                )
-
-
-def _writable_mounts(spec: shipping.Json) -> dict[str, tuple[str, str]]:
-    mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
-    return {
-        mount["Target"]: (mount.get("Type", ""), mount.get("Source", ""))
-        for mount in mounts
-        if not mount.get("ReadOnly")
-    }
 
 
 def changed_sources(client: Client, project: Project, plan: Plan) -> list[Fault]:

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
-from cli.swarmctl.compose import bind_reports, generated, protection, shipping
+from cli.swarmctl.compose import bind_reports, data_copy, generated, losses, protection, shipping
 from cli.swarmctl.compose.check import check_plan, forecast
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
@@ -324,7 +324,9 @@ class Planner:
         show_warnings(self.failover.call(lambda: list(of_secrets())))
         stale = partial(bind_reports.changed_sources, self._client, self._project, found)
         show_warnings(self.failover.call(stale))
-        show_warnings(list(bind_reports.abandoned_binds(found)))
+        lost = partial(data_copy.data_warnings, self._client, found, self._present, self._in_files)
+        scaled = losses.scale_warnings(self._project, found, starts_stopped=self.options.all_here)
+        show_warnings([*self.failover.call(lost), *scaled])
         check = partial(check_plan, self._client, self._project, stack, found, self._present)
         answer = self.failover.call(partial(check, is_whole=is_preview))
         self.cluster.warn_of_refused_lookups()

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cli.swarmctl.compose.bind_reports import abandoned_binds, grant_advice
-from cli.swarmctl.compose.plan import Action, Plan, Step
+from cli.swarmctl.compose.bind_reports import grant_advice
 from cli.swarmctl.compose.refusals import check_offline
 from common.access.grants import Grant
 from common.access.needed_grants import update_command
@@ -23,7 +22,7 @@ SECRET = '{{secret "db"}}'
             ON,
             "./conf:/x",
             "./conf is a writable directory",
-            "named volume; to ship project files, add :ro",
+            "`swarmctl volume import`; to ship project files, add :ro",
         ),
         (
             {},
@@ -76,21 +75,3 @@ def test_a_refused_reveal_names_the_administrator(api, run):
     api.answer("GET /swarmd/secrets/db/value", Answer(status=403, body={"message": "not allowed"}))
     code, _, err = run("secret", "reveal", "db")
     assert (code, "an administrator can run `swarmctl secret reveal db`" in err) == (1, True)
-
-
-@pytest.mark.parametrize(
-    ("kind", "source", "texts"),
-    [
-        ("bind", "/a/data/", []),
-        ("bind", "/b/data", ["the files in /a/data are not copied"]),
-        ("volume", "shop_db", ["tar -C /a/data -c . | swarmctl volume import shop_db -"]),
-    ],
-)
-def test_a_deploy_warns_when_it_leaves_a_writable_bind(kind, source, texts):
-    old, new = (
-        {"TaskTemplate": {"ContainerSpec": {"Mounts": [{"Target": "/db", **mount}]}}}
-        for mount in ({"Type": "bind", "Source": "/a/data"}, {"Type": kind, "Source": source})
-    )
-    step = Step(action=Action.UPDATE, noun="service", name="db", spec=new, found={"Spec": old})
-    for text, warning in zip(texts, abandoned_binds(Plan(steps=(step,))), strict=True):
-        assert text in warning

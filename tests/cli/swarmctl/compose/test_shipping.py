@@ -176,7 +176,8 @@ async def test_the_life_of_shipped_files(shop, folder, monkeypatch):  # noqa: F8
     assert "./data is a writable directory on the node, so it has no backup or standby" in warnings
 
     shop.top = ON
-    assert not (await shop.deploy(volumes=BINDS)).err
+    (warning,) = (await shop.deploy(volumes=BINDS)).err.splitlines()
+    assert "gets no mount at /data" in warning
     assert (container().mounts, shop.service.spec.task_template.placement.constraints) == ((), ())
     first = container().configs
     assert await shop.plan(volumes=BINDS) == ("No changes.", "")
