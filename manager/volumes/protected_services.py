@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Final
 
 from common.features import PAIRS, is_enabled
@@ -30,6 +31,8 @@ STANDBY_SECONDS_MAX: Final = 3600.0
 LEASE_SECONDS: Final = 20.0
 LEASE_PERIODS: Final = 4
 """The lease grows with the heartbeat period, so that late heartbeats do not end it."""
+_ByVolume = Mapping[str, Sequence[Service]]
+"""Services by the volumes of their present and earlier specs; "" stands for those with a slot in their name."""
 
 
 def interval_for(protection: Protection) -> float:
@@ -55,7 +58,7 @@ class Coverage:
     """By id, with their derived ``protection``."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Services:
     """The stored services, as they will be once some writes are committed."""
 
@@ -63,12 +66,18 @@ class Services:
     written: Mapping[str, Service | None] = field(default_factory=dict)
     """By id; None: removed."""
 
+    @cached_property
+    def _written_by_volume(self) -> _ByVolume:
+        return _by_volume(filter(None, self.written.values()))
+
     def coverage(self, stack: str, protection: Protection) -> Coverage:
         """The volumes of a stack, their users, and in turn the volumes of those: a failover takes them all along."""
         volumes: dict[str, NamedVolume] = {}
         users: dict[str, Service] = {}
         writers: set[str] = set()
-        updating = [*filter(has_earlier_tasks, self.state.services_by_protection.of(stack))]
+        updating = _by_volume(
+            filter(has_earlier_tasks, self.state.services_by_protection.of(stack))
+        )
         queue = [*self._volumes_of_stack(stack, updating)]
         while queue:
             volume = queue.pop()
@@ -166,7 +175,7 @@ class Services:
         filled = sum(has_data(copy) and not (copy.stale or copy.move_id) for copy in copies)
         return volume.is_per_slot or is_global or not 0 < filled < needed
 
-    def _volumes_of_stack(self, stack: str, updating: Sequence[Service]) -> Iterator[NamedVolume]:
+    def _volumes_of_stack(self, stack: str, updating: _ByVolume) -> Iterator[NamedVolume]:
         """Those that its services follow, and those that it has created and others follow."""
         stored = self.state.services_labelled(f"{STACK_LABEL}={stack}")
         for service in self._with_written(stored):
@@ -182,10 +191,12 @@ class Services:
         return [*kept, *filter(None, self.written.values())]
 
     def _mounts(
-        self, name: str, updating: Sequence[Service] = ()
+        self, name: str, updating: _ByVolume | None = None
     ) -> Iterator[tuple[Service, NamedVolume]]:
         """No index has the mounts of earlier specs, so ``updating`` are searched too."""
-        for service in self._with_written((*self.state.volumes.services_mounting(name), *updating)):
+        stored = (*self.state.volumes.services_mounting(name), *_may_mount(updating or {}, name))
+        kept = (service for service in stored if service.id not in self.written)
+        for service in (*kept, *_may_mount(self._written_by_volume, name)):
             for one in _with_earlier_specs(service):
                 for volume in volumes_of_service(one, slot_of_volume(one, name) or 1):
                     if volume.name == name:
@@ -244,6 +255,20 @@ def with_protection(state: State, changes: Sequence[Change]) -> list[Change]:
         return change
 
     return [*map(protected, changes)]
+
+
+def _by_volume(services: Iterable[Service]) -> _ByVolume:
+    found: dict[str, list[Service]] = {}
+    for service in services:
+        specs = _with_earlier_specs(service)
+        volumes = (volume for version in specs for volume in volumes_of_service(version, 1))
+        for name in {"" if volume.is_per_slot else volume.name for volume in volumes}:
+            found.setdefault(name, []).append(service)
+    return found
+
+
+def _may_mount(index: _ByVolume, name: str) -> tuple[Service, ...]:
+    return (*index.get(name, ()), *index.get("", ()))
 
 
 def _with_earlier_specs(service: Service) -> Iterator[Service]:
