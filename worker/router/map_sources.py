@@ -58,4 +58,5 @@ class MapSources:
             pool.name_of(upstream),
             pool.name_of(canary) if served.canaries and self.table.targets(canary) else "",
             self.table.is_queued(served.service_id),
+            self.table.former_owners.get(served.route.host, {}).get(served.route.path, ()),
         )

@@ -124,6 +124,8 @@ class Destination(NamedTuple):
     canary_backend: str = ""
     """Set while it has a task."""
     is_queued: bool = False
+    former_owners: tuple[str, ...] = ()
+    """The ids of the services whose waiting requests go there too."""
 
 
 def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Destination]) -> Entries:
@@ -136,7 +138,8 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
     has_paths = any(served.route.path for served in record.routes)
     names = WILDCARDS if is_wildcard(record.host) else HOSTS
     for served in record.routes:
-        route, options = served.route, _options(served, destination_of(served))
+        destination = destination_of(served)
+        route, options = served.route, _options(served, destination)
         value = _record(*options) if any(options[1:]) else options.backend
         if not (is_path(route.path) and (not route.redirect or is_host_name(route.redirect))):
             raise ValueError("invalid path or redirect")
@@ -145,7 +148,8 @@ def entries_of(record: HostRecord, destination_of: Callable[[ServedRoute], Desti
             found[PATHS, f"{record.host}{route.path}/"] = value
             if any(text for name, text in options._asdict().items() if name not in HARMLESS):
                 found[GUARDED, record.host] = PRESENT
-        found[RESUMED, _queued_key(served)] = _resumed(served, options)
+        for owner in (served.service_id, *destination.former_owners):
+            found[RESUMED, f"{owner}/{route.name}"] = _resumed(served, options)
         users = served.users if served.auth is None else served.auth.users
         found.update({(USERS, user): PRESENT for user in users})
         if route.headers:

@@ -3,7 +3,7 @@
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from common.network.data_path import stand_in_text
@@ -18,6 +18,7 @@ from common.protocol.network_records import (
 )
 from worker.router.pool import Upstream
 
+FORMER_OWNERS_MAX: Final = 3
 _IPV4: Final = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,3}){3})(?:/[0-9]+)?")
 _Ports = frozenset[tuple[str, int]]
 """The name and the port of each route that a task was started with."""
@@ -56,6 +57,8 @@ class RouteTable:
         """The services that may sleep."""
         self._awaited: set[str] = set()
         """The services whose requests wait if they have no task."""
+        self.former_owners: dict[str, Mapping[str, tuple[str, ...]]] = {}
+        """By host and path: the services whose waiting requests continue at the present owner of that route."""
         self.tasks: dict[str, EndpointRecord] = {}
         """By the address at which the router reaches them."""
 
@@ -99,7 +102,9 @@ class RouteTable:
                 touched.hosts.update(host for host, _ in self._routes.get(service_id, ()))
 
     def _put_host(self, name: str, record: HostRecord | None, touched: Touched) -> None:
-        before = self.hosts.pop(name, None)
+        before, former = self.hosts.pop(name, None), self.former_owners.pop(name, {})
+        if before and record and (former := dict(_former_owners(before, record, former))):
+            self.former_owners[name] = former
         for served in before.routes if before else ():
             touched.upstreams.update(self._upstreams_of(served.service_id))
             del self._routes[served.service_id][name, served.route.path]
@@ -209,6 +214,24 @@ class RouteTable:
                     side = canaries if self._endpoints[key].task_id in canary_ids else others
                     side.update(f"{address}:{port:d}" for address in addresses)
         return frozenset(canaries if upstream.is_canary else others or canaries)
+
+
+def _former_owners(
+    before: HostRecord, after: HostRecord, known: Mapping[str, tuple[str, ...]]
+) -> Iterator[tuple[str, tuple[str, ...]]]:
+    """A request that waits has passed the rules of its route. So it follows only within a stack, under equal rules."""
+
+    def rules(served: ServedRoute) -> object:
+        route = replace(served.route, port=0)
+        return served.stack, route, served.users, served.hashes, served.auth
+
+    earlier = {served.route.path: served for served in before.routes}
+    for served in (served for served in after.routes if served.stack):
+        old = earlier.get(served.route.path, served)
+        owners = (*known.get(served.route.path, ()), old.service_id)
+        others = tuple(owner for owner in owners if owner != served.service_id)
+        if others and rules(old) == rules(served):
+            yield served.route.path, others[-FORMER_OWNERS_MAX:]
 
 
 def _routed_ports(task: EndpointRecord) -> _Ports:

@@ -1,5 +1,7 @@
 """Which records make the requests of a service wait."""
 
+import pytest
+
 from common.model.endpoint import PortConfig
 from common.protocol.network_records import (
     EndpointRecord,
@@ -57,6 +59,27 @@ def test_requests_wait_once_a_service_expects_a_task_and_has_none():
     assert (table.is_queued("a"), table.is_queued("b")) == (False, True)
     assert put(table, endpoint("a", is_serving=False)) == {"a.test"}
     assert table.is_queued("a")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "follows"),
+    [
+        ({"stack": "shop"}, {"stack": "shop"}, True),
+        ({"stack": "shop"}, {"stack": "other"}, False),
+        ({"stack": "shop"}, {"stack": "shop", "users": ("ann",)}, False),
+        ({}, {}, False),
+    ],
+)
+def test_waiting_requests_follow_a_route_only_within_a_stack_and_under_equal_rules(
+    old, new, follows
+):
+    table = RouteTable()
+    put(table, host("a", "www.test", **old))
+    for _ in range(2):
+        put(table, host("b", "www.test", **new))
+        assert table.former_owners == ({"www.test": {"": ("a",)}} if follows else {})
+    table.update({}, ["host/www.test"])
+    assert not table.former_owners
 
 
 def test_streams_are_ended_for_a_stopping_task_but_not_for_a_starting_one():
