@@ -32,6 +32,7 @@ NO_NODE: Final = "node.id==stopped"
 STOP_MARGIN_SECONDS: Final = 45.0
 """How long dependencies wait beyond a dependent's grace period. It covers the default period and a node's failure."""
 _IDS_PER_REQUEST: Final = 100
+_UNORDERED: Final = "with --detach, services stop at the same time as those that depend on them"
 _INTERRUPTED: Final = "\nSome services keep running: `swarmctl stack rm {0}` removes them."
 
 
@@ -44,7 +45,7 @@ def remove_stack(
         client: Of the cluster.
         name: The stack's.
         screen: Where it tells what it does.
-        waits: Whether to wait for all containers, and not only for those that depend on another service.
+        waits: Whether to stop dependents first, and to return when the containers are gone.
         removes_volumes: Whether the caller removes the volumes next, so that no standby will stay.
 
     Raises:
@@ -105,7 +106,11 @@ def _remove_objects(
 
     progress = StatusScreen(is_quiet=True)
     services = [service for found in stacks.values() for service in found["service"]]
-    _stop_in_order(client, services, remove, progress)
+    if waits:
+        _stop_in_order(client, services, remove, progress)
+    else:
+        progress.warn([_UNORDERED] if len(stop_levels(services)) > 1 else [])
+        failed += _remove_all(client, "service", services, screen, **query)
     for found in stacks.values():
         for noun in ("secret", "config"):
             failed += _remove_all(client, noun, found[noun], screen)

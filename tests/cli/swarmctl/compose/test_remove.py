@@ -60,10 +60,18 @@ def test_a_cycle_stops_together():
     assert remove.stop_levels([first, second, web]) == [[web], [first, second]]
 
 
-@pytest.mark.parametrize(("flags", "last"), [((), ["wait()"]), (("-d",), [])])
-def test_only_dependents_are_awaited(shop, run, flags, last):
-    assert run("stack", "rm", *flags, "shop")[0] == 0
-    assert steps(shop) == ["web", "cron", "wait(web)", "db", *last]
+def test_only_dependents_are_awaited(shop, run):
+    assert run("stack", "rm", "shop")[0] == 0
+    assert steps(shop) == ["web", "cron", "wait(web)", "db", "wait()"]
+
+
+def test_a_detached_removal_waits_for_nothing_and_says_so(shop, run):
+    code, _, err = run("stack", "rm", "-d", "shop")
+    assert (code, sorted(steps(shop)), "at the same time" in err) == (
+        0,
+        ["cron", "db", "web"],
+        True,
+    )
 
 
 def test_a_stack_without_dependencies_does_not_wait(shop, run):
@@ -73,15 +81,16 @@ def test_a_stack_without_dependencies_does_not_wait(shop, run):
 
 def test_the_order_holds_across_stacks(shop, run):
     shop.answer("GET /services", [dependent("db")], [dependent("web", "db")])
-    assert (run("stack", "rm", "-d", "infra", "shop")[0], steps(shop)) == (
+    shop.answer(REMOVAL.replace("shop", "infra"), status("succeeded"))
+    assert (run("stack", "rm", "infra", "shop")[0], steps(shop)) == (
         0,
-        ["web", "wait(web)", "db"],
+        ["web", "wait(web)", "db", "wait()", "wait()"],
     )
 
 
 def test_a_refused_stack_leaves_no_earlier_one_half_removed(shop, run):
     shop.answer("DELETE /swarmd/stacks/other", Answer(status=403, body={"message": "not allowed"}))
-    assert (run("stack", "rm", "-d", "shop", "other")[0], steps(shop)[-1]) == (1, "db")
+    assert (run("stack", "rm", "shop", "other")[0], steps(shop)[-2]) == (1, "db")
 
 
 @pytest.mark.parametrize(
@@ -91,7 +100,8 @@ def test_the_wait_is_bounded_also_with_an_older_manager(shop, run, monkeypatch, 
     monkeypatch.setattr(remove, "STOP_MARGIN_SECONDS", 0.01)
     shop.answer(REMOVAL, answer)
     shop.answer("GET /tasks", [task_of("web", "running") | {"NodeID": "w1"}])
-    code, _, err = run("stack", "rm", "-d", "shop")
+    monkeypatch.setattr(remove, "_wait_for_tasks", lambda *_: None)
+    code, _, err = run("stack", "rm", "shop")
     assert (code, "timed out waiting for web" in err, steps(shop)[-1]) == (0, True, "db")
 
 
