@@ -9,12 +9,13 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
+from common.services.graph import depth_first
+
 from cli.swarmctl.build.build import Build, build_image
 from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
 from cli.swarmctl.build.secrets import BuildSecrets, build_secrets
 from cli.swarmctl.client import Client
 from cli.swarmctl.compose.cluster import in_stack
-from cli.swarmctl.compose.graph import depth_first
 from cli.swarmctl.compose.local_tags import image_id
 from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.service_spec import ulimit

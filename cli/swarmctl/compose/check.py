@@ -7,11 +7,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
+from common.services.graph import CycleError
+
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.bind_reports import grant_advice
 from cli.swarmctl.compose.deploy import in_order
 from cli.swarmctl.compose.faults import Fault, FaultyFileError, key_text
-from cli.swarmctl.compose.graph import CycleError
 from cli.swarmctl.compose.handover import previous_port_owners, previous_route_owners
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step, unchanged_spec, unsupported
 from cli.swarmctl.compose.project import Project, full_name

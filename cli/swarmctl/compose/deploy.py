@@ -5,10 +5,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, TypeVar
 
+from common.services.graph import depth_first
+
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose import handover, shared_volumes
 from cli.swarmctl.compose.cluster import Applied, Cluster
-from cli.swarmctl.compose.graph import depth_first
 from cli.swarmctl.compose.plan import Action, Plan, Step, id_of
 from cli.swarmctl.compose.release import Release, stack_record
 from cli.swarmctl.compose.screen import Screen

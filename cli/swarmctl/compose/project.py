@@ -7,11 +7,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
+from common.services.graph import CycleError, depth_first
+
 from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import Way
 from cli.swarmctl.compose.env_file import layered, read_env_file
 from cli.swarmctl.compose.faults import Diagnostics, Fault, Place, key_text, nearest, within_budget
-from cli.swarmctl.compose.graph import CycleError, depth_first
 from cli.swarmctl.compose.kinds import GENERATE, Json
 from common.labels.table import REHEARSE_CHECK, SCHEDULE
 from common.labels.values import boolean_or

@@ -31,3 +31,14 @@ def depth_first(names: Iterable[str], refers_to: Callable[[str], Iterable[str]])
             elif other not in done:
                 chain[other] = iter(refers_to(other))
     return list(done)
+
+
+def reachable(names: Iterable[str], refers_to: Callable[[str], Iterable[str]]) -> set[str]:
+    """The names and all that they refer to, directly or not."""
+    queue = list(names)
+    found = set(queue)
+    while queue:
+        new = set(refers_to(queue.pop())) - found
+        found |= new
+        queue += new
+    return found

@@ -1,0 +1,1 @@
+"""The order of the writes of a release, for the leader and for swarmctl."""
