@@ -1,6 +1,6 @@
 """The status of an operation, such as a rollout or a drain: computed by a manager, displayed by its clients."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
@@ -60,6 +60,8 @@ class Status(NamedTuple):
     """Events and explanations, which a client prints once each."""
     look_again_at: float | None = None
     """When the status may change without a change in the store. Not in the JSON."""
+    pending: Mapping[str, Sequence[str]] = {}
+    """The services that a release has not written or removed, each with some of those that it waits for."""
 
     @property
     def has_ended(self) -> bool:
@@ -99,6 +101,7 @@ def to_json(status: Status) -> Json:
         ],
         "Warnings": list(status.warnings),
         "Notes": list(status.notes),
+        **({"Pending": dict(status.pending)} if status.pending else {}),
     }
 
 
@@ -127,6 +130,7 @@ def from_json(body: Mapping[str, Any]) -> Status:
         tuple(rows),
         tuple(body["Warnings"]),
         tuple(body["Notes"]),
+        pending=body.get("Pending", {}),
     )
 
 

@@ -45,7 +45,7 @@ ALLOWED = {
         "cli/swarmctl/build/build.py:build_image",
         "cli/swarmctl/compose/rehearsal.py:_failed",
         "cli/swarmctl/compose/run.py:_fail",
-        "cli/swarmctl/compose/shared_volumes.py:mentions",
+        "cli/swarmctl/compose/client_writes.py:_mentions",
         "cli/swarmctl/containers/one_off.py:run",
         "manager/status/problems/services.py:_with_name",
         "manager/status/progress/releases.py:_result",

@@ -141,6 +141,9 @@ class RouteHost(Stored):
     """``certificate`` was ordered for the wildcard that covers this name."""
     needs_dns_probe: bool = False
     """The TXT record of its last attempt by DNS-01 was not written, or did not reach the name servers."""
+    owners: tuple[tuple[str, str], ...] = ()
+    """Each path that several services have, with the name of the one that gets its requests. A release sets it, and
+    ``routes.claims`` drops it. Needs the feature ``releases``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -157,6 +157,12 @@ class Rollout:
     """Since when an outage, unanswered requests or a silent router keep that check from a result."""
     is_better_than_old: bool = False
     """It has failed, but the old tasks did worse, so nothing rolls it back automatically."""
+    handed_over: tuple[str, ...] = ()
+    """The routes that its release has given to other services. This and the following fields need ``releases``."""
+    port_query: int = 0
+    """The number of a release that gives its published ports to another service, and asks which of them it serves."""
+    awaited_ports: tuple[tuple[int, int], ...] = ()
+    """As ``Task.awaited_ports``: those that it has taken from another service."""
 
 
 class RunCause(StrEnum):

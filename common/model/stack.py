@@ -14,6 +14,8 @@ from common.model.volume import VolumeGuard
 
 STACK_LABEL: Final = "com.docker.stack.namespace"
 """On a service, network, secret or config: the name of its stack."""
+COPIED_LABEL: Final = "data-copied."
+"""The prefix of a label on a service that was stopped to copy its data. The next deploy removes it."""
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 
 
@@ -75,6 +77,28 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PendingWrite:
+    """A service that the leader has yet to write or remove. It was authorized when its release was submitted."""
+
+    name: str
+    service_id: str = ""
+    """Of the service at that time; "" for a new one."""
+    revision: int = 0
+    """Likewise; for a rollback, the revision to restore, or 0 if the service has been recreated since."""
+    spec: ServiceSpec | None = None
+    """As the files have it. None for a removal, and once the release has ended."""
+    image: PinnedImage = field(default_factory=PinnedImage)
+    volume_guard: VolumeGuard | None = None
+    is_removal: bool = False
+    is_check: bool = False
+    """It is written when all other services have converged."""
+    is_change: bool = True
+    """False if the service has this spec and image already."""
+    allows_stages: bool = True
+    """The client could also have written the present spec, and so may combine it with the new one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Release(Stored):
     """One deploy or rollback of a stack. The client chooses the id, and sends it with each write."""
 
@@ -88,7 +112,7 @@ class Release(Stored):
     members: tuple[Member, ...] = ()
     """The services that it has written; in a good release or a rollback's target, all services of the stack."""
     is_submitted: bool = False
-    """All of its services have been written."""
+    """All of its services have been written, except for those of a deploy that only wait to give up a route."""
     is_atomic: bool = False
     """If it fails, the leader starts a rollback to ``previous``."""
     previous: int = 0
@@ -110,6 +134,23 @@ class Release(Stored):
     Of a deploy: see ``may_have_kept_settings``."""
     protected_routes: tuple[str, ...] = ()
     """``HOST/PATH`` of the protected routes that it will write. Until then, no shorter route serves them."""
+    pending: tuple[PendingWrite, ...] = ()
+    """What is left of a deploy, or what a release that has ended left undone. This and the following fields need the
+    feature ``releases``."""
+    is_detached: bool = False
+    """Its services are written without waiting for their dependencies."""
+    staged: tuple[str, ...] = ()
+    """The services that have their new spec, and still keep old routes."""
+    held: tuple[str, ...] = ()
+    """The services whose new tasks wait for those of ``stopping``."""
+    stopping: tuple[str, ...] = ()
+    """The ids of services that it has removed or scaled to zero, until their tasks have stopped."""
+
+    @property
+    def is_applying(self) -> bool:
+        """Whether the leader has services left to write or remove."""
+        has_work = not self.is_submitted if self.is_rollback else bool(self.pending)
+        return has_work and self.outcome is Outcome.PENDING
 
     @property
     def may_have_kept_settings(self) -> bool:

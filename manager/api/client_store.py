@@ -108,7 +108,15 @@ class ClientStore:
         return with_network_ids(self.state, spec, lambda name: own.find(name) is not None)
 
     async def propose(self, changes: Sequence[Change], *, only_this_epoch: bool = False) -> int:
-        """As ``Store.propose``, after admission.
+        """As ``Store.propose``, after admission; raises as ``admitted``."""
+        signed = await self.admitted(changes)
+        index = await self._store.propose(signed, only_this_epoch=only_this_epoch)
+        if (trail := trail_of(self._request)) is not None:
+            trail.committed(signed, index)
+        return index
+
+    async def admitted(self, changes: Sequence[Change]) -> list[Change]:
+        """The changes as they would be stored.
 
         Raises:
             ForbiddenError: the client may not make these changes.
@@ -129,11 +137,7 @@ class ClientStore:
             changes = confined(self._store.state, changes)
         if self._store.state.protected_stacks.keys():
             changes = self._protected(changes)
-        signed = [self._signed(change, is_first=change is changes[0]) for change in changes]
-        index = await self._store.propose(signed, only_this_epoch=only_this_epoch)
-        if (trail := trail_of(self._request)) is not None:
-            trail.committed(signed, index)
-        return index
+        return [self._signed(change, is_first=change is changes[0]) for change in changes]
 
     def _protected(self, changes: Sequence[Change]) -> Sequence[Change]:
         """Gives the written services their protection, and refuses those that exclude it."""

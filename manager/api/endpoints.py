@@ -62,6 +62,7 @@ if TYPE_CHECKING:
     import manager.api.snapshots
     import manager.api.stack_check
     import manager.api.stacks
+    import manager.api.submissions
     import manager.api.swarm
     import manager.api.swarm_restore
     import manager.api.tasks
@@ -123,6 +124,7 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
     trust = lazily(lambda: manager.api.trust.Trust(node, wall, rng))
     stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
     clones = lazily(lambda: manager.api.clones.Clones(node, clock, rng))
+    submissions = lazily(lambda: manager.api.submissions.Submissions(node, engine, clock))
     stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine, clock))
     protections = lazily(lambda: manager.api.protections.Protections(node, clock, rng))
     volumes = lazily(lambda: manager.api.volumes.Volumes(node, clock, rng))
@@ -323,6 +325,7 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
         Endpoint("GET /swarmd/releases/{id}", stacks.inspect_release, ANY_ROLE, quiet("release inspect"), CURRENT),
         Endpoint("POST /swarmd/releases/{id}/{action:renew|submit|fail}", stacks.act,
                  DEPLOY, change("release {action}"), CURRENT),
+        Endpoint("POST /swarmd/releases/{id}/apply", submissions.apply, DEPLOY, change("release submit"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/clone", clones.create, OWN_STACK, change("stack clone"), CURRENT),
         Endpoint("GET /swarmd/clones", clones.list, ANY_ROLE, quiet("clone list"), CURRENT),
         Endpoint("GET /swarmd/clones/{id}", clones.inspect, ANY_ROLE, quiet("clone inspect"), CURRENT),

@@ -16,7 +16,6 @@ from common.labels.validation import settings_in
 from common.labels.values import Action, parse_action
 from common.model.node import node_name
 from common.model.service import Service, ServiceSpec
-from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_job_mode, kind_of, pending_run
 from common.services.revisions import (
     current_revision,
@@ -40,6 +39,7 @@ from manager.orchestrator.schedules import suspension_warnings
 from manager.orchestrator.spec_changes import Difference, difference
 from manager.services.rebalance.planner import Move, plan
 from manager.services.setting_warnings import ineffective_warnings, password_warnings
+from manager.services.stacks.service_writes import to_restart
 from manager.services.stacks.settings import remembered
 from manager.store.changes import Change, Update
 from manager.store.state import State
@@ -172,23 +172,21 @@ def _rollback_warnings(before: Service, after: Service) -> Iterator[str]:
 
 def changes_of(state: State, before: Service, after: Service, now: float) -> list[Change]:
     """Stores a service, and restarts those that asked for it (``restart: true`` in compose files) on a new revision."""
-    if before.job_status is not None and before.job_status.one_off is not None:
+    check_changeable(before)
+    restarted = (
+        transitions.restarted_after(other, state.tasks_of_service(other.id), now, after.spec.name)
+        for other in to_restart(state, before, after)
+    )
+    return [Update(object=service) for service in (after, *restarted)]
+
+
+def check_changeable(service: Service) -> None:
+    """Refuses the update of a one-off command with ``ConflictError``."""
+    if service.job_status is not None and service.job_status.one_off is not None:
         raise ConflictError(
-            f"service {before.spec.name} is a one-off command and cannot be changed",
+            f"service {service.spec.name} is a one-off command and cannot be changed",
             hint="`swarmctl service rm` stops it",
         )
-    changes: list[Change] = [Update(object=after)]
-    if current_revision(before).number == current_revision(after).number:
-        return changes
-    name = after.spec.name
-    for service in state.services_depending_on(name):
-        if service.job_status is None and any(
-            one.restart and one.service == name for one in known_dependencies(service.spec.labels)
-        ):
-            tasks = state.tasks_of_service(service.id)
-            restarted = transitions.restarted_after(service, tasks, now, name)
-            changes.append(Update(object=restarted))
-    return changes
 
 
 def revision_field(state: State, service: Service) -> dict[str, int]:

@@ -18,6 +18,7 @@ from manager.allocator.published_ports import requested_ports
 from manager.routes.basic_auth import check_users, routes_without_secret
 from manager.routes.claims import conflict_of, served_routes, stack_of
 from manager.routes.forward_auth import check_auth
+from manager.routes.handovers import is_shared
 from manager.routes.routers import PORTS, publish_mode, routing_of
 from manager.store.changes import Change
 from manager.store.filtered import unfiltered
@@ -53,7 +54,8 @@ def check_routes(
         raise InvalidInputError(f"a swarm can have at most {SWARM_ROUTES_MAX} routes")
     closed = _closed_routes(spec, before, kept)
     for route in routes:
-        _check_claim(state, spec, route)
+        if route.name not in had or not is_shared(state, route):
+            _check_claim(state, spec, route)
         if route.secret and route not in closed:
             check_users(state, spec, route, before)
     check_auth(state, spec, before)

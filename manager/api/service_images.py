@@ -57,13 +57,8 @@ async def with_registry_facts(
     Raises:
         InvalidInputError: the credentials cannot be read, or there are no earlier ones to keep.
     """
-    auth = _sent_auth(request.headers)
-    if auth is None:
-        auth = "" if before is None else _kept_auth(request, before, spec)
-    template = with_registry_auth(spec.task_template, auth)
-    if template is not spec.task_template:
-        spec = replace(spec, task_template=template)
-    image = image_of(spec)
+    spec = with_auth(spec, request.headers.get(AUTH_HEADER, ""), request, before)
+    image, auth = image_of(spec), auth_of(spec)
     is_new = before is None or image != image_of(before.spec)
     if requested_version(request) >= VERSION_OF_CLIENTS_THAT_RESOLVE or not is_new or "@" in image:
         return spec, []
@@ -203,9 +198,19 @@ def _falls_back(found: ImageLookup, image: PinnedImage) -> str:
     return f"{found.warning}\nUsing the image that this tag was last deployed with: {image.digest}"
 
 
-def _sent_auth(headers: Mapping[str, str]) -> str | None:
+def with_auth(
+    spec: ServiceSpec, header: str, request: web.Request, before: Service | None
+) -> ServiceSpec:
+    """The spec with the credentials in a value of ``X-Registry-Auth``; without one, with those that it may keep."""
+    auth = _sent_auth(header)
+    if auth is None:
+        auth = "" if before is None else _kept_auth(request, before, spec)
+    template = with_registry_auth(spec.task_template, auth)
+    return spec if template is spec.task_template else replace(spec, task_template=template)
+
+
+def _sent_auth(header: str) -> str | None:
     """The credentials in a request; "": explicitly none; None: not specified."""
-    header = headers.get(AUTH_HEADER, "")
     if not header:
         return None
     return header if decode_credentials(header) else ""

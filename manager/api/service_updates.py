@@ -5,7 +5,6 @@ from dataclasses import replace
 from enum import Enum, auto
 
 from common.errors import InvalidInputError
-from common.labels.validation import settings_in
 from common.model.service import Global, PinnedImage, Service, ServiceSpec
 from common.services.jobs import stack_of
 from common.services.revisions import current_revision
@@ -21,6 +20,7 @@ from manager.orchestrator.tasks import satisfies_placement
 from manager.services.blocked_ports import BlockedPorts
 from manager.services.setting_warnings import ineffective_warnings
 from manager.services.stacks.history import file_settings_of, pending_release_id
+from manager.services.stacks.service_writes import file_settings_in
 from manager.services.stacks.settings import from_files
 from manager.store.filtered import unfiltered
 from manager.store.state import State
@@ -70,10 +70,10 @@ def checked(state: State, before: Service | None, after: Service, merge: Merged)
     check_service(state, after.spec, own_id=before.id if before else "", kept=merge.kept)
     if before is None:
         return [*merge.warnings]
-    return [*merge.warnings, *scale_warnings(before, after), *_returns_to_bad_image(before, after)]
+    return [*merge.warnings, *scale_warnings(before, after), *returns_to_bad_image(before, after)]
 
 
-def _returns_to_bad_image(before: Service, after: Service) -> Iterator[str]:
+def returns_to_bad_image(before: Service, after: Service) -> Iterator[str]:
     """With an unchanged tag, a request does not say whether the user wants that image, or another change."""
     digest = digest_of(after.spec, current_revision(after).image)
     name, new_name = (image_of(one.spec).partition("@")[0] for one in (before, after))
@@ -81,11 +81,6 @@ def _returns_to_bad_image(before: Service, after: Service) -> Iterator[str]:
         running = digest_of(before.spec, current_revision(before).image)
         advice = f"; the image that it ran until now is {name}@{running}" if running else ""
         yield f"service {after.spec.name} gets the image that was rolled back, {digest}{advice}"
-
-
-def file_settings_in(spec: ServiceSpec) -> tuple[str, ...]:
-    """``Service.file_settings`` for a spec from the files of a deploy."""
-    return tuple(sorted(settings_in(spec.labels)))
 
 
 def written_warnings(state: State, service: Service) -> list[str]:

@@ -73,7 +73,6 @@ from manager.api.service_images import (
 from manager.api.service_updates import (
     Source,
     checked,
-    file_settings_in,
     updated,
     written_warnings,
 )
@@ -88,6 +87,7 @@ from manager.orchestrator.tasks import is_allocated
 from manager.services.stacks import releases
 from manager.services.stacks.history import history_of
 from manager.services.stacks.lost_settings import created_warnings, removal_warnings
+from manager.services.stacks.service_writes import file_settings_in
 from manager.services.stacks.setting_records import recording_stack
 from manager.services.stacks.settings import from_files, remembered
 from manager.store.changes import Change, Create, Delete
@@ -380,15 +380,22 @@ async def _warnings(store: ClientStore, service_id: str) -> Sequence[str]:
     if service is None:
         return ()
     found = written_warnings(store.state, service)
-    if not _is_settled(store.state, service):
-        await until(store, lambda state: _is_settled(state, state.services.get(service_id)))
+    if not is_allocation_settled(store.state, service):
+        await until(
+            store, lambda state: is_allocation_settled(state, state.services.get(service_id))
+        )
         service = store.state.services.get(service_id)
-    if service is not None and service.endpoint.err:
-        return [f"service {service.spec.name} is pending: {service.endpoint.err}", *found]
-    return found
+    return [*pending_warnings(service), *found]
 
 
-def _is_settled(state: State, service: Service | None) -> bool:
+def pending_warnings(service: Service | None) -> list[str]:
+    """Says why the allocator cannot give a service its ports or addresses."""
+    if service is None or not service.endpoint.err:
+        return []
+    return [f"service {service.spec.name} is pending: {service.endpoint.err}"]
+
+
+def is_allocation_settled(state: State, service: Service | None) -> bool:
     """Whether the allocator has assigned the ports and virtual IPs, or has reported why it cannot."""
     if service is None or service.endpoint.err:
         return True

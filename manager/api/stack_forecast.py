@@ -34,6 +34,8 @@ class Effect(NamedTuple):
     """Those that the write itself gives."""
     labels: Mapping[str, str] | None = None
     """Of a service, if they are not those that were sent, or those lack one of its settings."""
+    sent: ServiceSpec = ServiceSpec()
+    """The spec of a service as its files have it, with the ids of its networks."""
 
     @property
     def resumes(self) -> bool:
@@ -64,6 +66,10 @@ class Forecast:
             found += written_warnings(self._state, effect.after)
             found += volume_warnings(self._state, effect.after)
         return list(dict.fromkeys(found))
+
+    def response_warnings(self, service: Service) -> list[str]:
+        """Those that the response to a single write of the service would add."""
+        return written_warnings(self._state, service)
 
     def handover_warnings(self, effect: Effect) -> list[str]:
         """About the routes, paths and data that pass to another service. No single write knows of that."""

@@ -11,6 +11,7 @@ from aiohttp import web
 from common.access.permissions import caller_of
 from common.engine_api.http import flag, integer, json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.features import RELEASES, is_enabled
 from common.ids import id_source
 from common.model.engine_json import parse
 from common.model.meta import is_client_id
@@ -85,9 +86,14 @@ async def write(store: ClientStore, decide: Callable[[State], Sequence[Change]],
 
 def recorded(state: State, release_id: str, changes: Sequence[Change], now: float) -> list[Change]:
     """As ``releases.recorded``; a release that follows a rehearsal keeps to its images."""
+    check_rehearsed(state, release_id, changes)
+    return releases.recorded(state, release_id, changes, now)
+
+
+def check_rehearsed(state: State, release_id: str, changes: Sequence[Change]) -> None:
+    """Refuses an image that the rehearsal of the release has not run, with ``ConflictError``."""
     if state.clones:
         manager.data.clones.requests.check_images(state, release_id, changes)
-    return releases.recorded(state, release_id, changes, now)
 
 
 class Stacks:
@@ -113,6 +119,7 @@ class Stacks:
                 "Releases": [_rendered(state, one) | _as_target(state, one) for one in found],
                 "InUse": sorted(history.needed_ids(state, history.last_good(found))),
                 "KeptForRollback": sorted(earlier),
+                "CanApply": is_enabled(state.cluster(), RELEASES),
                 **clones,
             }
         )
@@ -243,14 +250,20 @@ class Stacks:
     def _release_response(
         self, request: web.Request, release_id: str, status: int = 200
     ) -> web.Response:
-        state = state_of(self._node, request)
-        release = _find(state, release_id)
-        shown = _rendered(state, release)
-        if shown["Current"] and not history.is_good(release):
-            for member, item in zip(release.members, shown["Services"], strict=True):
-                convergence = judge_member(state, release, member, self._clock.now())
-                item.update(Outcome=convergence.outcome.value, Reason=convergence.reason)
+        shown = release_json(state_of(self._node, request), release_id, self._clock.now())
         return json_response(shown, status=status)
+
+
+def release_json(state: State, release_id: str, now: float) -> Json:
+    """A release with the outcomes of its services so far; raises ``NotFoundError``."""
+    release = _find(state, release_id)
+    shown = _rendered(state, release)
+    if shown["Current"] and not history.is_good(release):
+        for member, item in zip(release.members, shown["Services"], strict=True):
+            convergence = judge_member(state, release, member, now)
+            item.update(Outcome=convergence.outcome.value, Reason=convergence.reason)
+    pending = [write.name for write in release.pending]
+    return shown | {"Pending": pending, "CanApply": is_enabled(state.cluster(), RELEASES)}
 
 
 def _find(state: State, release_id: str) -> Release:

@@ -295,7 +295,8 @@ class Dispatcher:
         old, new = item.old, item.new
         if not (isinstance(old, Service) and isinstance(new, Service)):
             return
-        if current_revision(old).version != current_revision(new).version:
+        is_new_attempt = current_revision(old).version != current_revision(new).version
+        if is_new_attempt or old.rollout.port_query != new.rollout.port_query:
             for task in self._store.state.tasks_of_service(new.id):
                 if port_query(task, new):
                     self._touch(task.id)

@@ -14,7 +14,7 @@ from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run
 from common.services.revisions import current_revision, is_paused, is_under_way, revisions_of
 from common.services.scaling import wants_no_tasks
 from common.services.service_volumes import mounts_volumes
-from manager.orchestrator.deploys import gate_of, migrations_before
+from manager.orchestrator.deploys import awaits_predecessor, gate_of, migrations_before
 from manager.orchestrator.runs import have_all_completed
 from manager.orchestrator.slot_rollouts import has_completed
 from manager.orchestrator.slots import ended_by_itself, is_wanted
@@ -51,6 +51,8 @@ def waits_for(
     found = known_dependencies(service.spec.labels)
     if waking := awaited_wake(service, swarm):
         return f"waiting for service {waking} to wake"
+    if awaits_predecessor(service, swarm):
+        return "waiting for the service that it replaces to stop"
     if not found or is_restart:
         return unmet(found, swarm, is_restart=True)
     is_scheduled = service.job_status is not None and kind_of(service) is Kind.SCHEDULED

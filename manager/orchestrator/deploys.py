@@ -57,7 +57,7 @@ def gate_of(service: Service, state: Stacks, now: float | None) -> DeployGate | 
     if not migrations:
         return None
     stack, revision = service.spec.labels[STACK_LABEL], current_revision(service)
-    if _is_still_to_be_written(service, stack, state):
+    if _is_still_to_be_written(service, state):
         return DeployGate(stack, None)
     own = revision.created_at if service.sent_at >= revision.created_at else 0.0
     since = max(own, *(one.sent_at for one in migrations))
@@ -86,13 +86,31 @@ def migrations_before(service: Service, state: Stacks) -> Iterator[Service]:
                 todo.append(other)
 
 
-def _is_still_to_be_written(service: Service, stack: str, state: Stacks) -> bool:
+def _is_still_to_be_written(service: Service, state: Stacks) -> bool:
     """Whether an open release may yet replace the revision that an earlier deploy has left waiting."""
-    record = state.stacks.get(stack)
-    release = state.releases[record.release_ids[-1]] if record and record.release_ids else None
-    if release is None or release.outcome is not Outcome.PENDING or release.is_submitted:
+    release = pending_release(service, state)
+    if release is None or release.is_submitted:
         return False
     return all(one.service_id != service.id for one in release.members)
+
+
+def pending_release(service: Service, state: Stacks) -> Release | None:
+    """The pending release of a service's stack."""
+    release = latest_release(service, state)
+    return release if release is not None and release.outcome is Outcome.PENDING else None
+
+
+def awaits_predecessor(service: Service, state: Stacks) -> bool:
+    """Whether the service replaces one whose tasks must stop first. That outlasts a release that is cancelled."""
+    release = latest_release(service, state)
+    return release is not None and service.spec.name in release.held
+
+
+def latest_release(service: Service, state: Stacks) -> Release | None:
+    """The latest release of a service's stack."""
+    name = service.spec.labels.get(STACK_LABEL)
+    stack = state.stacks.get(name) if name else None
+    return state.releases.get(stack.release_ids[-1]) if stack and stack.release_ids else None
 
 
 def _quiet_at(since: float, services: Collection[Service], now: float) -> float:

@@ -10,11 +10,11 @@ from typing import Final
 
 from common.model.node import is_down_or_removed
 from common.model.service import Global, Outcome, Service
-from common.model.stack import STACK_LABEL, Release
 from common.model.task import Task, TaskState, is_serving, was_cut_off
 from common.routes.labels import LABEL
 from common.services.revisions import current_revision, is_paused, is_under_way
 from common.services.scaling import wants_no_tasks
+from manager.orchestrator.deploys import awaits_predecessor, latest_release, pending_release
 from manager.orchestrator.node_loss import DRAINED
 from manager.orchestrator.restart import should_restart
 from manager.orchestrator.slots import (
@@ -47,6 +47,8 @@ def expects_task(state: State, service: Service) -> bool:
         return True
     if service.job_status is not None or wants_no_tasks(service):
         return False
+    if awaits_predecessor(service, state):
+        return True
     if not _has_served(service, tasks):
         if not _takes_over(service, state):
             return False
@@ -63,18 +65,13 @@ def _has_served(service: Service, tasks: Iterable[Task]) -> bool:
 
 
 def _takes_over(service: Service, state: State) -> bool:
-    """Whether a pending release has created it for a host name that was served before, as in a rename."""
-    release = _pending_release(service, state)
-    if release is None or service.created_at < release.created_at:
+    """Whether a release has written it for a host name that was served before, as in a rename."""
+    if (release := latest_release(service, state)) is None:
         return False
+    is_member = any(member.service_id == service.id for member in release.members)
+    written_at = max(service.created_at, release.created_at if is_member else 0.0)
     hosts = filter(None, map(state.route_hosts.get, hosts_of(service)))
-    return any(one.created_at < release.created_at for one in hosts)
-
-
-def _pending_release(service: Service, state: State) -> Release | None:
-    stack = state.stacks.get(service.spec.labels.get(STACK_LABEL, ""))
-    release = state.releases.get(stack.release_ids[-1]) if stack and stack.release_ids else None
-    return release if release is not None and release.outcome is Outcome.PENDING else None
+    return any(host.created_at < written_at for host in hosts)
 
 
 def _will_serve(slot: Slot, service: Service, state: State) -> bool:
@@ -103,7 +100,7 @@ def _is_changing(service: Service, state: State) -> bool:
     is_next = current_revision(service).outcome is Outcome.PENDING and len(service.revisions) > 1
     if is_under_way(service) or (is_next and not is_paused(service)):
         return True
-    release = _pending_release(service, state)
+    release = pending_release(service, state)
     return release is not None and (release.is_atomic or release.is_rollback)
 
 

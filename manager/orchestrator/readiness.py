@@ -25,10 +25,12 @@ REPORT_SECONDS_MAX: Final = 20.0
 
 
 def port_query(task: Task, service: Service) -> int:
-    """The version of the rollout attempt that needs the task's listening ports, or 0."""
+    """The version of the rollout attempt, or the number of the release, that needs the task's listening ports, or 0."""
     version = current_revision(service).version
-    if task.spec_version == version or task.desired_state > TaskState.RUNNING:
+    if task.desired_state > TaskState.RUNNING:
         return 0
+    if task.spec_version == version or service.rollout.port_query:
+        return service.rollout.port_query
     container = service.spec.task_template.container_spec
     test = container.healthcheck.test if container and container.healthcheck else ()
     if service.job_status is not None or (test and test[0] not in ("", "NONE")):
@@ -60,4 +62,5 @@ def with_awaited_ports(task: Task, old: Task, past: Sequence[Task], view: Servic
         # An earlier revision gets the current ports, but does not listen on a changed target port.
         current = set(tcp_mappings(replace(task, ports=view.service.endpoint.ports)))
         ports = tuple(port for port in ports if port in current)
-    return replace(task, awaited_ports=ports) if ports else task
+    both = tuple(dict.fromkeys((*ports, *(() if view.is_dirty(task) else task.awaited_ports))))
+    return task if both == task.awaited_ports else replace(task, awaited_ports=both)

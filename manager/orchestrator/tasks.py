@@ -49,6 +49,7 @@ def new_task(
         status=TaskStatus(timestamp=now, state=TaskState.NEW, message="created"),
         update_order=update_order(service),
         volume_guard=service.volume_guard,
+        awaited_ports=service.rollout.awaited_ports if revision.outcome is Outcome.PENDING else (),
     )
     return _with_lease(task, service)
 

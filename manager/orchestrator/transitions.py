@@ -330,6 +330,13 @@ def authored(before: Service | None, after: Service, author: str, commit: str) -
     return changed(after, revisions=(*after.revisions[:-1], current))
 
 
+def with_handovers(service: Service, routes: Collection[str]) -> Service:
+    """Records the routes that a release has taken from the service for another one."""
+    if not routes:
+        return service
+    return replace(service, rollout=replace(service.rollout, handed_over=tuple(routes)))
+
+
 def with_added_volumes_granted(before: Service, after: Service) -> Service:
     """After an administrator's update: the volume guard does not apply to the volumes that it adds."""
     guard = after.volume_guard
@@ -369,6 +376,10 @@ def failed(service: Service, tasks: Tasks, now: float, cause: str, *, rolls_back
     if not rolls_back or is_kept or target is None:
         return _paused(after, cause)
     spec = restored(spec_of(after, target), after.spec).spec
+    if handed_over := service.rollout.handed_over:
+        from manager.orchestrator.kept_routes import with_returned_routes  # noqa: PLC0415 - rarely needed
+
+        spec = with_returned_routes(spec, spec_of(after, target), handed_over)
     back = _restored(after, target, spec, tasks, now, f"update rolled back {_short(cause)}")
     return replace(back, previous_spec=None, previous_spec_version=0)
 

@@ -63,18 +63,22 @@ def is_overruled(state: State, host: RouteHost) -> bool:
 
 def _served_at(state: State, host: RouteHost) -> dict[str, tuple[Service, Route]]:
     claimants = _oldest_first(state.services_by_host.of(host.id))
-    return _winners(host.id, (one for one in claimants if stack_of(one.spec) == host.stack))
+    return _winners(host, (one for one in claimants if stack_of(one.spec) == host.stack))
 
 
-def _winners(name: str, oldest_first: Iterable[Service]) -> dict[str, tuple[Service, Route]]:
-    """Of two routes with one path a protected one counts, and otherwise the older service's."""
+def _winners(host: RouteHost, oldest_first: Iterable[Service]) -> dict[str, tuple[Service, Route]]:
+    """Of two routes with one path, the one that a release has chosen counts; else a protected one, or the older."""
     found: dict[str, tuple[Service, Route]] = {}
+    chosen: dict[str, tuple[Service, Route]] = {}
+    owners = dict(host.owners)
     for service in oldest_first:
-        for route in (one for one in known_routes(service.spec.labels) if one.host == name):
+        for route in (one for one in known_routes(service.spec.labels) if one.host == host.id):
             first = found.setdefault(route.path, (service, route))[1]
             if first is not route and protection_of(route) and not protection_of(first):
                 found[route.path] = service, route
-    return found
+            if owners.get(route.path) == service.spec.name:
+                chosen[route.path] = service, route
+    return found | chosen
 
 
 def rival_of(
@@ -93,7 +97,8 @@ def rival_of(
         for one in owners
         if any(other.name == route.name for other in plain_routes(one.spec.labels))
     ]
-    if len(holders) > 1 and (winner := _winners(route.host, holders).get(route.path)):
+    host = host or RouteHost(id=route.host)
+    if len(holders) > 1 and (winner := _winners(host, holders).get(route.path)):
         holders = [winner[0]]
     return next((one for one in holders[:1] if one.spec.name != spec.name), None)
 
@@ -148,10 +153,12 @@ def decide(state: State, name: str, now: float) -> Decision:
 
 
 def _owned(state: State, host: RouteHost, owner: str) -> RouteHost:
-    from manager.routes import closed_paths  # noqa: PLC0415 - only with routes
+    from manager.routes import closed_paths, handovers  # noqa: PLC0415 - only with routes
 
     own = host if host.stack == owner else closed_paths.forgotten(host)
     own = replace(own, stack=owner, released_at=0.0)
+    claimants = state.services_with_host(own.id)
+    own = replace(own, owners=handovers.contested(own, dict(own.owners), claimants))
     return closed_paths.remembered(state, own, _served_at(state, own))
 
 

@@ -1,23 +1,63 @@
-"""Keeps a host name served between the removal of a route and the write that brings it back, as in a rename. Pure.
+"""Routes while a release moves them from one service to another. Pure.
 
-That lasts until the release is submitted, so its lease bounds it.
+The leader gives both services the route, and stores which one gets its requests. A client that writes the services
+itself removes the route first. The host name then stays served until the release is submitted, or its lease ends.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from common.model.routes import RouteHost
-from common.model.service import Outcome
-from common.model.stack import Release
+from common.model.service import Outcome, Service
+from common.model.stack import STACK_LABEL, Release
 from common.routes.labels import Route, plain_routes, serving
 from manager.routes.closed_paths import PAGE, latest_release
+from manager.store.changes import Change, Update
 from manager.store.state import State
 
 
 def writing_release(state: State, stack: str) -> Release | None:
     """The deploy or rollback of the stack that has not written all its services yet."""
     latest = latest_release(state, stack)
-    is_writing = latest and latest.outcome is Outcome.PENDING and not latest.is_submitted
-    return latest if is_writing else None
+    if latest is None or latest.outcome is not Outcome.PENDING:
+        return None
+    return latest if latest.pending or not latest.is_submitted else None
+
+
+def is_shared(state: State, route: Route) -> bool:
+    """Whether a release has given the route to a second service, and has not taken it from the first."""
+    host = state.route_hosts.get(route.host)
+    return host is not None and route.path in dict(host.owners)
+
+
+def with_owners(
+    state: State, stack: str, owners: Mapping[str, str], written: Mapping[str, Service | None]
+) -> Iterator[Change]:
+    """Stores who gets the requests of these routes, in an entry that has ``written`` these services, by id."""
+    by_host: dict[str, dict[str, str]] = {}
+    for route, owner in owners.items():
+        name, slash, path = route.partition("/")
+        by_host.setdefault(name, {})[slash + path] = owner
+    for name, paths in by_host.items():
+        if (host := state.route_hosts.get(name)) is not None and host.stack == stack:
+            others = (other for other in state.services_with_host(name) if other.id not in written)
+            services = [*others, *filter(None, written.values())]
+            if (found := contested(host, dict(host.owners) | paths, services)) != host.owners:
+                yield Update(object=replace(host, owners=found))
+
+
+def contested(
+    host: RouteHost, owners: Mapping[str, str], services: Iterable[Service]
+) -> tuple[tuple[str, str], ...]:
+    """``RouteHost.owners`` with those that have their path together with another of these services."""
+    names: dict[str, set[str]] = {}
+    for spec in (service.spec for service in services) if owners else ():
+        for route in (
+            plain_routes(spec.labels) if spec.labels.get(STACK_LABEL) == host.stack else ()
+        ):
+            names.setdefault(route.name, set()).add(spec.name)
+    found = sorted(owners.items())
+    return tuple((path, name) for path, name in found if {name} < names.get(host.id + path, set()))
 
 
 def is_kept(state: State, host: RouteHost) -> bool:

@@ -9,7 +9,8 @@ from common.model.service import Service
 from common.routes.hosts import wildcard_of
 from common.routes.labels import Route, plain_routes
 from manager.routes.claims import conflict_of, served_routes, stack_of
-from manager.routes.closed_paths import ClosedPath, closed_paths
+from manager.routes.closed_paths import ClosedPath, closed_paths, latest_release
+from manager.routes.handovers import is_shared
 from manager.routes.routers import fault_of
 from manager.routes.wildcards import is_closed
 from manager.store.filtered import unfiltered
@@ -47,6 +48,12 @@ class RouteView:
             return ""
         sees = self._sees if self.is_confined else None
         return conflict_of(self.state, service.spec, route, sees)
+
+    def is_moving(self, service: Service, route: Route) -> bool:
+        """Whether a release that has not succeeded shares the route. If it has stopped, the stack has that problem."""
+        release = latest_release(self.state, stack_of(service.spec))
+        is_unfinished = release is not None and (release.is_applying or bool(release.pending))
+        return is_unfinished and is_shared(self.state, route)
 
     def closed_below(self, service: Service) -> list[ClosedPath]:
         """The closed paths and names whose requests would otherwise go to the service."""

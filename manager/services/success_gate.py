@@ -7,7 +7,6 @@ from typing import Final
 from common.model.service import Outcome, Service, UpdateState
 from common.model.stack import Release
 from common.services.revisions import current_revision, is_under_way
-from manager.orchestrator.convergence import Convergence
 from manager.store.changes import Change, Update
 from manager.store.confirmation import LeaderConfirmations, Unconfirmed
 from manager.store.decision import Decision, NewId, soonest
@@ -53,12 +52,8 @@ class SuccessGate:
                     nodes = self._confirmations.check(service_ids, release.version, waiter, wake)
                     if release.is_rollback:  # its credentials are as old as its images
                         nodes = replace(nodes, image=None)
-                    if failed := _failure(nodes):
-                        from manager.services.stacks import releases  # noqa: PLC0415 - only with stacks
-
-                        return Decision(
-                            changes=tuple(releases.ended(state, release, failed, self._new_id))
-                        )
+                    if nodes.is_overdue or (nodes.image and nodes.image.error):
+                        return _failed(state, release, nodes, self._new_id)
                     if nodes or nodes.image:
                         return Decision(look_again_at=again_at)
                 case _:
@@ -66,10 +61,15 @@ class SuccessGate:
         return decision
 
 
-def _failure(nodes: Unconfirmed) -> Convergence | None:
+def _failed(state: State, release: Release, nodes: Unconfirmed, new_id: NewId) -> Decision:
+    from manager.orchestrator.convergence import Convergence  # noqa: PLC0415 - only with stacks
+    from manager.services.stacks import releases  # noqa: PLC0415 - likewise
+
     if nodes.image and nodes.image.error:
-        return Convergence(Outcome.FAILED, nodes.image.reason, nodes.image.service)
-    return Convergence(Outcome.FAILED, f"{nodes.text}: {nodes.hint}") if nodes.is_overdue else None
+        failure = Convergence(Outcome.FAILED, nodes.image.reason, nodes.image.service)
+    else:
+        failure = Convergence(Outcome.FAILED, f"{nodes.text}: {nodes.hint}")
+    return Decision(changes=tuple(releases.ended(state, release, failure, new_id)))
 
 
 def _completes(state: State, after: Service) -> bool:

@@ -43,7 +43,7 @@ def _templates(state: State) -> Iterator[tuple[str, TaskSpec]]:
         earlier = service.previous_spec, *(one.spec for one in service.revisions)
         yield from _of_specs(f"an earlier revision of service {service.spec.name}", earlier)
     for release in state.releases.values():
-        saved = (one.spec for one in release.members)
+        saved = [one.spec for one in release.members] + [one.spec for one in release.pending]
         yield from _of_specs(f"release {release.number} of stack {release.stack}", saved)
     for task in state.tasks.values():
         yield f"a task of service {task.service_name}", task.spec

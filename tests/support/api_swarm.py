@@ -9,10 +9,12 @@ from typing import Any
 
 from common.engine_api.endpoints import Endpoint
 from common.events import EventLog
+from common.ids import id_source
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
 from manager.api import endpoint_table
 from manager.security.audit.log import AuditLog
+from manager.services.stacks.apply import advance
 from manager.store.changes import Create
 from manager.store.kinds import StoredObject
 from manager.store.store import Store
@@ -33,6 +35,7 @@ class ApiSwarm:
     engine: FakeEngine
     events: EventLog
     client: Client = field(init=False)
+    applies_deploys: bool = True
 
     @property
     def manager(self) -> FakeManager:
@@ -122,4 +125,22 @@ async def api_swarm(*, is_manager: bool = True) -> AsyncIterator[ApiSwarm]:
         swarm.client = client
         if is_manager:
             await swarm.init()
+            _apply_deploys(swarm)
         yield swarm
+
+
+def _apply_deploys(swarm: ApiSwarm) -> None:
+    """Writes the services of submitted deploys, as the leader does. It judges no release."""
+    store, new_id = swarm.store, id_source(random.Random(11))
+    propose = store.propose
+
+    async def propose_and_apply(changes, **options):
+        index = await propose(changes, **options)
+        for key in [key for key, release in store.state.releases.items() if release.pending]:
+            while swarm.applies_deploys and (release := store.state.releases[key]).is_applying:
+                if not (due := advance(store.state, release, swarm.clock.now(), new_id).changes):
+                    break
+                await propose(due)
+        return index
+
+    store.propose = propose_and_apply

@@ -353,7 +353,7 @@ class Agents:
     """The agents of all nodes, as a loop over tasks."""
 
     name = "pretended agents"
-    kinds = (Node, Task)
+    kinds = (Node, Service, Task)
     settle_seconds = 0.0
 
     def __init__(self, behaviour: Behaviour, silent: Container[str] = ()) -> None:
@@ -368,6 +368,8 @@ class Agents:
                 return (task_id,)
             case Node(id=node_id):
                 return [task.id for task in state.tasks_of_node(node_id)]
+            case Service(id=service_id, rollout=rollout) if rollout.port_query:
+                return [task.id for task in state.tasks_of_service(service_id)]
             case _:
                 return ()
 

@@ -9,8 +9,6 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
-from common.services.graph import depth_first
-
 from cli.swarmctl.build.build import Build, build_image
 from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
 from cli.swarmctl.build.secrets import BuildSecrets, build_secrets
@@ -27,6 +25,7 @@ from cli.swarmctl.output.live import can_redraw
 from cli.swarmctl.service_images import with_tag
 from common.images.reference import parse_reference
 from common.services.file_targets import SECRETS_DIRECTORY
+from common.services.graph import depth_first
 
 Json = Any
 _DOCKERFILE: Final = "Dockerfile"

@@ -7,13 +7,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
-from common.services.graph import CycleError
-
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.bind_reports import grant_advice
-from cli.swarmctl.compose.deploy import in_order
 from cli.swarmctl.compose.faults import Fault, FaultyFileError, key_text
-from cli.swarmctl.compose.handover import previous_port_owners, previous_route_owners
+from cli.swarmctl.compose.ordering import in_planned_order, is_updating, service_changes
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step, unchanged_spec, unsupported
 from cli.swarmctl.compose.project import Project, full_name
 from cli.swarmctl.compose.protection import wanted_loss, wanted_wait
@@ -21,6 +18,8 @@ from cli.swarmctl.compose.shipping import BIND
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.service_files import with_ids
 from common.error_codes import ErrorCode, received_code
+from common.labels.table import ROUTE
+from common.services.graph import CycleError
 
 HINTS: Final = {
     ErrorCode.NAME_INVALID: "use letters, digits, - and _ in the names of the stack and the service; "
@@ -62,7 +61,7 @@ def check_plan(
     Raises:
         FaultyFileError: with each object that the manager would refuse.
     """
-    steps = list(_in_deploy_order(project, stack, plan, with_kept=False))
+    steps = plan.of(Action.CREATE, Action.UPDATE, noun="service")
     if faults := list(_unknown_log_drivers(client, project, steps)):
         raise FaultyFileError(faults)
     found = forecast(client, project, stack, plan, present, is_whole=is_whole)
@@ -83,11 +82,14 @@ def forecast(
 
     A forecast that ``is_whole`` includes the unchanged services, and the warnings that the responses of a deploy have.
     """
-    steps = list(_in_deploy_order(project, stack, plan, with_kept=is_whole))
+    steps = list(_in_deploy_order(project, stack, plan, present, with_kept=is_whole))
     max_loss = wanted_loss(project.extensions)
     if not steps and max_loss is None:
         return Forecast()
-    body = io.BytesIO("".join(_line(step, present) for step in steps).encode())
+    names = [step.name for step in steps if step.noun == "service"]
+    lines = [f"release {json.dumps(names)}\n"] if present.can_apply else []
+    by_line = dict(enumerate(steps, len(lines) + 1))
+    body = io.BytesIO("".join([*lines, *(_line(step, present) for step in steps)]).encode())
     path, asked = f"/swarmd/stacks/{stack.name}/check", {"warnings": "1"} if is_whole else {}
     asked |= {} if max_loss is None else {"max-loss": max_loss, **wanted_wait(project.extensions)}
     try:
@@ -96,10 +98,10 @@ def forecast(
         if error.status != HTTPStatus.NOT_FOUND:
             raise
         return None
-    effects = [(steps[one["Line"] - 1], one) for one in answer.get("Effects", ())]
+    effects = [(by_line[one["Line"]], one) for one in answer.get("Effects", ())]
     return Forecast(
         errors=[
-            _fault(project, steps[one["Line"] - 1], one["Message"], _hint(one, stack))
+            _fault(project, by_line[one["Line"]], one["Message"], _hint(one, stack))
             for one in answer["Errors"]
         ],
         labels={step.name: one["Labels"] for step, one in effects if "Labels" in one},
@@ -135,24 +137,37 @@ def _unknown_log_drivers(
 
 
 def _in_deploy_order(
-    project: Project, stack: Stack, plan: Plan, *, with_kept: bool
+    project: Project, stack: Stack, plan: Plan, present: Present, *, with_kept: bool
 ) -> Iterator[Step]:
     yield from plan.of(Action.REMOVE, noun="service")
     yield from (step for step in plan.of(Action.CREATE, Action.REPLACE) if step.noun != "service")
-    services = {step.name: step for step in plan.of(Action.CREATE, Action.UPDATE, noun="service")}
-    ports, routes = previous_port_owners(plan), previous_route_owners(plan)
-    owners = {name: [*ports.get(name, ()), *routes.get(name, ())] for name in ports | routes}
-    releasing = {name for names in owners.values() for name in names}
-    services |= {step.name: step for step in plan.kept if with_kept or step.name in releasing}
+    if not (with_kept or plan.steps):
+        return
     try:
-        order = in_order(stack.dependencies, list(plan.specs), owners)
+        steps = in_planned_order(stack, plan, is_leader=present.can_apply)
     except CycleError as error:
-        taker = next(name for name in error.names if name in owners)
-        nouns, noun = ("published ports", "port") if taker in ports else ("routes", "route")
-        message = f"services wait for each other to release {nouns}: {error}"
-        hint = f"remove the {noun} in one deploy, and add it to the other service in the next"
-        raise FaultyFileError([_fault(project, services[taker], message, hint)]) from None
-    yield from (services[name] for name in order if name in services)
+        raise FaultyFileError([_cycle_fault(project, stack, plan, error)]) from None
+    for step in steps:
+        is_needed = with_kept or step.action is not Action.KEEP or _may_be_in_the_way(step)
+        if is_needed and step.action is not Action.REMOVE:
+            yield step
+
+
+def _may_be_in_the_way(kept: Step) -> bool:
+    """Whether an unchanged service has ports or routes that its files lack, which another service may take."""
+    routes = (spec["Labels"].get(ROUTE.name) for spec in (kept.spec, kept.found["Spec"]))
+    return is_updating(kept.found) or len(set(routes)) > 1
+
+
+def _cycle_fault(project: Project, stack: Stack, plan: Plan, cycle: CycleError) -> Fault:
+    changes = [change for change in service_changes(stack, plan) if change.name in cycle.names]
+    released = {port for change in changes for port in change.old.ports - change.new.ports}
+    takers = [change for change in changes if released and change.new.ports - change.old.ports]
+    nouns, noun = ("published ports", "port") if takers else ("routes", "route")
+    takers += [change for change in changes if change.new.routes - change.old.routes] or changes
+    step = Step(action=Action.UPDATE, noun="service", name=takers[0].name)
+    hint = f"remove the {noun} in one deploy, and add it to the other service in the next"
+    return _fault(project, step, f"services wait for each other to release {nouns}: {cycle}", hint)
 
 
 def _line(step: Step, present: Present) -> str:

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from fnmatch import fnmatchcase
+from functools import cache, partial
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
@@ -29,7 +30,7 @@ from cli.swarmctl.compose.shipping import has_same_files, is_archive
 from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Payload, Stack
 from cli.swarmctl.failover import UNAVAILABLE
 from cli.swarmctl.flags.list_flags import query
-from cli.swarmctl.flags.service_files import with_ids
+from cli.swarmctl.flags.service_files import LookUp, with_ids
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import last_run
 from cli.swarmctl.service_images import (
@@ -425,25 +426,39 @@ class Cluster:
         return {one for one, value in asked.items() if reasons[value]}
 
     def _apply_service(self, step: Step) -> Applied:
-        is_kept = step.action is Action.KEEP
-        spec = unchanged_spec(step) if is_kept else with_ids(copy.deepcopy(step.spec), self._named)
+        spec = _spec_to_send(step, self._named)
         client = self._for_image(spec["TaskTemplate"]["ContainerSpec"]["Image"])
         if step.action is Action.CREATE:
             answer = client.post("/services/create", spec)
         else:
-            before = step.found["Spec"].get("TaskTemplate", {}).get("ForceUpdate", 0)
-            spec["TaskTemplate"]["ForceUpdate"] = max(before, step.force_update)
             asked = {"version": str(step.found["Version"]["Index"])}
             asked |= {} if self._sends_credentials else {"registryAuthFrom": "spec"}
             asked |= {"redeploy": "1"} if self._is_in_release else {}
             answer = client.post(f"/services/{step.found['ID']}/update", spec, **asked)
         answer = answer or {}
-        warnings = [
-            *filter(
-                None, (self._without_repetition(step, one) for one in answer.get("Warnings") or ())
-            )
-        ]
+        warnings = self.new_warnings(step, answer.get("Warnings") or ())
         return Applied(warnings, answer.get("SwarmdRevision", 0), answer.get("SwarmdRun"))
+
+    def submitted(self, stack: Stack, steps: Sequence[Step]) -> list[Json]:
+        """The ``Services`` of a release that the leader applies. All secrets and configs are looked up together."""
+        known = cache(partial(self._known, stack))
+        auth = cache(_registry_auth) if self._sends_credentials else lambda _: ""
+        specs = (_spec_to_send(step, lambda nouns, _: known(nouns)) for step in steps)
+        return [
+            {"Spec": spec, "RegistryAuth": auth(parse_reference(_image_of(spec)).domain)}
+            for spec in specs
+        ]
+
+    def _known(self, stack: Stack, nouns: str) -> list[Json]:
+        """The secrets or configs that the services of a stack can name."""
+        found = self._listed(nouns, stack.name)
+        names = {*getattr(stack, nouns), *stack.external[nouns]}
+        others = sorted(names - {item["Spec"]["Name"] for item in found})
+        return found + (self._named(nouns, others) if others else [])
+
+    def new_warnings(self, step: Step, warnings: Iterable[str]) -> list[str]:
+        """A manager's warnings about a service, as far as this command has not printed them."""
+        return [*filter(None, (self._without_repetition(step, text) for text in warnings))]
 
     def _without_repetition(self, step: Step, warning: str) -> str:
         """A manager's warning without its first line, if the client's own lookup has printed that."""
@@ -455,6 +470,21 @@ class Cluster:
     def _named(self, nouns: str, names: Sequence[str]) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = self._client.get(f"/{nouns}", **query((), names=names))
         return found
+
+
+def _spec_to_send(step: Step, look_up: LookUp) -> Json:
+    is_kept = step.action is Action.KEEP
+    spec = unchanged_spec(step) if is_kept else with_ids(copy.deepcopy(step.spec), look_up)
+    if step.found:
+        before = step.found["Spec"].get("TaskTemplate", {}).get("ForceUpdate", 0)
+        spec["TaskTemplate"]["ForceUpdate"] = max(before, step.force_update)
+    return spec
+
+
+def _registry_auth(domain: str) -> str:
+    from cli.swarmctl.credentials.store import auth_header  # noqa: PLC0415 - rarely needed
+
+    return auth_header(domain)
 
 
 def _has_new_run(before: Json, after: Json) -> bool:

@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 from cli.swarmctl.client import Client
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.losses import (
-    COPIED_LABEL,
     Change,
     Location,
     Loss,
@@ -31,6 +30,7 @@ from cli.swarmctl.compose.shipping import is_file
 from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json
 from cli.swarmctl.flags.csv_fields import join_fields
 from cli.swarmctl.volume_copies import volume_copies
+from common.model.stack import COPIED_LABEL
 from common.services.volume_labels import is_pinned
 from common.text.plain_text import escaped
 
@@ -129,7 +129,7 @@ def _warnings(
             specs = [spec for spec, used in users if any(end.contains(used) for end in ends)]
             lines = _commands(change.spec, copies, [change.service["Spec"], change.spec, *specs])
             texts[-1] += (
-                ". To copy the data, run this as an administrator, and then deploy, even if you already have:\n  "
+                ". To copy the data, run this as an administrator. It stops the service until you deploy again:\n  "
                 + " &&\n  ".join(lines)
             )
         yield from texts

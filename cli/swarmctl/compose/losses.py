@@ -13,11 +13,10 @@ from cli.swarmctl.compose.plan import Action, Plan, Present
 from cli.swarmctl.compose.project import Project, full_name
 from cli.swarmctl.compose.shipping import configs_of
 from cli.swarmctl.compose.stack import Json
+from common.model.stack import COPIED_LABEL
 from common.services.task_image import BUILT_IMAGE
 from common.services.volume_labels import declaration_of, is_pinned, keeps_anonymous_volumes
 
-COPIED_LABEL: Final = "data-copied."
-"""The prefix of a label that the printed command sets on the stopped services. The next deploy removes it."""
 _SYSTEM_PATHS: Final = (
     "/dev",
     "/proc",

@@ -6,12 +6,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from common.services.graph import depth_first
-
 from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.faults import within_budget
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.flags import arguments
+from common.services.graph import depth_first
 from common.services.task_image import BUILT_IMAGE
 
 Json = dict[str, Any]

@@ -98,6 +98,8 @@ class Present:
     """The services to start again, because a replica has exited and is not restarted."""
     ungranted: tuple[NotFoundError, ...] = ()
     """For external objects that the credential may not see. They wait for the check, which names all grants."""
+    can_apply: bool = False
+    """Whether the leader applies whole releases."""
 
     def of(self, noun: str) -> Mapping[str, Json]:
         """Those of one noun."""

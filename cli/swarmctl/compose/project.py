@@ -7,8 +7,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-from common.services.graph import CycleError, depth_first
-
 from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import Way
 from cli.swarmctl.compose.env_file import layered, read_env_file
@@ -16,6 +14,7 @@ from cli.swarmctl.compose.faults import Diagnostics, Fault, Place, key_text, nea
 from cli.swarmctl.compose.kinds import GENERATE, Json
 from common.labels.table import REHEARSE_CHECK, SCHEDULE
 from common.labels.values import boolean_or
+from common.services.graph import CycleError, depth_first
 
 DEFAULT: Final = "default"
 CHECK: Final = REHEARSE_CHECK.name

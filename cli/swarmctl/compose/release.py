@@ -2,6 +2,7 @@
 
 import os
 import threading
+from functools import partial
 from http import HTTPStatus
 from typing import Final
 
@@ -13,6 +14,8 @@ from cli.swarmctl.failover import Failover
 RENEW_SECONDS: Final = 5.0
 """The managers give up a release whose client is silent for 30 seconds before it has submitted all services."""
 REMOVED: Final = "the stack was removed"
+CANCEL_SECONDS: Final = 5.0
+_INTERRUPTED: Final = "the client was interrupted before it had submitted all services"
 _HEADER: Final = "X-Swarmd-Release"
 _ID_BYTES: Final = 13
 _UNSUPPORTED: Final = (
@@ -80,6 +83,21 @@ class Release:
         """Reports that all services are written: from here on the release does not need its client."""
         self._request("POST", "/submit")
         self.close()
+
+    def apply(self, body: Json) -> None:
+        """Submits all services for the leader to write: from here on the release does not need its client."""
+        self.state = self._failover.call(lambda: self._client.post(f"{self._path}/apply", body))
+        self.close()
+
+    def cancel(self) -> None:
+        """Fails the release unless it is submitted. It gives up soon: the user or a CI runner waits for the exit."""
+        self.close()
+        client = self._client.with_timeout(CANCEL_SECONDS)
+        if not self.state["Submitted"]:
+            self.state = self._failover.call(lambda: client.get(self._path), CANCEL_SECONDS)
+        if self.state["Outcome"] == "pending" and not self.state["Submitted"]:
+            request = partial(client.post, f"{self._path}/fail", reason=_INTERRUPTED)
+            self.state = self._failover.call(request, CANCEL_SECONDS)
 
     def give_up(self, reason: str, *, has_failed: bool = False) -> None:
         """Records the failure, unless the release may still succeed without its client and need not be undone.

@@ -12,7 +12,6 @@ from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.faults import Fault
 from cli.swarmctl.compose.files import show_warnings
-from cli.swarmctl.compose.handover import protected_routes
 from cli.swarmctl.compose.local_tags import (
     LocalTags,
     container_labels,
@@ -20,6 +19,7 @@ from cli.swarmctl.compose.local_tags import (
     with_container_label,
 )
 from cli.swarmctl.compose.mounts import with_deployed_binds, with_deployed_image_labels
+from cli.swarmctl.compose.ordering import protected_routes
 from cli.swarmctl.compose.plan import Plan, Present, plan
 from cli.swarmctl.compose.project import (
     Project,
@@ -40,6 +40,7 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import job_kind
 from cli.swarmctl.secret_variables import check_specs
 from cli.swarmctl.swarm_info import SwarmInfo
+from cli.swarmctl.termination import on_termination
 from common.errors import SwarmdError
 from common.labels.table import MIGRATION
 from common.services.task_image import BUILT_IMAGE
@@ -61,6 +62,9 @@ _STILL_MIGRATION: Final = (
 _INTERRUPTED: Final = """
 Updates that have started continue in the background; services that waited for others were not deployed.
 Run the command again to resume."""
+_NOT_CANCELLED: Final = """
+WARNING: {0} could not be cancelled, and may continue: {1}
+See `swarmctl stack history {2}`."""
 _STILL_PENDING: Final = """
 The {0} is still pending and may succeed later: see `swarmctl stack history {1}`."""
 _PROMOTE: Final = (
@@ -235,12 +239,14 @@ class Planner:
 
     def _plan(self) -> tuple[Stack, Plan]:
         cluster, options = self.cluster, self.options
-        self._present = present = cluster.present(self._stack)
+        present = cluster.present(self._stack)
         if record := stack_record(self._client, self._stack.name, self.failover):
             in_use, earlier = frozenset(record["InUse"]), frozenset(record["KeptForRollback"])
             present = replace(present, in_use=in_use, kept_for_rollback=earlier)
+            present = replace(present, can_apply=bool(record.get("CanApply")))
         if options.all_here:
             present = replace(present, stopped=stopped_services(self._client, self._stack.name))
+        self._present = present
         stack = self._resolved(present)
         specs = dict(stack.services)
         unbuilt = {
@@ -377,10 +383,10 @@ def deploy(
             run.stack, run.plan = planner.plan_in_release()
         for line in kept_lines(run.plan):
             screen.say(line)
-        run.run(waits=waiting.waits)
+        with on_termination(partial(_interrupt, release, screen)):
+            run.run(waits=waiting.waits)
     except KeyboardInterrupt:
-        screen.close()
-        _interrupt(release)
+        _interrupt(release, screen)
         raise
     except (FailureError, ApiError, SwarmdError) as error:
         screen.close()
@@ -415,16 +421,18 @@ def _start(planner: Planner, screen: Screen) -> Release:
     return release
 
 
-def _interrupt(release: Release | None) -> None:
-    """A release that lacks services is given up at once, instead of when its lease expires."""
-    if release is not None and release.state["Submitted"]:
-        echo(f"\nThe {release.title} continues in the background.", err=True)
-        return
+def _interrupt(release: Release | None, screen: Screen) -> None:
+    """Cancels a release whose services still wait for others."""
+    screen.close()
     if release is not None:
         try:
-            release.give_up("the client was interrupted before it had submitted all services")
+            release.cancel()
         except (ApiError, CannotConnectError) as error:
-            echo(f"WARNING: {release.title} fails when its lease expires: {error}", err=True)
+            echo(_NOT_CANCELLED.format(release.title, error, release.state["Stack"]), err=True)
+            return
+        if release.state["Submitted"] and release.state["Outcome"] != "failed":
+            echo(f"\nThe {release.title} continues in the background.", err=True)
+            return
     is_atomic = release is not None and release.state["Atomic"]
     echo("\nThe stack is rolled back in the background." if is_atomic else _INTERRUPTED, err=True)
 

@@ -18,8 +18,9 @@ class Screen(StatusScreen):
             row._replace(name=f"{row.parent}: {row.name}") if row.parent else row._replace(error="")
             for row in status.rows
         ]
-        unsent = self.waiting.keys() - {row.name for row in status.rows}
-        rows += [
-            Row(name, f"waiting for {', '.join(self.waiting[name])}") for name in sorted(unsent)
-        ]
+        waiting = {
+            name: names for name, names in {**self.waiting, **status.pending}.items() if names
+        }
+        unsent = waiting.keys() - {row.name for row in status.rows}
+        rows += [Row(name, f"waiting for {', '.join(waiting[name])}") for name in sorted(unsent)]
         super().show(status._replace(rows=tuple(rows)))

@@ -9,7 +9,7 @@ from typing_extensions import override
 from cli.swarmctl.client import Client
 from cli.swarmctl.compose.build import image_of
 from cli.swarmctl.compose.faults import Fault, Place
-from cli.swarmctl.compose.handover import protected_routes
+from cli.swarmctl.compose.ordering import protected_routes
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step
 from cli.swarmctl.compose.project import Project, build_contexts, full_name, is_check
 from cli.swarmctl.compose.run import Options, Planner

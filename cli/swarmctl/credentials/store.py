@@ -176,7 +176,12 @@ def authorized(client: Client, domain: str) -> Client:
         SwarmdError: they cannot be read: the file is damaged, or a helper is missing, fails or hangs.
         OSError: the file cannot be read.
     """
-    return _with_credentials(client, CredentialStore.of_user().get(server_of(domain)))
+    return client.with_headers(**{AUTH_HEADER: auth_header(domain)})
+
+
+def auth_header(domain: str) -> str:
+    """The value of ``X-Registry-Auth`` for a registry; raises as ``authorized``."""
+    return encode_credentials(CredentialStore.of_user().get(server_of(domain)))
 
 
 def authorized_if_possible(client: Client, domain: str) -> Client:

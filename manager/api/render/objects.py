@@ -299,6 +299,8 @@ class TaskRenderer:
             result["SwarmdRun"] = task.run
         if task.move_to:
             result["SwarmdMoveTo"] = task.move_to
+        if (container := task.status.container_status) and container.image_volumes:
+            result["SwarmdImageVolumes"] = list(container.image_volumes)
         if task.generic_resources:
             result["GenericResources"] = render(task.generic_resources)
         if task.job_iteration is not None:

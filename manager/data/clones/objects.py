@@ -27,8 +27,8 @@ from common.services.jobs import Kind, kind_of, last_run, slot_count
 from common.services.revisions import current_revision, revision_numbered
 from common.specs import annotations, secret_and_config_spec
 from manager.orchestrator.runs import have_all_completed
+from manager.services.stacks.apply import ENTRY_BYTES
 from manager.services.stacks.history import history_of, objects_of, saved, services_of
-from manager.services.stacks.restore import ENTRY_BYTES
 from manager.store.apply import holds_network
 from manager.store.changes import Change, Create, Delete
 from manager.store.decision import NewId

@@ -124,6 +124,13 @@ class Trail:
                     self._version = index
                     return
 
+    def add_change(self, action: str, name: str, object_id: str) -> None:
+        """Records one of several changes that the request has submitted."""
+        part = Trail(self._auditor, self._request, Action(action, Kind.CHANGE), self._peer)
+        part.set_object(name, object_id)
+        part.set_detail("submitted with a release")
+        part.end(web.Response(), None)
+
     @asynccontextmanager
     async def operation(self, action: str, name: str) -> AsyncIterator[None]:
         """Records the start and the end of an operation on an upgraded connection."""

@@ -214,17 +214,25 @@ def needed_by_services(services: Iterable[Service]) -> set[str]:
 # ---------------------------------------------------------------------------------------- rollbacks
 
 
-def why_member_not_restorable(state: State, stack: str, member: Member) -> str:
-    """Why a service of a good release cannot be restored; "" if it can."""
-    spec, holder = saved_spec(state, member), state.service_holding_name(member.name)
-    if spec is None:
-        return f"its revision {member.revision} is no longer stored"
+def why_not_writable(state: State, stack: str, spec: ServiceSpec) -> str:
+    """Why a spec that was valid earlier can no longer be stored; "" if it can."""
+    holder = state.service_holding_name(spec.name)
     if holder is not None and holder.spec.labels.get(STACK_LABEL) != stack:
         return "a service outside of the stack has its name"
     tables = {"secret": state.secrets, "config": state.configs, "network": state.networks}
     for kind, key, name in objects_of(spec):
         if key not in tables[kind] and key not in NODE_NETWORKS:
             return f"its {kind} {name} has been removed"
+    return ""
+
+
+def why_member_not_restorable(state: State, stack: str, member: Member) -> str:
+    """Why a service of a good release cannot be restored; "" if it can."""
+    spec, holder = saved_spec(state, member), state.service_holding_name(member.name)
+    if spec is None:
+        return f"its revision {member.revision} is no longer stored"
+    if reason := why_not_writable(state, stack, spec):
+        return reason
     if not state.protected_stacks.keys():
         return ""
     from manager.services.protection_conflicts import conflict_of_writes  # noqa: PLC0415 - only with protection

@@ -1,14 +1,16 @@
-"""The controller of stack releases: records their outcome, carries out rollbacks, and forgets removed stacks."""
+"""The controller of stack releases: applies them, records their outcome, and forgets removed stacks."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
-from common.model.node import Node
+from common.model.node import Node, is_down_or_removed
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
-from common.model.task import Task
-from manager.orchestrator.convergence import Convergence
-from manager.store.decision import Decision, NewId, soonest
+from common.model.task import Task, may_run
+from common.services.scaling import wants_no_tasks
+from manager.store.changes import Update
+from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.store.watch import Changed
 
@@ -16,9 +18,6 @@ LEASE_SECONDS: Final = 30.0
 """How long the client of a release that is not submitted yet may be silent."""
 EMPTY_STACK_SECONDS: Final = 60.0
 """How long the last release of a stack without services is kept, so that its client can read the outcome."""
-_ABANDONED: Final = Convergence(
-    Outcome.FAILED, "the client stopped responding before it submitted all services"
-)
 
 
 class ReleaseLoop:
@@ -44,9 +43,9 @@ class ReleaseLoop:
         if not state.stacks and not self._pending:
             return ()
         match changed.new or changed.old:
-            case Task(service_id=service_id):
+            case Task(service_id=service_id, service_labels=labels):
                 service = state.services.get(service_id) if self._pending else None
-                name = service.spec.labels.get(STACK_LABEL, "") if service else ""
+                name = (service.spec.labels if service else labels).get(STACK_LABEL, "")
                 return (name,) if name in self._pending else ()
             case Release(stack=name):
                 return (name,)
@@ -59,39 +58,41 @@ class ReleaseLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Decision:
         """Decides about the latest release of one stack."""
-        from manager.services.stacks import releases  # noqa: PLC0415 - only with stacks
+        from manager.services.stacks import outcome, releases  # noqa: PLC0415 - only with stacks
         from manager.services.stacks.history import history_of  # noqa: PLC0415 - likewise
 
         history = history_of(state, key)
-        if not history or history[-1].outcome is not Outcome.PENDING:
+        if not history or (history[-1].outcome is not Outcome.PENDING and not history[-1].stopping):
             self._pending.pop(key, None)
             return _forget_if_empty(state, history[-1], now) if history else Decision()
         release = history[-1]
         if self._pending.get(key, (0, 0.0))[0] != release.version:
             self._pending[key] = release.version, now
-        if release.is_rollback and not release.is_submitted:
-            from manager.services.stacks import restore  # noqa: PLC0415 - loaded on first use
+        if release.stopping and not any(
+            _is_stopping(state, service_id) for service_id in release.stopping
+        ):
+            return Decision(changes=(Update(object=replace(release, held=(), stopping=())),))
+        if release.outcome is not Outcome.PENDING:
+            return Decision()
+        if release.is_applying:
+            from manager.services.stacks import apply  # noqa: PLC0415 - loaded on first use
 
-            return restore.advance(state, history, now, new_id)
-        convergence = _convergence(state, release, self._pending[key][1] + LEASE_SECONDS, now)
+            return apply.advance(state, release, now, new_id)
+        convergence = outcome.judge_with_lease(
+            state, release, self._pending[key][1] + LEASE_SECONDS, now
+        )
         if convergence.outcome is Outcome.PENDING:
             return Decision(look_again_at=convergence.look_again_at)
         return Decision(changes=tuple(releases.ended(state, release, convergence, new_id)))
 
 
-def _convergence(state: State, release: Release, lease_ends_at: float, now: float) -> Convergence:
-    """Unless it is atomic, a failed service does not keep the client from submitting the others."""
-    from manager.services.stacks.outcome import judge  # noqa: PLC0415 - only with stacks
-
-    convergence = judge(state, release, now)
-    has_failed = convergence.outcome is Outcome.FAILED
-    if release.is_submitted or (has_failed and release.is_atomic):
-        return convergence
-    if now < lease_ends_at:
-        return Convergence(
-            Outcome.PENDING, look_again_at=soonest(convergence.look_again_at, lease_ends_at)
-        )
-    return convergence if has_failed or convergence.outcome is Outcome.SUPERSEDED else _ABANDONED
+def _is_stopping(state: State, service_id: str) -> bool:
+    """A node that is down reports nothing. Its volumes and leases have their own fences."""
+    service = state.services.get(service_id)
+    return (service is None or wants_no_tasks(service)) and any(
+        may_run(task) and not is_down_or_removed(state.nodes.get(task.node_id))
+        for task in state.tasks_of_service(service_id)
+    )
 
 
 def _forget_if_empty(state: State, latest: Release, now: float) -> Decision:

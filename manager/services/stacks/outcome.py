@@ -1,6 +1,7 @@
 """Judges a pending release by the convergence of its services. Pure."""
 
 from dataclasses import replace
+from typing import Final
 
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release
@@ -9,8 +10,13 @@ from manager.orchestrator import convergence
 from manager.orchestrator.convergence import Convergence, Goal, worst
 from manager.orchestrator.dependencies import waits_for
 from manager.services.reachability import judge_reachability
+from manager.store.decision import soonest
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
+
+_ABANDONED: Final = Convergence(
+    Outcome.FAILED, "the client stopped responding before it submitted all services"
+)
 
 
 def judge(state: State, release: Release, now: float) -> Convergence:
@@ -23,6 +29,21 @@ def judge(state: State, release: Release, now: float) -> Convergence:
     if result.reason:
         return replace(result, reason=f"service {result.service}: {result.reason}")
     return result
+
+
+def judge_with_lease(
+    state: State, release: Release, lease_ends_at: float, now: float
+) -> Convergence:
+    """Unless it is atomic, a failed service does not keep the client from submitting the others."""
+    result = judge(state, release, now)
+    has_failed = result.outcome is Outcome.FAILED
+    if release.is_submitted or (has_failed and release.is_atomic):
+        return result
+    if now < lease_ends_at:
+        return Convergence(
+            Outcome.PENDING, look_again_at=soonest(result.look_again_at, lease_ends_at)
+        )
+    return result if has_failed or result.outcome is Outcome.SUPERSEDED else _ABANDONED
 
 
 def judge_member(state: State, release: Release, member: Member, now: float) -> Convergence:
@@ -45,7 +66,8 @@ def _reachability(state: State, member: Member, now: float) -> Convergence:
 
 def _route_fault(state: State, release: Release, service: Service) -> str:
     """Until a deploy is submitted, its next write may correct one. A rollback has nothing better to return to."""
-    if not release.is_submitted or release.is_rollback or LABEL not in service.spec.labels:
+    is_written = release.is_submitted and not release.pending
+    if not is_written or release.is_rollback or LABEL not in service.spec.labels:
         return ""
     from manager.routes.faults import spec_faults  # noqa: PLC0415 - only with routes
 

@@ -6,10 +6,10 @@ from typing import Final
 
 from common.error_codes import ErrorCode
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.features import PROTECTION, is_enabled
+from common.features import PROTECTION, RELEASES, is_enabled
 from common.labels.validation import settings_in
 from common.model.service import Outcome, Service
-from common.model.stack import STACK_LABEL, Member, Release, Stack
+from common.model.stack import COPIED_LABEL, STACK_LABEL, Member, Release, Stack
 from common.routes.labels import protected_names
 from common.services.revisions import current_revision, revision_numbered
 from manager.orchestrator.convergence import Convergence
@@ -95,7 +95,14 @@ def started(
             for one in history
         ]
     new = replace(draft, number=number, message=draft.message[:TEXT_LENGTH_MAX])
-    return _stored(state, [*history, new])
+    return _stored(state, [*history, _still_holding(new, before)])
+
+
+def _still_holding(release: Release, earlier: History) -> Release:
+    """Tasks that wait for a service to stop keep waiting in the next release."""
+    if not earlier or not earlier[-1].stopping:
+        return release
+    return replace(release, held=earlier[-1].held, stopping=earlier[-1].stopping)
 
 
 def seeded(state: State, baseline: Release, release_id: str) -> list[Change]:
@@ -149,7 +156,8 @@ def _settled(state: State, history: list[Release], now: float) -> list[Release]:
 
 
 def _is_complete(state: State, release: Release, now: float) -> bool:
-    return release.is_submitted and judge(state, release, now).outcome is Outcome.SUCCEEDED
+    is_written = release.is_submitted and not release.pending
+    return is_written and judge(state, release, now).outcome is Outcome.SUCCEEDED
 
 
 def _with_baseline(
@@ -157,7 +165,12 @@ def _with_baseline(
 ) -> list[Release]:
     """The history with what other clients have done to the stack, so that a rollback does not undo that."""
     services, good = services_of(state, name), last_good(history)
-    members = saved(state, services)
+    earlier = {member.service_id: member for member in good.members} if good else {}
+    # A stop for copying data belongs to the next release: a rollback of that must start the service again.
+    members = tuple(
+        earlier.get(member.service_id, member) if _is_stopped_for_copy(state, member) else member
+        for member in saved(state, services)
+    )
     if good is not None and good is history[-1]:
         if _revisions(members) == _revisions(good.members) or is_same(members, good.members):
             return [*history[:-1], replace(good, members=members)]  # with replicas and labels
@@ -183,6 +196,11 @@ def _with_baseline(
     return [*history, baseline]
 
 
+def _is_stopped_for_copy(state: State, member: Member) -> bool:
+    labels = state.services[member.service_id].spec.labels
+    return any(label.startswith(COPIED_LABEL) for label in labels)
+
+
 def _revisions(members: Sequence[Member]) -> set[tuple[str, int]]:
     return {(one.service_id, one.revision) for one in members}
 
@@ -196,7 +214,7 @@ def _has_foreign_revision(services: Collection[Service], history: History) -> bo
 
 def _stored(state: State, history: History) -> list[Change]:
     """The changes that make this the history of its stack."""
-    name, kept = history[-1].stack, trimmed(history)
+    name, kept = history[-1].stack, [_without_specs(state, one) for one in trimmed(history)]
     ids, stack = tuple(one.id for one in kept), state.stacks.get(name)
     changes: list[Change] = [
         Update(object=replace(stack, release_ids=ids))
@@ -210,6 +228,14 @@ def _stored(state: State, history: History) -> list[Change]:
             changes.append(Update(object=release))
     dropped = (one for one in (stack.release_ids if stack else ()) if one not in ids)
     return [*changes, *(Delete(table="release", id=one) for one in dropped)]
+
+
+def _without_specs(state: State, release: Release) -> Release:
+    """A release that has ended keeps only the names of what it has left undone."""
+    if release.outcome is Outcome.PENDING or not release.pending:
+        return release
+    left = release.pending if is_enabled(state.cluster(), RELEASES) else ()
+    return replace(release, pending=tuple(replace(write, spec=None) for write in left))
 
 
 def removed(state: State, name: str) -> list[Change]:
@@ -253,7 +279,7 @@ def open_release(state: State, release_id: str) -> Release:
         ReleaseEndedError: it may not.
     """
     release = _latest(state, release_id)
-    if release.outcome is not Outcome.PENDING or release.is_submitted or release.is_rollback:
+    if release.outcome is not Outcome.PENDING or release.is_submitted or release.is_applying:
         raise _has_ended(release, release.reason or "all of its services have been submitted")
     return release
 
@@ -292,7 +318,7 @@ def recorded(state: State, release_id: str, changes: Sequence[Change], now: floa
             if _has_kept_unrecorded(state, service):
                 release = replace(release, warnings=(_KEPT_WARNING,))
     return [
-        *filter(None, (_effect(state, change) for change in changes)),
+        *filter(None, (effect(state, change) for change in changes)),
         Update(object=replace(release, members=tuple(members.values()))),
     ]
 
@@ -320,7 +346,7 @@ def _service_of(state: State, change: Change) -> Service:
             raise AssertionError(f"not a change of a service: {change}")
 
 
-def _effect(state: State, change: Change) -> Change | None:
+def effect(state: State, change: Change) -> Change | None:
     """What must be stored of a change. An unchanged service keeps its previous spec and its update status."""
     if not (isinstance(change, Update) and isinstance(after := change.object, Service)):
         return change
@@ -367,6 +393,7 @@ def ended(state: State, release: Release, convergence: Convergence, new_id: NewI
             is_rollback=True,
             undoes=release.number,
         )
+        rollback = _still_holding(rollback, history)
         history.append(_returning_to(state, rollback, numbered(history, release.previous)))
     return _stored(state, history)
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from itertools import takewhile
 from typing import Final
 
-from common.features import PROTECTION, is_enabled
+from common.features import PROTECTION, RELEASES, is_enabled
 from common.labels.table import VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
 from common.labels.validation import follows_volumes, settings_in
 from common.model.service import Service, ServiceSpec
@@ -48,6 +48,7 @@ def from_files(
 ) -> Merged:
     """The spec that a deploy stores. ``pruned`` names the services that it has yet to remove."""
     if before and route_names(spec.labels) <= route_names(before.spec.labels):
+        before = _without_settings_of(before, _handed_over(state, before, spec))
         return merged(spec, before.spec, file_settings_of(state, before))
     found = _Inheritance(state, spec, before, lambda name: name in pruned, is_rollback=False)
     labels, in_files, routes = found.labels, found.in_files, route_names(spec.labels)
@@ -63,10 +64,16 @@ def from_files(
 
 
 def from_release(
-    state: State, target: Release, member: Member, spec: ServiceSpec
+    state: State, target: Release, member: Member, spec: ServiceSpec, before: Service | None = None
 ) -> tuple[Merged, tuple[str, ...] | None]:
     """The spec that a rollback stores, and its ``file_settings``."""
-    before, names = state.service_holding_name(member.name), {item.name for item in target.members}
+    before = before or state.service_holding_name(member.name)
+    if before and is_enabled(state.cluster(), RELEASES):
+        lost = route_names(before.spec.labels) - route_names(spec.labels)
+        others = (item.spec.labels for item in (target.members if lost else ()) if item.spec)
+        moving = lost & set[str]().union(*map(route_names, others))
+        before = _with_shared_settings(state, _without_settings_of(before, moving), spec)
+    names = {item.name for item in target.members}
     if before is None and not is_enabled(state.cluster(), PROTECTION):
         return Merged(spec), member.file_settings
     earlier = SavedSettings(name="", labels=spec.labels, file_settings=member.file_settings or ())
@@ -89,6 +96,41 @@ def from_release(
     added = settings_in(merge.spec.labels).keys() - found.of_routes.labels.keys()
     of_routes = (label for label in added if not follows_volumes(label))
     return merge, tuple(sorted({*found.in_files, *filter(is_from_files, of_routes)}))
+
+
+def _handed_over(state: State, service: Service, wanted: ServiceSpec) -> set[str]:
+    """The routes that a service gives up, and that another one already has with the same kinds of settings."""
+    labels = service.spec.labels
+    lost = route_names(labels) - route_names(wanted.labels)
+    return {
+        route
+        for other in route_owners(state, service.spec, lost)
+        for route in lost & route_names(other.spec.labels)
+        if closing_settings(labels, route).keys()
+        <= closing_settings(other.spec.labels, route).keys()
+    }
+
+
+def _without_settings_of(service: Service, routes: Collection[str]) -> Service:
+    """A merge would keep a closed route on the service, although its next owner closes it."""
+    labels = service.spec.labels
+    left = {name: text for name, text in labels.items() if option_of(name)[1] not in routes}
+    return replace(service, spec=replace(service.spec, labels=left))
+
+
+def _with_shared_settings(state: State, service: Service, wanted: ServiceSpec) -> Service:
+    """After a release that stopped halfway, two services have a route. The one that keeps it is as closed as both."""
+    labels, in_files = dict(service.spec.labels), set(file_settings_of(state, service))
+    kept = route_names(labels) & route_names(wanted.labels)
+    for other in (saved(state, owner) for owner in route_owners(state, service.spec, kept)):
+        for route in kept & route_names(other.labels):
+            by_commands = closing_settings(other.labels, route, other.file_settings)
+            for option, text in closing_settings(other.labels, route).items():
+                if option not in closing_settings(labels, route):
+                    labels[f"{option}.{route}"] = text
+                    in_files |= set() if option in by_commands else {f"{option}.{route}"}
+    spec = replace(service.spec, labels=labels)
+    return replace(service, spec=spec, file_settings=tuple(sorted(in_files)))
 
 
 class _Inheritance:
@@ -216,10 +258,17 @@ class _Inheritance:
         had = route_names(self.of_routes.labels)
         if not is_new and had <= route_names(self._spec.labels):
             return set()
+        # A swap that stopped halfway has not renamed the route that its first service gave up.
+        unfinished = {
+            item.id for item in self._history if item.pending and item.id != self._release_id
+        }
+        present = replace(self._spec, labels={**self._spec.labels, **self.of_routes.labels})
+        is_swap = bool(unfinished and route_owners(self._state, present, had))
         return {
             route
             for route, owner in self._foreign.items()
             if route in had
+            or (is_swap and owner.release_id in unfinished)
             or (is_new and self._is_rollback)
             or (owner.release_id in self._release_ids and owner.name != self._spec.name)
         }
@@ -352,7 +401,7 @@ def remembered(state: State, changes: Sequence[Change]) -> list[Change]:
 def _closed_alike(
     state: State, before: Service, after: Service, updated: Mapping[str, Service]
 ) -> Iterator[Service]:
-    """While a route changes its owner, two services have it. A setting that closes it on one applies to both."""
+    """While a route changes its owner, two services have it. A command for its settings on one applies to both."""
     old, new = before.spec.labels, after.spec.labels
     kept = route_names(old) & route_names(new) if old != new else set()
     for stored in route_owners(state, after.spec, kept):
@@ -365,6 +414,13 @@ def _closed_alike(
                 is_for_all = routes <= kept and text == new.get(option)
                 label = option if is_for_all else f"{option}.{route}"
                 labels[names.get((option, route), label)] = text
+            by_commands = closing_settings(labels, route, file_settings_of(state, other))
+            for option, _ in by_commands.items() & closing_settings(old, route).items():
+                if option not in closing_settings(new, route):
+                    is_for_all = all(option not in closing_settings(new, name) for name in routes)
+                    labels.pop(
+                        names.get((option, route), option * (is_for_all and routes <= kept)), None
+                    )
         if labels != other.spec.labels:
             spec, now = replace(other.spec, labels=labels), max(after.sent_at, other.updated_at)
             yield transitions.updated(other, spec, state.tasks_of_service(other.id), now)

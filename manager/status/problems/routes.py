@@ -107,7 +107,8 @@ class RouteCheck:
         """Its routes that are not served or closed, and the certificates of the hosts whose first route it has."""
         host_problems = [*self._closed_routes(service), *self._closed_paths(service)]
         for route in plain_routes(service.spec.labels):
-            if conflict := self._view.conflict_of(service, route):
+            conflict = self._view.conflict_of(service, route)
+            if conflict and not self._view.is_moving(service, route):
                 command = swarmctl("route ls")
                 host_problems.append(
                     _HostProblem("route-conflict", conflict, command, is_critical=True)

@@ -4,7 +4,7 @@ The leader stores a failure as soon as one service fails. The status keeps runni
 so that a client can report all of them.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from common.errors import NotFoundError
@@ -26,6 +26,7 @@ from manager.orchestrator.slots import has_ended, is_running, is_unschedulable, 
 from manager.orchestrator.tasks import is_dirty
 from manager.services.reachability import network_warnings
 from manager.services.stacks.outcome import goal_of, judge_member
+from manager.services.stacks.pending import next_step
 from manager.status.progress import runs, services
 from manager.status.progress.kind import Deployed, OperationKind, Query
 from manager.status.progress.last_syncs import after_last_syncs_of
@@ -37,6 +38,7 @@ UNPLACED_SECONDS: Final = 60.0
 """How long a service may be without a usable node, unless the client has its own timeout."""
 DETAILS_MAX: Final = 3
 """Rows of slots for each service."""
+AWAITED_MAX: Final = 10
 _FAILURES: Final = (OperationState.FAILED, OperationState.SUPERSEDED)
 
 
@@ -60,8 +62,9 @@ def status(state: State, query: Query, now: float) -> Status:
     ]
     rows = {part.row.name: part.row for part in parts}
     result, reason = services.STATES[release.outcome], release.reason
+    pending, has_writes = _pending(state, release, now)
     if not is_closed:
-        result = _open_state(state, release, rows)
+        result = OperationState.RUNNING if has_writes else _open_state(state, release, rows)
         failures = (f"service {row.name}: {row.error}" for row in rows.values() if row.error)
         reason = "" if result is OperationState.RUNNING else reason or next(failures, "")
     members = [*filter(None, (state.services.get(one.service_id) for one in release.members))]
@@ -78,10 +81,22 @@ def status(state: State, query: Query, now: float) -> Status:
         rows=tuple(row for part in parts for row in (part.row, *part.details)),
         warnings=warnings,
         look_again_at=soonest(*(part.look_again_at for part in parts)),
+        pending=pending,
     )
     if state.stacks[release.stack].release_ids[-1] != release.id:
         return found
     return after_last_syncs_of(state, found, members, query.since, now, stack=release.stack)
+
+
+def _pending(state: State, release: Release, now: float) -> tuple[dict[str, Sequence[str]], bool]:
+    """``Status.pending``, and whether the leader is about to write."""
+    if not release.is_applying:
+        return {write.name: [] for write in release.pending}, False
+    step = next_step(state, release, now)
+    waiting = step.writes.waiting
+    return {name: waiting.get(name, [])[:AWAITED_MAX] for name in step.pending}, bool(
+        step.writes.stages
+    )
 
 
 def _is_closed(state: State, release: Release) -> bool:
@@ -90,7 +105,8 @@ def _is_closed(state: State, release: Release) -> bool:
         return False
     is_latest = state.stacks[release.stack].release_ids[-1] == release.id
     is_failed = services.STATES[release.outcome] in _FAILURES
-    return not (is_failed and is_latest and release.is_submitted and not release.is_rollback)
+    is_complete = release.is_submitted or bool(release.pending and release.failed_service)
+    return not (is_failed and is_latest and is_complete and not release.is_rollback)
 
 
 def _open_state(state: State, release: Release, rows: Mapping[str, Row]) -> OperationState:

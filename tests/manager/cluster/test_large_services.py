@@ -5,6 +5,7 @@ import gc
 import sys
 import threading
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -110,15 +111,17 @@ def test_endpoint_records_share_their_ports_and_are_sent_few_at_a_time():
 def test_decisions_about_many_tasks_are_deferred_and_read_a_copy():
     web, many = service(INLINE_TASKS_MAX + 2), tasks(INLINE_TASKS_MAX + 1, spec_version=10)
     state = state_of([web, *many])
-    for loop, now in (
-        (ServiceLoop(), state),
-        (VerificationLoop(), state),
-        (TaskReaperLoop(), state),
-        (RemovedServicesLoop(), state_of(many)),
-    ):
-        assert steps(
-            lambda loop=loop, now=now: loop.reconcile(now, "web", NOW, numbered_ids())
-        ) < len(many)
+
+    def work(loop, objects):
+        return steps(partial(loop().reconcile, state_of(objects), "web", NOW, numbered_ids()))
+
+    more = tasks(INLINE_TASKS_MAX + 100, spec_version=10)
+    for loop in (ServiceLoop, VerificationLoop, TaskReaperLoop, RemovedServicesLoop):
+        services = [] if loop is RemovedServicesLoop else [web]
+        _, *counts = (
+            work(loop, [*services, *own]) for own in (many, many, more)
+        )  # the first fills caches
+        assert counts[0] == counts[1], loop
     deferred = ServiceLoop().reconcile(state, "web", NOW, numbered_ids())
     state.put(20, tuple(Changed(task, None) for task in many))
     view = ServiceView(service=web, tasks=many, nodes={})

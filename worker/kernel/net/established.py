@@ -10,7 +10,6 @@ from typing import Final
 from common.aio.backoff import doubling
 from common.network.data_path import stand_in_text
 from common.system.clock import Clock
-from worker.kernel.net.listeners import ProcessNetwork
 
 LOOK_SECONDS: Final = 0.02
 LOOK_SECONDS_MAX: Final = 0.25
@@ -80,6 +79,8 @@ class Established:
 
 
 def _listening_ports(pid: int) -> set[int]:
+    from worker.kernel.net.listeners import ProcessNetwork  # noqa: PLC0415 - only in updates
+
     try:
         with closing(ProcessNetwork(pid)) as network:
             return network.open_ports()

@@ -2,8 +2,9 @@
 
 import pytest
 
-from cli.swarmctl.compose.deploy import in_order
 from cli.swarmctl.compose.faults import DIAGNOSTICS_MAX, FaultyFileError
+from cli.swarmctl.compose.ordering import in_planned_order
+from cli.swarmctl.compose.plan import Present, plan
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
 
@@ -99,5 +100,6 @@ def test_a_file_that_many_services_extend_is_read_once(folder):
 
 def test_a_long_chain_of_dependencies_is_ordered(folder):
     stack = stack_of(folder.load(services(1100, "volumes_from: [{next}]")), Placed())
-    order = in_order(stack.dependencies, list(stack.services))
+    found = plan(stack, Present(), lambda *_: False)
+    order = [step.name for step in in_planned_order(stack, found, is_leader=True)]
     assert order == ["shop_s0", *(f"shop_s{n}" for n in range(1100, 0, -1))]

@@ -16,7 +16,7 @@ from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.errors import FailureError
 from common.engine_api.application import engine_application
-from common.features import SUPPORTED
+from common.features import RELEASES, SUPPORTED
 from manager.api import services
 from manager.store.changes import Update
 from tests.support.api_swarm import api_swarm, service_body
@@ -223,13 +223,24 @@ ROUTE_MOVES = {
 
 
 @pytest.mark.parametrize("case", ROUTE_MOVES)
-async def test_a_deploy_can_move_a_route_to_another_service(routing, folder, case):
+async def test_a_deploy_can_move_a_route_to_another_service(swarm, routing, folder, case):
+    """With managers that apply no releases."""
+    older = replace(swarm.store.state.cluster(), features=SUPPORTED[: SUPPORTED.index(RELEASES)])
+    await swarm.store.propose([Update(object=older)])
     before, after, expected = ROUTE_MOVES[case]
     assert not await asyncio.to_thread(refusal_of_writes, routing, with_ports(folder, *before))
     refusal = await asyncio.to_thread(refusal_of_plan, routing, with_ports(folder, *after))
     assert expected in refusal if expected else not refusal
     if not expected:
         assert not await asyncio.to_thread(refusal_of_writes, routing, with_ports(folder, *after))
+
+
+async def test_the_leader_can_swap_routes_but_not_give_one_to_two_services(routing, folder):
+    assert not await asyncio.to_thread(refusal_of_writes, routing, with_ports(folder, SHOP, BLOG))
+    assert not await asyncio.to_thread(refusal_of_plan, routing, with_ports(folder, BLOG, SHOP))
+    for routes in ((SHOP, SHOP), (BLOG, BLOG), (routed("new.test"),) * 2):
+        refusal = await asyncio.to_thread(refusal_of_plan, routing, with_ports(folder, *routes))
+        assert "is already in use by service" in refusal
 
 
 async def test_a_service_with_a_route_can_be_renamed(routing, folder):

@@ -8,7 +8,7 @@ from typing_extensions import override
 
 from cli.swarmctl.client import Client
 from cli.swarmctl.compose.cluster import Applied, Cluster
-from cli.swarmctl.compose.deploy import Deployment, in_order
+from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.plan import Present, Step, plan
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
@@ -146,7 +146,3 @@ def test_a_timeout_names_what_each_service_waits_for(folder: Folder) -> None:
         "service shop_db: not converged after 0.1 seconds: 0 out of 1 tasks",
         "service shop_api: not converged after 0.1 seconds: waiting for shop_db, shop_migrate",
     ]
-
-
-def test_services_without_dependencies_stay_in_the_files_order() -> None:
-    assert in_order({}, ["b", "a", "c"]) == ["b", "a", "c"]

@@ -9,7 +9,7 @@ from common.features import PROTECTION, SUPPORTED
 from common.labels.validation import settings_in
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
-from manager.services.stacks import history, restore, setting_records
+from manager.services.stacks import apply, history, setting_records
 from tests.cli.swarmctl.compose.test_settings import (
     FAILOVER,
     OFFICE,
@@ -58,7 +58,7 @@ async def roll_back_to_first(stack):
     """Returns the warnings."""
     _, release = await stack.swarm.call("POST", "/swarmd/stacks/shop/rollback?to=1")
     while not (found := history.history_of(stack.state, "shop"))[-1].is_submitted:
-        changes = restore.advance(stack.state, found, NOW, lambda: "n" * 25).changes
+        changes = apply.advance(stack.state, found[-1], NOW, lambda: "n" * 25).changes
         await stack.swarm.store.propose(changes)
     return "\n".join(release["Warnings"])
 

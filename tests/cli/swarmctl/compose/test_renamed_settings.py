@@ -272,12 +272,12 @@ async def test_a_deploy_warns_of_a_path_that_leaves_a_closed_route(shop):  # noq
     assert "takes over" not in (await shop.plan(others=api))[1]
 
 
-async def test_a_plan_forgets_as_many_removals_as_the_deploy(shop, monkeypatch):  # noqa: F811
+async def test_the_limit_of_records_costs_a_rename_no_setting(shop, monkeypatch):  # noqa: F811
     monkeypatch.setattr(setting_records, "RECORDS_MAX", 1)
     await shop.deploy(name="last", **UNRELATED, others=web_with({}))
     await shop.update(FAILOVER)
     _, planned = await shop.plan(name="www")
-    assert "gets the settings" not in planned
+    assert "gets the settings" in planned
     assert LOSS in planned
     assert sorted(planned.splitlines()) == sorted((await shop.deploy(name="www")).err.splitlines())
 

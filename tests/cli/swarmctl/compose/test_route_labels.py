@@ -1,6 +1,6 @@
 """The labels of routes in compose files."""
 
-from cli.swarmctl.compose.handover import protected_routes
+from cli.swarmctl.compose.ordering import protected_routes
 
 BASE = """
 services:
@@ -33,7 +33,7 @@ def test_a_deploy_warns_when_it_can_announce_no_further_path(folder, monkeypatch
     project = folder.load(BASE)
     protected_routes(project)
     assert not capsys.readouterr().err
-    monkeypatch.setattr("cli.swarmctl.compose.handover.PROTECTED_NAMES_MAX", 1)
+    monkeypatch.setattr("cli.swarmctl.compose.ordering.PROTECTED_NAMES_MAX", 1)
     protected_routes(project)
     assert "may serve those after a.test/admin" in capsys.readouterr().err
 

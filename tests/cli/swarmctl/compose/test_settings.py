@@ -21,7 +21,7 @@ from common.services.revisions import current_revision
 from manager.api import services
 from manager.orchestrator import transitions
 from manager.orchestrator.convergence import Convergence
-from manager.services.stacks import history, releases, restore
+from manager.services.stacks import apply, history, releases
 from manager.store.changes import Update
 from tests.support.api_swarm import NOW, api_swarm
 
@@ -97,7 +97,7 @@ class Shop:
         _, release = await self.swarm.call("POST", "/swarmd/stacks/shop/rollback")
         found = history.history_of(self.state, "shop")
         await self.swarm.store.propose(
-            restore.advance(self.state, found, NOW, lambda: "n" * 25).changes
+            apply.advance(self.state, found[-1], NOW, lambda: "n" * 25).changes
         )
         return "\n".join(release["Warnings"])
 
@@ -203,7 +203,7 @@ async def test_the_files_of_release_0_3_0_are_known_from_its_last_release(shop):
 
 
 async def test_a_leader_of_release_0_3_0_does_not_turn_kept_settings_into_those_of_the_files(shop):
-    features = tuple(one for one in SUPPORTED if one != PROTECTION)
+    features = SUPPORTED[: SUPPORTED.index(PROTECTION)]
     await shop.store(replace(shop.state.cluster(), features=features))
     await shop.deploy()
     await shop.update(OFFICE | FAILOVER)
@@ -220,7 +220,7 @@ async def test_a_leader_of_release_0_3_0_does_not_turn_kept_settings_into_those_
 async def test_a_leader_of_release_0_3_0_finds_the_present_settings_in_the_target_of_a_rollback(
     shop,
 ):
-    features = tuple(one for one in SUPPORTED if one != PROTECTION)
+    features = SUPPORTED[: SUPPORTED.index(PROTECTION)]
     await shop.store(replace(shop.state.cluster(), features=features))
     await shop.deploy(labels={PAGE: "true"})
     await shop.deploy("a:2")

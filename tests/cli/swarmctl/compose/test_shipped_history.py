@@ -55,7 +55,7 @@ async def test_archives_stay_as_long_as_their_releases(shop, ship, monkeypatch, 
         await ship(version)
         seen |= names(shop)
     assert len(set(seen.values())) == 12
-    assert {shop.state.configs[one].spec.name for one in ship.received} == {seen[11], seen[12]}
+    assert {shop.state.configs[one].spec.name for one in ship.received} == {seen[11]}
     assert await shop.plan(volumes=BINDS) == ("No changes.", "")
     assert (await ship(12)).out.endswith("No changes to stack shop.\n")
 

@@ -24,7 +24,7 @@ from manager.scheduler.requirements import Requirements
 from manager.security.policy.admission import admit
 from manager.security.policy.events import is_visible
 from manager.security.policy.scope import on_node
-from manager.services.stacks import history, releases, restore
+from manager.services.stacks import apply, history, releases
 from manager.store.changes import Delete, SetDesiredState, Update
 from tests.support.api_swarm import NOW, task_of
 from tests.support.fake_swarm import NODE_ID
@@ -138,7 +138,7 @@ async def test_a_stack_rollback_is_checked_when_it_is_requested_and_has_an_autho
     assert refused(await swarm.call("POST", path), NEEDS_BIND)
     swarm.caller = deployer(NEEDS_BIND)
     assert (await swarm.call("POST", path))[1]["Author"] == "ci"
-    decision = restore.advance(state, history.history_of(state, "shop"), NOW, lambda: "new")
+    decision = apply.advance(state, history.history_of(state, "shop")[-1], NOW, lambda: "new")
     await swarm.root.store.propose(decision.changes)
     assert current_revision(swarm.root.service("shop_api")).author == "ci"
 
@@ -315,7 +315,7 @@ async def test_a_stack_rollback_recreates_a_service_with_its_rights_to_volumes(s
     first, state = await release(swarm, swarm.update, spec("shop_web")), swarm.root.store.state
     await swarm.call("DELETE", "/services/shop_api")
     assert (await swarm.call("POST", f"/swarmd/stacks/shop/rollback?to={first}"))[0] == 201
-    decision = restore.advance(state, history.history_of(state, "shop"), NOW, lambda: "new")
+    decision = apply.advance(state, history.history_of(state, "shop")[-1], NOW, lambda: "new")
     await swarm.root.store.propose(decision.changes)
     assert swarm.root.service("shop_api").volume_guard == VolumeGuard(stacks=("shop",))
 

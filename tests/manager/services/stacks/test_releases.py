@@ -601,9 +601,9 @@ async def test_the_rollback_of_a_rename_removes_the_new_writer_first(how):
     async with new_shop() as shop:
         await shop.deploy(database("postgres", "v1"))
         if how == "scaled to 0":
-            await shop.deploy(database("postgres", "v1", 0), database("db", "v2"))
+            await shop.deploy(database("postgres", "v1", 0), database("db", "slow:5"))
         elif how == "pruned":
-            await shop.deploy(database("db", "v2"), prunes=["postgres"])
+            await shop.deploy(database("db", "slow:5"), prunes=["postgres"])
         else:
             await shop.deploy(database("db", "hang"), prunes=["postgres"], atomic=True, seconds=1)
         new_id, seen = shop.world.state.service_named("db").id, []
@@ -613,11 +613,12 @@ async def test_the_rollback_of_a_rename_removes_the_new_writer_first(how):
             result = await propose(*arguments, **options)
             services = shop.world.state.services.values()
             seen.append([one.id for one in services if one.spec.mode.replicas])
+            writers.append(len(shop.running()))
             return result
 
-        shop.world.store.propose = checked
+        shop.world.store.propose, writers = checked, []
         await (shop.advance(200) if how == "atomic" else shop.roll_back())
-        assert [] in seen
+        assert (min(writers), max(writers)) == (0, 1)
         assert all(ids == [new_id] for ids in seen if new_id in ids)
         assert (shop.running(), shop.outcomes()[-1]) == ({"postgres": ["v1"]}, OK)
 
