@@ -11,6 +11,8 @@ import pytest
 from integration.chaos import routes as chaos
 from integration.support.host import REPOSITORY, wait_for, wait_until_gone
 from integration.support.links import inside, run
+from integration.support.releases import handovers
+from integration.support.releases.gated_stack import gated_stack
 from integration.support.routes.application import IMAGE
 from integration.support.routes.clients import Answer
 from integration.support.routes.swarm import CHAT, HOME, SHOP, routed_swarm
@@ -55,6 +57,16 @@ def no_request_fails(swarm):
     assert swarm.clients.counts["long uploads"] == 3
     assert swarm.clients.counts["uploads"]
     assert swarm.clients.counts["websocket messages"]
+
+
+def no_request_fails_when_a_route_changes_its_service(swarm):
+    for release in (
+        handovers.cancel_a_rename_and_repeat_it,
+        handovers.swap_blue_and_green,
+        handovers.rename_a_writer,
+    ):
+        with gated_stack(swarm.cluster) as stack:
+            release(stack)
 
 
 def a_routed_service_publishes_no_port_and_reaches_no_other(swarm):
@@ -217,6 +229,7 @@ def the_proxy_is_gone_with_the_last_route(swarm):
 
 def test_routes_from_changes_under_load_to_the_removal_of_the_last(swarm, tmp_path):
     no_request_fails(swarm)
+    no_request_fails_when_a_route_changes_its_service(swarm)
     a_routed_service_publishes_no_port_and_reaches_no_other(swarm)
     a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path)
     a_wildcard_serves_the_names_that_have_no_route(swarm)
