@@ -134,6 +134,13 @@ def check_releases(seed: int, rounds: int) -> None:
     run_releases(seed, rounds)
 
 
+def interrupt_deploys(seed: int, rounds: int) -> None:
+    """Runs renames, swaps and interrupted deploys in virtual time, and judges them by requests."""
+    end = seed + rounds * OPERATOR_SEEDS_PER_ROUND
+    print(f"==> deploys: seeds {seed} to {end - 1}", flush=True)
+    run_pytest("tests/simulation/test_release_operator.py", SWARMD_DEPLOY_SEEDS=f"{seed}:{end}")
+
+
 def simulate_agents(seed: int, rounds: int) -> None:
     """One leader with 5,000 agents in one process and virtual time, a seed a run."""
     count = max(1, rounds // ROUNDS_PER_FLEET)
@@ -299,6 +306,7 @@ PARTS = {
     "failovers": run_failovers,
     "backups": run_backups,
     "releases": check_releases,
+    "deploys": interrupt_deploys,
     "routes": run_routes,
     "upgrade": run_upgrades,
 }

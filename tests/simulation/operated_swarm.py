@@ -334,7 +334,8 @@ async def _serve(seed, hosts, started, ended):
         endpoints = ApiSwarm(clocks.wall(MANAGER), node, FakeEngine(), EventLog(clock)).endpoints(
             seed
         )
-        runner = web.AppRunner(engine_application(endpoints, server="swarmd/test"), access_log=None)
+        application = engine_application(endpoints, server="swarmd/test")
+        runner = web.AppRunner(application, access_log=None, handler_cancellation=True)
         await runner.setup()
         running = [group.create_task(hosts.run()), group.create_task(hosts.report_requests())]
         stepping = clocks.keep_stepping(random.Random(f"clocks {seed}"), hosts.oracle.note)

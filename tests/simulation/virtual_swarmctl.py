@@ -10,6 +10,7 @@ import json
 import math
 import threading
 
+import pytest
 from aiohttp import web
 
 from cli.swarmctl.compose import clone, release
@@ -77,7 +78,7 @@ class VirtualSwarmctl:
     def __init__(self, loop, clock, server: web.Server, monkeypatch):
         self._loop, self._clock, self._server = loop, clock, server
         self._deadline = 0.0
-        self._requests_left, self._then = math.inf, None
+        self._requests_left, self._act_at, self._then = math.inf, math.inf, None
         self._is_killed = False
         self._lock = threading.Lock()  # some commands ask all nodes from a thread pool
         connect = lambda *_: client._Connection(_Socket(self._exchange))  # noqa: E731
@@ -101,13 +102,25 @@ class VirtualSwarmctl:
             except _Killed:
                 return KILLED, output.getvalue()
             finally:
-                self._requests_left, self._is_killed = math.inf, False
+                self._requests_left, self._act_at, self._is_killed = math.inf, math.inf, False
                 self._leases.clear()
         raise AssertionError("swarmctl has not exited")
 
     def after_requests(self, count, act):
         """Acts in the middle of the next command, if that sends more than so many requests."""
         self._requests_left, self._then = count, act
+
+    def after_seconds(self, seconds, act):
+        """Acts in the middle of the next command, if that still waits after this time."""
+        self._act_at, self._then = self._clock.now() + seconds, act
+
+    @contextlib.contextmanager
+    def second_client(self):
+        """Gives another swarmctl. A running command of this one is suspended meanwhile."""
+        began = self._clock.now()
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            yield VirtualSwarmctl(self._loop, self._clock, self._server, monkeypatch)
+        self._deadline += self._clock.now() - began
 
     def kill(self):
         self._is_killed = True
@@ -121,14 +134,22 @@ class VirtualSwarmctl:
         if self._clock.now() >= self._renewed_at + release.RENEW_SECONDS:
             self._renewed_at = self._clock.now()
             for path in [path for path, stop in self._leases.items() if not stop.is_set()]:
-                self._loop.run_until_complete(self._serve(_encoded("POST", f"{path}/renew")))
+                self._serve(_encoded("POST", f"{path}/renew"))
 
     def _sleep(self, seconds):
         if self._is_killed:
             raise _Killed
         self._loop.run_until_complete(self._clock.advance(seconds))
+        self._act_if_due()
         self._renew_leases()
         self._interrupt_if_late()
+
+    def _act_if_due(self):
+        if self._clock.now() >= self._act_at:
+            self._act_at = math.inf
+            self._then()
+            if self._is_killed:
+                raise _Killed
 
     def _interrupt_if_late(self):
         if self._clock.now() > self._deadline:
@@ -142,16 +163,32 @@ class VirtualSwarmctl:
                 self._then()
             if self._is_killed:
                 raise _Killed
-            response = self._loop.run_until_complete(self._serve(request))
+            response = self._serve(request)
         self._interrupt_if_late()
         return response
 
-    async def _serve(self, request):
-        protocol, transport = self._server(), _Transport()
+    def _serve(self, request):
+        run, transport = self._loop.run_until_complete, _Transport()
+        protocol = run(self._send(request, transport))
+        try:
+            while self._is_waiting(transport):
+                run(self._await_response(transport))
+                self._act_if_due()
+        finally:
+            protocol.connection_lost(None)
+        return bytes(transport.written)
+
+    def _is_waiting(self, transport):
+        return not transport.is_closing() and self._clock.now() <= self._deadline
+
+    async def _send(self, request, transport):
+        protocol = self._server()
         protocol.connection_made(transport)
         protocol.data_received(request)
         await _settle_until_idle()
-        while not transport.is_closing() and self._clock.now() <= self._deadline:
-            await self._clock.advance(self._clock.next_at - self._clock.now())
-        protocol.connection_lost(None)
-        return bytes(transport.written)
+        return protocol
+
+    async def _await_response(self, transport):
+        clock = self._clock
+        while self._is_waiting(transport) and clock.now() < self._act_at:
+            await clock.advance(min(clock.next_at, self._act_at) - clock.now())
