@@ -174,6 +174,7 @@ class VirtualSwarmctl:
             while self._is_waiting(transport):
                 run(self._await_response(transport))
                 self._act_if_due()
+                self._renew_leases()
         finally:
             protocol.connection_lost(None)
         return bytes(transport.written)
@@ -189,6 +190,6 @@ class VirtualSwarmctl:
         return protocol
 
     async def _await_response(self, transport):
-        clock = self._clock
-        while self._is_waiting(transport) and clock.now() < self._act_at:
-            await clock.advance(min(clock.next_at, self._act_at) - clock.now())
+        clock, until = self._clock, min(self._act_at, self._renewed_at + release.RENEW_SECONDS)
+        while self._is_waiting(transport) and clock.now() < until:
+            await clock.advance(min(clock.next_at, until) - clock.now())
