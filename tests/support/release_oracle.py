@@ -113,7 +113,8 @@ class ReleaseOracle(Journal):
             return
         if route in self._enforced and not response.is_restricted:
             self.violated(Rule.RESTRICTED, f"{route} gets {response}")
-        if response.is_restricted and route not in self.restricted:
+        # A path that a service gains below one of its routes inherits that route's settings.
+        if response.is_restricted and self.restricted.isdisjoint((route, route.partition("/")[0])):
             self.violated(Rule.PUBLIC, f"{route} gets {response}")
 
     def _check_response(self, route: str, response: Response) -> None:
