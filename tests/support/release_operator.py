@@ -5,11 +5,13 @@ from collections.abc import Callable
 
 from tests.support.careless_operator import STACK, StuckError, Terminal
 from tests.support.operator_oracle import ALLOW
-from tests.support.release_files import OFFICE, SLOW, Editor, Files
+from tests.support.release_files import ADMIN, OFFICE, SHOP, SLOW, Editor, Files
 from tests.support.release_oracle import Rule
 
 RELEASE_SECONDS_MAX = 900
 """This is longer than the progress deadline."""
+KEPT_ROUTE = "it keeps the route for settings that are not in the files"
+"""A path that a command has closed cannot leave the service of its host name."""
 
 
 class ReleaseOperator(Terminal):
@@ -26,7 +28,7 @@ class ReleaseOperator(Terminal):
         self._restricted_in_files: set[str] = set()
         self._fault: Callable[[], None] | None = None
         """The fault that has met the last command."""
-        self._second_code = 0
+        self._second_code, self._was_refused = 0, False
 
     def begin(self) -> None:
         for app in self._served.apps.values():
@@ -35,10 +37,11 @@ class ReleaseOperator(Terminal):
 
     def incident(self) -> None:
         self._oracle.note("--- incident")
+        self._was_refused = False
         rng = self._rng
-        if self._is_whole and rng.random() < 0.3:
+        if self._is_whole and rng.random() < 0.4:
             self._restrict()
-        if len(self._releases) > 1 and rng.random() < 0.2:
+        if len(self._releases) > 1 and rng.random() < 0.3:
             self._roll_back()
         else:
             self._release()
@@ -71,7 +74,7 @@ class ReleaseOperator(Terminal):
     def _release(self) -> None:
         rng = self._rng
         files = self._wanted = self._editor.edited(self._served)
-        if rng.random() < 0.25:
+        if rng.random() < 0.4:
             files = self._editor.broken(files, self._served)
         flags = [flag for flag in ("--atomic", "--detach") if rng.random() < 0.3]
         self._draw_fault(seconds=50 if files.migration == SLOW else 10)
@@ -118,7 +121,9 @@ class ReleaseOperator(Terminal):
 
     def _deploy(self, files: Files, *flags: str) -> int:
         self._oracle.submitted(files)
-        return self._run(*self._deploy_command(files, *flags))[0]
+        code, output = self._run(*self._deploy_command(files, *flags))
+        self._was_refused |= KEPT_ROUTE in output and bool({SHOP, ADMIN} & self._oracle.restricted)
+        return code
 
     def _deploy_command(self, files: Files, *flags: str) -> tuple[str, ...]:
         self._oracle.note(f"files: {files}")
@@ -132,7 +137,7 @@ class ReleaseOperator(Terminal):
     def _draw_fault(self, seconds: float) -> None:
         """Arms a fault for the next command: before one of its requests, or while it waits."""
         rng, self._fault = self._rng, None
-        faults = (self.ctrl_c, self.dead_client) * 2 + (self.new_leader, self.second_deploy)
+        faults = (self.ctrl_c, self.dead_client, self.second_deploy) * 2 + (self.new_leader,)
         if (fault := rng.choice((*faults, None))) is None:
             return
 
@@ -144,8 +149,8 @@ class ReleaseOperator(Terminal):
                 self._oracle.note(f"FAULT {fault.__name__.replace('_', ' ')}")
                 fault()
 
-        if rng.random() < 0.5:
-            self._site.swarmctl.after_requests(rng.randint(2, 24), inject)
+        if rng.random() < 0.35:
+            self._site.swarmctl.after_requests(rng.randint(2, 30), inject)
         else:
             self._site.swarmctl.after_seconds(seconds * rng.random() ** 2, inject)
 
@@ -176,6 +181,9 @@ class ReleaseOperator(Terminal):
             self._oracle.violated(Rule.EXIT_CODE, differences)
 
     def _expect_served(self, files: Files, code: int, *, is_detached: bool = False) -> None:
+        if code and self._was_refused:
+            self._oracle.note("the run ends at a documented refusal")
+            raise StuckError
         if code:
             self._stuck(Rule.SUCCEEDS, f"exit code {code}")
         if not is_detached:
