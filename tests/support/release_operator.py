@@ -63,6 +63,8 @@ class ReleaseOperator(Terminal):
             self._oracle.note(f"the files get an allow-list for {route}")
             self._restricted_in_files.add(route)
             return
+        if self._oracle.responses[route].is_restricted:
+            return  # a command that changes nothing does not take a setting over from the files
         # Only the stateful service never gets another route, to which its label would apply.
         label = f"{ALLOW if app.is_stateful else f'{ALLOW}.{route}'}={OFFICE}"
         code, output = self._run(

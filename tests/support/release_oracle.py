@@ -109,9 +109,7 @@ class ReleaseOracle(Journal):
             self._queued_since[route] = since
 
     def _check_access(self, route: str, response: Response) -> None:
-        if response.error:
-            return
-        if route in self._enforced and not response.is_restricted:
+        if route in self._enforced and not (response.is_restricted or response.error):
             self.violated(Rule.RESTRICTED, f"{route} gets {response}")
         # A path that a service gains below one of its routes inherits that route's settings.
         if response.is_restricted and self.restricted.isdisjoint((route, route.partition("/")[0])):
