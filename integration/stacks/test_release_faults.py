@@ -120,6 +120,87 @@ def test_a_lost_submission_is_applied_once(stack: GatedStack, lost: str) -> None
     assert stack.steps("migrate") == ["migrate 1", "migrate 2"]
 
 
+def test_a_client_of_the_killed_leader_follows_its_release(stack: GatedStack) -> None:
+    stack.manager = stack.cluster[stack.cluster.leader()]
+    stack.deploy(stack.with_migration("web", 1)).expect_exit(0)
+    with stack.answering("web 1", "www 2"):
+        with contextlib.ExitStack() as outage, stack.holding("migrate 2"):
+            client = stack.deploy(stack.with_migration("www", 2))
+            stack.wait_for_step("migrate 2")
+            outage.enter_context(leader_killed(stack.cluster))
+        client.expect_exit(0)
+    assert stack.steps("migrate") == ["migrate 1", "migrate 2"]
+
+
+def test_the_old_service_stays_for_the_router_of_a_killed_leader(stack: GatedStack) -> None:
+    stack.deploy({"web": stack.server("web", 1)}).expect_exit(0)
+    placement = {"constraints": [f"node.hostname=={stack.manager.hostname}"]}
+    with stack.answering("web 1", "www 2") as traffic:
+        with contextlib.ExitStack() as outage:
+            with stack.holding("start 2.1"):
+                client = stack.deploy({"www": stack.server("www", 2, placement=placement)})
+                stack.wait_for_step("start 2.1")
+                silent = f"node {stack.cluster.leader()} "
+                outage.enter_context(leader_killed(stack.cluster))
+            wait_for("the client to name the node", lambda: silent in client.log.read_text())
+            traffic.wait_for_results()
+            assert stack.steps("stop") == []
+        client.expect_exit(0)
+
+
+@pytest.mark.parametrize("server", [GatedStack.server, leased], ids=["plain", "lease"])
+def test_a_pruned_service_finishes_its_requests(stack: GatedStack, server) -> None:
+    old = server(stack, "web", 1)
+    old["environment"]["SLOW"] = "4"
+    stack.deploy({"web": old}).expect_exit(0)
+    with stack.answering("web 1", "www 2"):
+        stack.deploy({"www": server(stack, "www", 2)}).expect_exit(0)
+
+
+def test_a_service_with_a_lease_serves_during_the_migration(stack: GatedStack) -> None:
+    def services(name: str, build: int) -> Json:
+        release = stack.with_migration(name, build)
+        release[name] |= leased(stack, name, build)
+        return release
+
+    stack.deploy(services("web", 1)).expect_exit(0)
+    with stack.answering("web 1", "www 2", "web 1") as traffic:
+        with stack.holding("migrate 2"):
+            client = stack.deploy(services("www", 2))
+            stack.wait_for_step("migrate 2")
+            traffic.wait_for_results()
+        client.expect_exit(0)
+        traffic.wait_for_results()
+        with stack.holding("stop 2.1"):
+            client = stack.start("rollback")
+            stack.wait_for_step("stop 2.1")
+            traffic.wait_until_queued()
+        client.expect_exit(0)
+    assert stack.steps() == [
+        "migrate 1", "start 1.1", "migrate 2", "stop 1.1", "exit 1.1", "start 2.1", "stop 2.1", "exit 2.1", "start 1.1",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=["plain", "atomic"])
+@pytest.mark.parametrize("step", ["migrate 2", "start 2.2"])
+def test_ctrl_c_fails_only_a_release_that_waits_for_dependencies(
+    stack: GatedStack, step: str, flags: tuple[str, ...]
+) -> None:
+    stack.deploy(stack.with_migration("web", 1)).expect_exit(0)
+    fails = step == "migrate 2"
+    survivor, results = ("web", ["web 1"]) if fails else ("www", ["web 1", "www 2"])
+    with stack.answering(*results):
+        with stack.holding(step):
+            client = stack.deploy(stack.with_migration("www", 2), *flags)
+            stack.wait_for_step(step)
+            client.process.send_signal(signal.SIGINT)
+            client.expect_exit(130)
+        outcomes = ["failed", *["succeeded"] * len(flags)] if fails else ["succeeded"]
+        assert stack.outcomes()[1:] == outcomes
+        assert stack.services() == {"migrate", survivor}
+        stack.wait_for_containers(survivor, survivor)
+
+
 def test_a_rollback_undoes_a_rename(stack: GatedStack) -> None:
     stack.deploy(stack.with_migration("web", 1)).expect_exit(0)
     with stack.answering("web 1", "www 2", "web 1") as traffic:
