@@ -8,8 +8,9 @@ import pytest
 
 from integration.support.cluster import Cluster, lab
 from integration.support.former_release import V0_4_0, checkout
-from integration.support.host import TODAY, Release
+from integration.support.host import TODAY, Release, wait_for
 from integration.support.releases.gated_stack import GatedStack, gated_stack
+from integration.support.releases.traffic import Traffic
 from integration.support.routes.application import import_image
 
 pytestmark = pytest.mark.exhaustive
@@ -43,11 +44,17 @@ def test_swarmctl_applies_the_release_for_older_managers(*, is_upgrading: bool) 
     ):
         stack.manager = cluster["m3"]
         stack.deploy(stack.with_migration("web", 1)).expect_exit(0)
-        with stack.answering("web 1", "www 2") as traffic:
-            with stack.holding("migrate 2"):
-                client = stack.deploy(stack.with_migration("www", 2))
-                stack.wait_for_step("migrate 2")
-                traffic.wait_for_results()
+        # These managers refuse a second service with the route, so it has none between two requests of swarmctl.
+        traffic = Traffic(cluster, stack.route)
+        with traffic.expecting("web 1", "503", "www 2", optional="503"):
+            with stack.holding("start 2.1", "start 2.2"):
+                with stack.holding("migrate 2"):
+                    client = stack.deploy(stack.with_migration("www", 2))
+                    stack.wait_for_step("migrate 2")
+                    traffic.wait_for_results()
+                    assert traffic.seen() == {"web 1"}
+                stack.wait_for_step("start 2.1")
+                wait_for("queued requests", traffic.is_queued)
             client.expect_exit(0)
             assert_renamed(stack)
 

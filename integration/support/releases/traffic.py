@@ -39,8 +39,8 @@ class Traffic:
         self._stop = threading.Event()
 
     @contextlib.contextmanager
-    def expecting(self, *results: str) -> Iterator["Traffic"]:
-        """Every client must get exactly these results, in this order, each at least once."""
+    def expecting(self, *results: str, optional: str = "") -> Iterator["Traffic"]:
+        """Every client must get exactly these results, in this order. It may miss the ``optional`` one."""
         with ThreadPoolExecutor(len(self._results)) as pool:
             clients = [pool.submit(self._send, node) for node in self._results]
             try:
@@ -53,7 +53,8 @@ class Traffic:
             client.result()
         for node, received in self._results.items():
             runs = [(result, len(list(run))) for result, run in itertools.groupby(received)]
-            assert tuple(result for result, _ in runs) == results, (
+            expected = [result for result in results if result != optional or result in received]
+            assert [result for result, _ in runs] == expected, (
                 f"{self._route} through {node}: {runs}, but expected {results}"
             )
 
@@ -67,12 +68,13 @@ class Traffic:
             lambda: all(len(self._results[node]) >= count for node, count in enough.items()),
         )
 
-    def wait_until_queued(self) -> None:
-        def are_queued() -> bool:
-            assert "503" not in self.seen(), f"{self._route} answers with 503 instead of queuing"
-            return time.monotonic() - max(self._sent_at.values()) > QUEUED_SECONDS
+    def is_queued(self) -> bool:
+        """Whether a request waits at every router."""
+        return time.monotonic() - max(self._sent_at.values()) > QUEUED_SECONDS
 
-        wait_for("a queued request at every router", are_queued)
+    def wait_until_queued(self) -> None:
+        wait_for("queued requests", lambda: self.is_queued() or "503" in self.seen())
+        assert "503" not in self.seen(), f"{self._route} answers with 503 instead of queuing"
 
     def _send(self, node: str) -> None:
         results, connection = self._results[node], None
