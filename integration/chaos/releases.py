@@ -287,13 +287,14 @@ def _assert_has_run(run: Run, pipeline: Pipeline, release: pipelines.Release) ->
         )
 
 
-def kill_client(run: Run) -> None:
-    """A rollout ends without its client."""
-    release = run.service.build(run.plan(order="start-first"))
-    command = run.service.start(release)
+def kill_client(run: Run, pipeline: Pipeline) -> None:
+    """A rollout ends without its client. So does a release of a stack, which only swarmctl submits as a whole."""
+    fixed = {"client": "swarmctl"} if pipeline is run.stack else {}
+    release = pipeline.build(run.plan(order="start-first", **fixed))
+    command = pipeline.start(release)
     run.wait_for_first_replica(release, command)
     command.kill()
-    run.service.settle_released(release.versions)
+    pipeline.settle_released(release.versions)
 
 
 def interrupt_client(run: Run, client: Client) -> None:
@@ -714,7 +715,7 @@ STEPS: Mapping[str, tuple[int, Step]] = {
     "failed atomic deploy": (3, fail_atomically),
     "two pipelines at once": (6, lambda run: race(run, run.pipeline())),
     "overtaken deploy": (2, lambda run: overtake(run, run.swarm.client())),
-    "killed client": (2, kill_client),
+    "killed client": (2, lambda run: kill_client(run, run.pipeline())),
     "interrupted client": (1, lambda run: interrupt_client(run, run.swarm.client())),
     "killed client and retry": (3, kill_client_and_retry),
     "killed atomic deploy": (1, lambda run: kill_atomic_deploy(run, Fault.NONE)),
