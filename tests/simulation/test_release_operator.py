@@ -14,6 +14,9 @@ from tests.support.careless_operator import StuckError
 from tests.support.release_operator import ReleaseOperator
 
 INCIDENTS = 3
+SEEDS = (36, 55, 165, 185, 244)
+"""These draw the rollback of a swap with a dead client, a stateful rename behind a failing migration, a moving path
+with an allow-list, a second deploy during a broken swap, and Ctrl-C in an atomic rename."""
 
 
 def run(seed, directory):
@@ -30,7 +33,7 @@ def run(seed, directory):
     return site.oracle
 
 
-@pytest.mark.parametrize("seed", seeds("SWARMD_DEPLOY_SEEDS", "0:4"))
+@pytest.mark.parametrize("seed", seeds("SWARMD_DEPLOY_SEEDS", "0:0") or SEEDS)
 def test_no_release_fails_a_request_or_stops_halfway_unreported(seed, tmp_path, caplog):
     oracle = run(seed, tmp_path)
     if oracle.violations:
