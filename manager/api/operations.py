@@ -275,6 +275,8 @@ def _seconds(request: web.Request, name: str) -> float:
 
 def _tag(request: web.Request, status: Status) -> str:
     """The same on every manager, so that a client can continue with another one."""
+    if flag(request, "brief"):  # mere progress is no news
+        status = status._replace(rows=tuple(row for row in status.rows if row.error))
     # A hash of the whole error would let the client test guesses of a redacted password.
     shown = redacted_json(request, json.dumps(to_json(status)).encode())
     return hashlib.blake2s(shown, digest_size=8).hexdigest()

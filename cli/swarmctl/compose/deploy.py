@@ -1,5 +1,6 @@
 """Deploys a plan: creates what its services use, submits them, and follows the release to its end."""
 
+import sys
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -19,6 +20,8 @@ from common.services.graph import CycleError
 
 DEPENDENCY_SECONDS: Final = 0.1
 """How often dependencies are checked: one can be met without a change in the release's status."""
+PROGRESS_SECONDS: Final = 5.0
+"""How often progress is logged without a terminal. Errors and the result come at once."""
 _TOO_LARGE: Final = (
     "this release is too large for the managers to apply by themselves: swarmctl writes its services, "
     "and must stay connected"
@@ -75,7 +78,10 @@ class Deployment(Steps):
             return has_stopped(status) or not (waits or self.todo)
 
         if waits or self.todo:
-            status = wait.follow(self.screen, self.wait_seconds, is_over)
+            is_brief = not sys.stdout.isatty()
+            status = wait.follow(
+                self.screen, self.wait_seconds, is_over, PROGRESS_SECONDS, is_brief=is_brief
+            )
             self.screen.waiting = status.pending
             self._conclude(status, waits=waits)
         return True

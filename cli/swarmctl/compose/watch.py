@@ -36,10 +36,15 @@ class ReleaseWait:
         seconds: float,
         until: Callable[[Status], bool] = has_stopped,
         wait_seconds: float = WAIT_SECONDS,
+        *,
+        is_brief: bool = False,
     ) -> Status:
-        """The last status; ``seconds`` is the timeout, and ``wait_seconds`` is that of an ``Operation``."""
+        """The last status; ``seconds`` is the timeout, and ``wait_seconds`` is that of an ``Operation``.
+
+        If it ``is_brief``, progress alone does not end a request, so more services cost no more requests.
+        """
         kind, name = ("release", self._release.state["ID"]) if self._release else ("", "")
-        parameters = {"deadline": "0" if seconds else "1"}
+        parameters = {"deadline": "0" if seconds else "1"} | ({"brief": "1"} if is_brief else {})
         operation = Operation(kind, name, parameters, "", self._from_older_manager, wait_seconds)
         deadline = self._stopwatch.read() + seconds
         try:

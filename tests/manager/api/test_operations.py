@@ -7,6 +7,7 @@ import pytest
 
 from common.errors import NoLeaderError
 from common.model.service import Replicated
+from common.model.task import TaskState
 from common.operation import BYTES, OperationState, Row, Status, from_json, to_json
 from manager.api import operations, services
 from manager.status.progress import rollouts
@@ -69,6 +70,19 @@ def test_a_status_survives_json_and_a_later_release_may_add_to_it():
 
 def test_every_kind_can_be_loaded():
     assert all(kind_named(name).reads for name in MODULES)
+
+
+async def test_a_brief_request_ignores_progress_but_not_the_result(rollout):
+    full, brief = await rollout.get(), await rollout.get(brief="1")
+    starting = task_of(
+        rollout.root.service("shop_web"), 2, node_id=NODE_ID, state=TaskState.STARTING
+    )
+    await rollout.root.add(starting)
+    assert (await rollout.get())["Tag"] != full["Tag"]
+    assert (await rollout.get(brief="1"))["Tag"] == brief["Tag"]
+    running = task_of(rollout.root.service("shop_web"), 2, node_id=NODE_ID)
+    await rollout.root.store.propose([Update(object=running)])
+    assert (await rollout.get(brief="1"))["Tag"] != brief["Tag"]
 
 
 async def test_a_request_returns_with_the_change(rollout):
