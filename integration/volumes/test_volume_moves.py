@@ -10,6 +10,7 @@ import pytest
 
 from integration.support.cluster import Cluster, lab
 from integration.support.host import wait_for
+from worker.agent.disk import LOOK_SECONDS
 
 DISK_BYTES = 300_000_000
 SHARE_PORT = 7946
@@ -181,6 +182,14 @@ def test_a_full_target_fails_the_move_and_the_service_keeps_running(cluster):
     assert [one["ID"] for one in cluster["m1"].running("db")] == [task["ID"]]
     volumes = cluster[target].data_root / "volumes"
     wait_for("the staging directory to go", lambda: not any(volumes.glob(".*")))
+    # A periodic probe may have seen the ballast. The node then refuses volumes until the next one.
+    wait_for(
+        "the target to report free space",
+        lambda: (
+            "full" not in cluster["m1"].engine.get(f"/nodes/{target}")["Status"].get("Message", "")
+        ),
+        seconds=2 * LOOK_SECONDS,
+    )
 
 
 def test_the_logs_of_its_tasks_outlast_a_stale_copy(cluster):
