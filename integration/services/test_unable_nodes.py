@@ -67,7 +67,12 @@ def test_a_full_disk_is_seen_and_avoided(cluster: Cluster, manager: Host) -> Non
     full.fill_disk()
     try:
         fault = f"{full.data_root}: No space left on device"
-        wait_for("the full disk to be seen", lambda: f"Ready ({fault})" in status("w3"))
+
+        def is_seen() -> bool:
+            full.fill_disk()  # the node may have freed further files of the removed task
+            return f"Ready ({fault})" in status("w3")
+
+        wait_for("the full disk to be seen", is_seen)
         assert f"WARNING: {fault}" in full.docker("info").stderr
         assert f"WARNING: {fault}" in full.ctl("info").stdout.splitlines()
         pretty = manager.docker("node", "inspect", "--pretty", "w3").stdout
