@@ -126,6 +126,9 @@ def test_an_attached_up_goes_on_over_a_restart(host: Host, compose: Client, tmp_
     docker = client_of(DOCKER, host)
     with running(host, tmp_path, "up") as said:
         wait_for("the first run", lambda: runs_shown(said) == 1)
+        # Otherwise the event of its first healthcheck may fall between those of the restart.
+        health = ("inspect", "--format", "{{.State.Health.Status}}", "shop-web-1")
+        wait_for("its health", lambda: docker(*health).stdout.strip() == "healthy")
         docker("restart", "shop-web-1")
         wait_for("the second run", lambda: runs_shown(said) == 2)
         assert "web-1 exited with code 0 (restarting)" in said.read_text()
