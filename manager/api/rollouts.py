@@ -40,7 +40,7 @@ from manager.orchestrator.spec_changes import Difference, difference
 from manager.services.rebalance.planner import Move, plan
 from manager.services.setting_warnings import ineffective_warnings, password_warnings
 from manager.services.stacks.service_writes import to_restart
-from manager.services.stacks.settings import remembered
+from manager.services.stacks.shared_routes import remembered
 from manager.store.changes import Change, Update
 from manager.store.state import State
 

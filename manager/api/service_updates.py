@@ -19,8 +19,8 @@ from manager.orchestrator.spec_changes import image_of
 from manager.orchestrator.tasks import satisfies_placement
 from manager.services.blocked_ports import BlockedPorts
 from manager.services.setting_warnings import ineffective_warnings
-from manager.services.stacks.history import file_settings_of, pending_release_id
-from manager.services.stacks.service_writes import file_settings_in
+from manager.services.stacks.history import pending_release_id
+from manager.services.stacks.service_writes import file_settings_after, file_settings_in
 from manager.services.stacks.settings import from_files
 from manager.store.filtered import unfiltered
 from manager.store.state import State
@@ -52,7 +52,7 @@ def updated(  # noqa: PLR0913 - those of the transition
     names = service.file_settings
     if source is Source.FILES:
         merge = from_files(state, spec, service)
-        names = file_settings_in(spec) or (() if file_settings_of(state, service) else names)
+        names = file_settings_after(state, service, file_settings_in(spec))
     else:
         changes = change_warnings(service.spec, spec, "update") if source is Source.UNKNOWN else ()
         merge = Merged(spec, warnings=(*changes, *overruled_warnings(service.spec, spec)))

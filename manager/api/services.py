@@ -89,7 +89,10 @@ from manager.services.stacks.history import history_of
 from manager.services.stacks.lost_settings import created_warnings, removal_warnings
 from manager.services.stacks.service_writes import file_settings_in
 from manager.services.stacks.setting_records import recording_stack
-from manager.services.stacks.settings import from_files, remembered
+from manager.services.stacks.settings import from_files
+from manager.services.stacks.shared_routes import (
+    remembered,
+)
 from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
 from manager.store.watch import WatchLaggedError

@@ -17,6 +17,7 @@ from common.errors import InvalidInputError, NotFoundError, SwarmdError, TooLarg
 from common.features import RELEASES
 from common.labels.table import PULL
 from common.model.service import Service, ServiceSpec
+from common.model.shared import cached_by_identity
 from common.model.stack import STACK_LABEL, PendingWrite, Release
 from common.releases.progress import SUBMISSION_BYTES_MAX
 from common.services.revisions import current_revision
@@ -79,17 +80,20 @@ class Submissions:
             items = await _admitted(store, release, await self._checked(request, release, body))
             await _store(store, key, items, is_detached=body.is_detached)
             _audit(request, items)
-        await until(store, lambda state: self._is_waiting(state, key), FIRST_WRITES_SECONDS)
+        await self._await_first_writes(store, key)
         effects = await _effects(store, key, items)
         return json_response(
             release_json(store.state, key, self._clock.now()) | {"Effects": effects}
         )
 
-    def _is_waiting(self, state: State, key: str) -> bool:
-        release = state.releases.get(key)
-        if release is None or not release.is_applying:
-            return True
-        return not next_step(unfiltered(state), release, self._clock.now()).writes.stages
+    async def _await_first_writes(self, store: ClientStore, key: str) -> None:
+        @cached_by_identity  # each step writes the release, and task reports are far more frequent
+        def is_waiting(release: Release | None) -> bool:
+            if release is None or not release.is_applying:
+                return True
+            return not next_step(unfiltered(store.state), release, self._clock.now()).writes.stages
+
+        await until(store, lambda state: is_waiting(state.releases.get(key)), FIRST_WRITES_SECONDS)
 
     async def _checked(self, request: web.Request, release: Release, body: _Body) -> list[_Item]:
         """Runs the checks of ``stack plan``, and resolves the images."""

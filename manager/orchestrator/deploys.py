@@ -4,30 +4,22 @@ Until the deploy has sent both the service and its migrations, they may be of di
 when it is complete. ``docker stack deploy`` has no release and sends services in any order: it ends when writes pause.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple, Protocol
 
 from common.model.service import Outcome, Service
-from common.model.stack import STACK_LABEL, Release, Stack
+from common.model.stack import STACK_LABEL
+from common.releases.latest import Releases, latest_release, pending_release
 from common.services.depends_on import Condition, known_dependencies
+from common.services.jobs import stack_of
 from common.services.revisions import current_revision
 
 QUIET_SECONDS: Final = 10.0
 """Longer than a client needs to resolve the next service's image, even if the registry does not answer."""
 
 
-class Stacks(Protocol):
+class Stacks(Releases, Protocol):
     """What deploys are judged by: the store's state."""
-
-    @property
-    def stacks(self) -> Mapping[str, Stack]:
-        """By name."""
-        ...
-
-    @property
-    def releases(self) -> Mapping[str, Release]:
-        """By id."""
-        ...
 
     def service_named(self, name: str) -> Service | None:
         """The service of that name."""
@@ -88,29 +80,16 @@ def migrations_before(service: Service, state: Stacks) -> Iterator[Service]:
 
 def _is_still_to_be_written(service: Service, state: Stacks) -> bool:
     """Whether an open release may yet replace the revision that an earlier deploy has left waiting."""
-    release = pending_release(service, state)
+    release = pending_release(state, stack_of(service))
     if release is None or release.is_submitted:
         return False
     return all(one.service_id != service.id for one in release.members)
 
 
-def pending_release(service: Service, state: Stacks) -> Release | None:
-    """The pending release of a service's stack."""
-    release = latest_release(service, state)
-    return release if release is not None and release.outcome is Outcome.PENDING else None
-
-
 def awaits_predecessor(service: Service, state: Stacks) -> bool:
     """Whether the service replaces one whose tasks must stop first. That outlasts a release that is cancelled."""
-    release = latest_release(service, state)
+    release = latest_release(state, stack_of(service))
     return release is not None and service.spec.name in release.held
-
-
-def latest_release(service: Service, state: Stacks) -> Release | None:
-    """The latest release of a service's stack."""
-    name = service.spec.labels.get(STACK_LABEL)
-    stack = state.stacks.get(name) if name else None
-    return state.releases.get(stack.release_ids[-1]) if stack and stack.release_ids else None
 
 
 def _quiet_at(since: float, services: Collection[Service], now: float) -> float:

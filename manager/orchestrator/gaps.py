@@ -11,10 +11,12 @@ from typing import Final
 from common.model.node import is_down_or_removed
 from common.model.service import Global, Outcome, Service
 from common.model.task import Task, TaskState, is_serving, was_cut_off
+from common.releases.latest import latest_release, pending_release
 from common.routes.labels import LABEL
+from common.services.jobs import stack_of
 from common.services.revisions import current_revision, is_paused, is_under_way
 from common.services.scaling import wants_no_tasks
-from manager.orchestrator.deploys import awaits_predecessor, latest_release, pending_release
+from manager.orchestrator.deploys import awaits_predecessor
 from manager.orchestrator.node_loss import DRAINED
 from manager.orchestrator.restart import should_restart
 from manager.orchestrator.slots import (
@@ -66,7 +68,7 @@ def _has_served(service: Service, tasks: Iterable[Task]) -> bool:
 
 def _takes_over(service: Service, state: State) -> bool:
     """Whether a release has written it for a host name that was served before, as in a rename."""
-    if (release := latest_release(service, state)) is None:
+    if (release := latest_release(state, stack_of(service))) is None:
         return False
     is_member = any(member.service_id == service.id for member in release.members)
     written_at = max(service.created_at, release.created_at if is_member else 0.0)
@@ -100,7 +102,7 @@ def _is_changing(service: Service, state: State) -> bool:
     is_next = current_revision(service).outcome is Outcome.PENDING and len(service.revisions) > 1
     if is_under_way(service) or (is_next and not is_paused(service)):
         return True
-    release = pending_release(service, state)
+    release = pending_release(state, stack_of(service))
     return release is not None and (release.is_atomic or release.is_rollback)
 
 

@@ -21,6 +21,7 @@ from common.labels.table import ROUTE_MAINTENANCE
 from common.model.routes import ProtectedPath, RouteHost
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
+from common.releases.latest import latest_release
 from common.routes.hosts import is_wildcard, wildcard_of
 from common.routes.labels import Route, known_routes, plain_routes, protection_of, serving
 from manager.store.changes import Change, Update
@@ -181,12 +182,6 @@ def without_expired(state: State, host: RouteHost, now: float) -> tuple[RouteHos
     services = state.services_labelled(f"{STACK_LABEL}={host.stack}")
     until = max([host.updated_at, *(service.sent_at for service in services)]) + QUIET_SECONDS
     return (host, until) if now < until else (replace(host, protected_paths=lasting), None)
-
-
-def latest_release(state: State, stack_name: str) -> Release | None:
-    """None for a stack that only Docker's clients have deployed, and outside of stacks."""
-    stack = state.stacks.get(stack_name)
-    return state.releases.get(stack.release_ids[-1]) if stack and stack.release_ids else None
 
 
 def _named_by(release: Release) -> set[str]:

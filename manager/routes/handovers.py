@@ -10,8 +10,9 @@ from dataclasses import replace
 from common.model.routes import RouteHost
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Release
+from common.releases.latest import latest_release
 from common.routes.labels import Route, plain_routes, serving
-from manager.routes.closed_paths import PAGE, latest_release
+from manager.routes.closed_paths import PAGE
 from manager.store.changes import Change, Update
 from manager.store.state import State
 

@@ -6,10 +6,11 @@ from dataclasses import replace
 from common.model.node import Node
 from common.model.routes import RouteHost
 from common.model.service import Service
+from common.releases.latest import latest_release
 from common.routes.hosts import wildcard_of
 from common.routes.labels import Route, plain_routes
 from manager.routes.claims import conflict_of, served_routes, stack_of
-from manager.routes.closed_paths import ClosedPath, closed_paths, latest_release
+from manager.routes.closed_paths import ClosedPath, closed_paths
 from manager.routes.handovers import is_shared
 from manager.routes.routers import fault_of
 from manager.routes.wildcards import is_closed

@@ -5,9 +5,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from common.model.node import Node
-from common.model.service import Outcome, Service
+from common.model.service import Service
 from common.model.stack import STACK_LABEL, Release
 from common.model.volume import VolumeCopy
+from common.releases.latest import pending_release
 from common.services.kept_volumes import (
     NAMED_AFTER_NODE,
     earlier_services,
@@ -134,9 +135,7 @@ def _service_count(state: State, stack: str) -> int:
 
 def _is_removed(state: State, name: str) -> bool:
     """The releases of a stack outlast its services for a minute. A deploy or a rollback may be between two sets."""
-    stack = state.stacks.get(name)
-    latest = state.releases.get(stack.release_ids[-1]) if stack and stack.release_ids else None
-    return not _service_count(state, name) and not (latest and latest.outcome is Outcome.PENDING)
+    return not (_service_count(state, name) or pending_release(state, name))
 
 
 def _mount(service: Service, name: str, node: Node | None) -> NamedVolume | None:

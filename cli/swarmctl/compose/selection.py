@@ -18,6 +18,7 @@ from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.errors import failure
 from common.services.depends_on import LABEL as DEPENDS_ON
 from common.services.depends_on import label_value
+from common.services.graph import reachable
 
 
 class SelectionPlanner(Planner):
@@ -125,9 +126,4 @@ def _closure(
     project: Project, names: AbstractSet[str], refers_to: Callable[[Json], Iterable[str]]
 ) -> set[str]:
     services = project.services
-    found, queue = set(names), list(names)
-    while queue:
-        new = {one for one in refers_to(services[queue.pop()]) if one in services} - found
-        found |= new
-        queue += new
-    return found
+    return reachable(names, lambda name: services.keys() & refers_to(services[name]))

@@ -9,6 +9,7 @@ from common.features import GUARDS, is_enabled
 from common.model.clone import Clone, ClonePhase
 from common.model.service import Outcome, Service
 from common.model.stack import Member, Release, check_stack_name
+from common.releases.latest import pending_release
 from common.services.clones import Naming
 from common.services.jobs import stack_of
 from common.services.revisions import current_revision
@@ -171,7 +172,7 @@ def _named(state: State, draft: Clone, replaces: bool) -> Clone:  # noqa: FBT001
         raise ConflictError(
             f"stack {name} is a clone of {old.source} already", hint="`--replace` refreshes it"
         )
-    if transitions.pending_release(state, name) not in (None, state.releases.get(old.release_id)):
+    if pending_release(state, name) not in (None, state.releases.get(old.release_id)):
         _check_no_release(state, name)
     if is_enabled(state.cluster(), GUARDS):
         draft = replace(draft, first_id=old.log_owner)

@@ -10,13 +10,14 @@ from common.model.clone import Capture, Clone, ClonePhase, Migration, Rehearsal
 from common.model.service import Outcome, Service
 from common.model.stack import Release
 from common.model.task import TaskState
+from common.releases.latest import pending_release
 from common.services.jobs import Kind, kind_of, last_run, stack_of
 from common.services.revisions import current_revision
 from manager.data.clones import objects, volumes
 from manager.orchestrator.convergence import tasks_of_last_run
 from manager.orchestrator.history import digest_of
 from manager.services.stacks import releases
-from manager.services.stacks.history import RELEASES_MAX, history_of, services_of
+from manager.services.stacks.history import RELEASES_MAX, services_of
 from manager.services.stacks.loop import EMPTY_STACK_SECONDS
 from manager.store.changes import Change, Delete, Update
 from manager.store.decision import Decision, NewId, soonest
@@ -83,11 +84,6 @@ def is_leased(clone: Clone) -> bool:
     """Whether it is a rehearsal that lasts only as long as its client."""
     is_active = clone.phase in (ClonePhase.COPYING, ClonePhase.READY)
     return clone.rehearsal is not None and is_active and not expires_at(clone)
-
-
-def pending_release(state: State, stack: str) -> Release | None:
-    """The release of a stack that has not ended."""
-    return next((one for one in history_of(state, stack) if one.outcome is Outcome.PENDING), None)
 
 
 def image_of_service(service: Service) -> str:

@@ -33,6 +33,8 @@ from manager.services.stacks.history import (
     why_not_writable,
 )
 from manager.services.stacks.pending import Step, next_step
+from manager.services.stacks.setting_records import route_names
+from manager.services.stacks.shared_routes import remembered
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
@@ -91,7 +93,7 @@ def _foreign_change(state: State, write: PendingWrite, known_revision: int) -> s
 
 
 def _routes(spec: ServiceSpec | None) -> set[str]:
-    return {route.name for route in plain_routes(spec.labels)} if spec else set()
+    return route_names(spec.labels) if spec else set()
 
 
 class _Entry:
@@ -199,7 +201,7 @@ class _Entry:
         if not self._release.is_rollback:
             self._restart_dependents()
         changes = list(self._service_changes())
-        changes += settings.remembered(state, changes)
+        changes += remembered(state, changes)
         if changes and state.protected_stacks.keys():
             if not self._release.is_rollback and conflict_of_writes(state, self._services):
                 raise InvalidInputError(

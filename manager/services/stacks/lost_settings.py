@@ -20,7 +20,7 @@ from manager.orchestrator.label_settings import CLOSING, OF_ROUTES
 from manager.services.setting_warnings import handover_warnings
 from manager.services.stacks.history import file_settings_of, services_of
 from manager.services.stacks.setting_records import by_subject, recording_stack, records_of
-from manager.services.stacks.settings import closing_settings
+from manager.services.stacks.shared_routes import closing_settings
 from manager.store.state import State
 
 _OF_FAILOVER: Final = (VOLUME_FAILOVER_MAX_LOSS.name, DISCONNECT_STOP_AFTER.name)

@@ -20,6 +20,13 @@ def file_settings_in(spec: ServiceSpec) -> tuple[str, ...]:
     return tuple(sorted(settings_in(spec.labels)))
 
 
+def file_settings_after(
+    state: State, before: Service, names: tuple[str, ...]
+) -> tuple[str, ...] | None:
+    """What an update from files stores. A service that has never had a setting stays unchanged."""
+    return names or (() if file_settings_of(state, before) else before.file_settings)
+
+
 def deployed(
     state: State, write: PendingWrite, wanted: Settled, new_id: str, now: float
 ) -> Service:
@@ -36,7 +43,7 @@ def deployed(
     after = transitions.updated(before, spec, tasks, now, image=write.image, redeploys=True)
     return replace(
         after,
-        file_settings=names or (() if file_settings_of(state, before) else before.file_settings),
+        file_settings=file_settings_after(state, before, names),
         volume_guard=write.volume_guard or before.volume_guard,
     )
 

@@ -5,7 +5,7 @@ from the service that has the subject now, or else from its record (``setting_re
 order in which a release writes and removes its services does not matter.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from itertools import takewhile
 from typing import Final
@@ -15,10 +15,9 @@ from common.labels.table import VOLUME_FAILOVER_MAX_LOSS, VOLUME_STANDBY
 from common.labels.validation import follows_volumes, settings_in
 from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Member, Release, SavedSettings
-from common.routes.labels import is_closing, option_of, plain_routes, serving
+from common.routes.labels import option_of, plain_routes, serving
 from common.services.written_data import may_share, written_data
 from common.text.wording import abridged, and_more
-from manager.orchestrator import transitions
 from manager.orchestrator.label_rollback import with_suspension
 from manager.orchestrator.label_settings import OF_ROUTES, WARNINGS_MAX, Merged, merged, shown
 from manager.services.stacks.history import (
@@ -31,13 +30,17 @@ from manager.services.stacks.history import (
 from manager.services.stacks.setting_records import (
     by_subject,
     has_failover,
-    recording_stack,
     records_of,
     route_names,
     saved,
-    with_records,
 )
-from manager.store.changes import Change, Delete, Update
+from manager.services.stacks.shared_routes import (
+    closing_settings,
+    handed_over,
+    route_owners,
+    with_shared_settings,
+    without_settings_of,
+)
 from manager.store.state import State
 
 _NOTHING: Final = SavedSettings(name="", labels={})
@@ -48,7 +51,7 @@ def from_files(
 ) -> Merged:
     """The spec that a deploy stores. ``pruned`` names the services that it has yet to remove."""
     if before and route_names(spec.labels) <= route_names(before.spec.labels):
-        before = _without_settings_of(before, _handed_over(state, before, spec))
+        before = without_settings_of(before, handed_over(state, before, spec))
         return merged(spec, before.spec, file_settings_of(state, before))
     found = _Inheritance(state, spec, before, lambda name: name in pruned, is_rollback=False)
     labels, in_files, routes = found.labels, found.in_files, route_names(spec.labels)
@@ -72,7 +75,7 @@ def from_release(
         lost = route_names(before.spec.labels) - route_names(spec.labels)
         others = (item.spec.labels for item in (target.members if lost else ()) if item.spec)
         moving = lost & set[str]().union(*map(route_names, others))
-        before = _with_shared_settings(state, _without_settings_of(before, moving), spec)
+        before = with_shared_settings(state, without_settings_of(before, moving), spec)
     names = {item.name for item in target.members}
     if before is None and not is_enabled(state.cluster(), PROTECTION):
         return Merged(spec), member.file_settings
@@ -96,41 +99,6 @@ def from_release(
     added = settings_in(merge.spec.labels).keys() - found.of_routes.labels.keys()
     of_routes = (label for label in added if not follows_volumes(label))
     return merge, tuple(sorted({*found.in_files, *filter(is_from_files, of_routes)}))
-
-
-def _handed_over(state: State, service: Service, wanted: ServiceSpec) -> set[str]:
-    """The routes that a service gives up, and that another one already has with the same kinds of settings."""
-    labels = service.spec.labels
-    lost = route_names(labels) - route_names(wanted.labels)
-    return {
-        route
-        for other in route_owners(state, service.spec, lost)
-        for route in lost & route_names(other.spec.labels)
-        if closing_settings(labels, route).keys()
-        <= closing_settings(other.spec.labels, route).keys()
-    }
-
-
-def _without_settings_of(service: Service, routes: Collection[str]) -> Service:
-    """A merge would keep a closed route on the service, although its next owner closes it."""
-    labels = service.spec.labels
-    left = {name: text for name, text in labels.items() if option_of(name)[1] not in routes}
-    return replace(service, spec=replace(service.spec, labels=left))
-
-
-def _with_shared_settings(state: State, service: Service, wanted: ServiceSpec) -> Service:
-    """After a release that stopped halfway, two services have a route. The one that keeps it is as closed as both."""
-    labels, in_files = dict(service.spec.labels), set(file_settings_of(state, service))
-    kept = route_names(labels) & route_names(wanted.labels)
-    for other in (saved(state, owner) for owner in route_owners(state, service.spec, kept)):
-        for route in kept & route_names(other.labels):
-            by_commands = closing_settings(other.labels, route, other.file_settings)
-            for option, text in closing_settings(other.labels, route).items():
-                if option not in closing_settings(labels, route):
-                    labels[f"{option}.{route}"] = text
-                    in_files |= set() if option in by_commands else {f"{option}.{route}"}
-    spec = replace(service.spec, labels=labels)
-    return replace(service, spec=spec, file_settings=tuple(sorted(in_files)))
 
 
 class _Inheritance:
@@ -342,85 +310,3 @@ class _Inheritance:
                     f"service {name} has the data of service {writer.name} but other routes, so it does not get "
                     f"{and_more(closing)}"
                 )
-
-
-def closing_settings(
-    labels: Mapping[str, str], route: str, ignored: Collection[str] = ()
-) -> dict[str, str]:
-    """The settings that have an effect on one route, by option, except those from the ``ignored`` labels."""
-    names = {option_of(name): name for name in settings_in(labels)}
-    deciding = (names.get((option, route)) or names.get((option, "")) for option in OF_ROUTES)
-    return {
-        option_of(name)[0]: labels[name]
-        for name in deciding
-        if name and name not in ignored and is_closing(name, labels[name])
-    }
-
-
-def route_owners(state: State, spec: ServiceSpec, routes: Collection[str]) -> list[Service]:
-    """The other services of the stack that have one of these routes of the spec."""
-    hosts = sorted({route.host for route in plain_routes(spec.labels) if route.name in routes})
-    found = {service.id: service for host in hosts for service in state.services_with_host(host)}
-    return [
-        service
-        for service in found.values()
-        if service.spec.name != spec.name
-        and service.spec.labels.get(STACK_LABEL) == spec.labels.get(STACK_LABEL, "")
-        and not route_names(service.spec.labels).isdisjoint(routes)
-    ]
-
-
-def remembered(state: State, changes: Sequence[Change]) -> list[Change]:
-    """The further changes for an entry that writes services of one stack.
-
-    They update the stack if a service gives up a subject, and a service outside the entry if a route that it shares
-    is closed.
-    """
-    written: dict[str, Service | None] = {}
-    for change in changes:
-        if isinstance(change, Update) and isinstance(change.object, Service):
-            written[change.object.id] = change.object
-        elif isinstance(change, Delete) and change.table == "service":
-            written[change.id] = None
-    records, stack = [], None
-    sharing: dict[str, Service] = {}
-    for key, after in written.items():
-        before = state.find_service(key)
-        if after:
-            sharing |= {other.id: other for other in _closed_alike(state, before, after, sharing)}
-        if after and route_names(before.spec.labels) <= route_names(after.spec.labels):
-            continue
-        if stack := stack or recording_stack(state, before):
-            release_id = pending_release_id(state, stack.id, {})
-            record = replace(saved(state, before), release_id=release_id)
-            records.append(replace(record, data=(), is_of_routes=True) if after else record)
-    further = [Update(object=service) for key, service in sharing.items() if key not in written]
-    return [*further, *([Update(object=with_records(state, stack, records))] if stack else ())]
-
-
-def _closed_alike(
-    state: State, before: Service, after: Service, updated: Mapping[str, Service]
-) -> Iterator[Service]:
-    """While a route changes its owner, two services have it. A command for its settings on one applies to both."""
-    old, new = before.spec.labels, after.spec.labels
-    kept = route_names(old) & route_names(new) if old != new else set()
-    for stored in route_owners(state, after.spec, kept):
-        other = updated.get(stored.id, stored)
-        labels, routes = dict(other.spec.labels), route_names(other.spec.labels)
-        for route in sorted(kept & routes):
-            changed = closing_settings(new, route).items() - closing_settings(old, route).items()
-            names = {option_of(name): name for name in labels}
-            for option, text in sorted(changed):
-                is_for_all = routes <= kept and text == new.get(option)
-                label = option if is_for_all else f"{option}.{route}"
-                labels[names.get((option, route), label)] = text
-            by_commands = closing_settings(labels, route, file_settings_of(state, other))
-            for option, _ in by_commands.items() & closing_settings(old, route).items():
-                if option not in closing_settings(new, route):
-                    is_for_all = all(option not in closing_settings(new, name) for name in routes)
-                    labels.pop(
-                        names.get((option, route), option * (is_for_all and routes <= kept)), None
-                    )
-        if labels != other.spec.labels:
-            spec, now = replace(other.spec, labels=labels), max(after.sent_at, other.updated_at)
-            yield transitions.updated(other, spec, state.tasks_of_service(other.id), now)

@@ -9,6 +9,7 @@ from common.model.engine_json import rfc3339
 from common.model.node import Node, node_name
 from common.model.routes import ROUTING_ID, Certificate, RouteHost, Source, UserCertificate
 from common.model.service import Outcome, Service
+from common.releases.latest import latest_release
 from common.routes.labels import known_routes, plain_routes
 from manager.cluster.reasons import swarmctl
 from manager.routes import acme_steps
@@ -21,7 +22,6 @@ from manager.routes.certificates import (
     wildcard_above,
 )
 from manager.routes.claims import stack_of
-from manager.routes.closed_paths import latest_release
 from manager.routes.forward_auth import auth_faults
 from manager.routes.proxies import unverified_proxies
 from manager.routes.routers import is_serving, routing_of, selected_nodes

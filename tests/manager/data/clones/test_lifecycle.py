@@ -9,6 +9,7 @@ from common.model.clone import Clone, ClonePhase
 from common.model.node import NodeState
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL
+from common.releases.latest import pending_release
 from common.services.jobs import last_run
 from common.services.revisions import current_revision
 from integration.support.exhaustive import IS_EXHAUSTIVE
@@ -540,7 +541,7 @@ async def _step_of_client(shop, clone, image):
             await shop.call("POST", f"/swarmd/clones/{clone['ID']}/renew")
         elif (
             record.phase is ClonePhase.READY
-            and not transitions.pending_release(shop.state, R)
+            and not pending_release(shop.state, R)
             and not record.rehearsal.release_id
         ):
             await shop.deploy(R, migrate(R, image), web(R, "v2"))

@@ -17,7 +17,7 @@ from manager.orchestrator import transitions
 from manager.orchestrator.convergence import Convergence
 from manager.orchestrator.gaps import serves_routes
 from manager.services.stacks import apply, releases
-from manager.services.stacks.settings import remembered
+from manager.services.stacks.shared_routes import remembered
 from manager.status.problems.routes import RouteCheck
 from manager.status.problems.stacks import stack_problems
 from manager.store.changes import Create, Delete, Update

@@ -14,6 +14,10 @@ from common.model.stack import STACK_LABEL, Release, Stack
 from manager.orchestrator import transitions
 from manager.services.stacks import history, settings
 from manager.services.stacks.setting_records import route_names
+from manager.services.stacks.shared_routes import (
+    closing_settings,
+    remembered,
+)
 from manager.store.changes import Create, Delete, Update
 from manager.store.watch import Changed
 from tests.manager.orchestrator.test_label_settings import (
@@ -52,7 +56,7 @@ class Shop:
         self.state.put(0, [Changed(old=self.state.table(type(item)).get(item.id), new=item)])
 
     def commit(self, changes):
-        for change in [*changes, *settings.remembered(self.state, changes)]:
+        for change in [*changes, *remembered(self.state, changes)]:
             if isinstance(change, Delete):
                 self.state.put(0, [Changed(old=self.state.services[change.id], new=None)])
             else:
@@ -117,7 +121,7 @@ class Shop:
             route: closing
             for service in self.state.services.values()
             for route in route_names(service.spec.labels)
-            if (closing := settings.closing_settings(service.spec.labels, route))
+            if (closing := closing_settings(service.spec.labels, route))
         }
 
 
