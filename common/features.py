@@ -41,6 +41,8 @@ PAIRS: Final = "pairs"
 """Managers store pairs, and what a failover needs of a host; pairs sync and renew leases by themselves."""
 RELEASES: Final = "releases"
 """Managers apply whole releases, and store settings by route and volume; agents wait for published ports."""
+REWINDS: Final = "rewinds"
+"""Managers store restore points and rewinds; agents keep restore points and local standbys, and rewind volumes."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -59,6 +61,7 @@ _SINCE: Final = {
     HOSTS: (0, 5, 0),
     PAIRS: (0, 5, 0),
     RELEASES: (0, 5, 0),
+    REWINDS: (0, 5, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

@@ -6,6 +6,7 @@ from typing import Final
 from common.model.fields import Seconds
 
 DEFAULT_MAX_LOSS_SECONDS: Final = 300.0
+DEFAULT_POINTS_SECONDS: Final = 24 * 3600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -18,6 +19,8 @@ class Protection:
     guards_binds: bool = False
     """No service leaves the files in a writable bind behind, and no limit per node spreads replicas to empty volumes.
     False if 0.4.0 has protected it. Needs ``pairs``."""
+    points_seconds: Seconds | None = None
+    """How long restore points are kept; 0.0: they are off. None if it was protected without ``rewinds``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

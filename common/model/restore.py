@@ -103,6 +103,8 @@ class LocalSource:
     """The creation time of each on its own node. A volume with another one has other data."""
     standby_id: str = ""
     """They are read from this standby, which the restoring node keeps."""
+    point_id: str = ""
+    """As they were at this restore point of the standby. Needs ``rewinds``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,6 +13,7 @@ from common.model.fields import Seconds, Timestamp
 from common.model.history import History
 from common.model.meta import Stored
 from common.model.pair import Pair, PairStatus, SyncFigures
+from common.model.rewind import PointRequest, PointTerms, RestorePoint, RewindOrder
 from common.model.volume import Staleness
 
 FREEZES_KEPT: Final = 10
@@ -59,6 +60,10 @@ class StandbyProgress:
     """From the target: it has had a complete sync, which no longer passes its checks."""
     tracking: ChangeTracking | None = None
     """From the source; stored as ``Standby.tracking``. None from releases before 0.5.0."""
+    points: tuple[RestorePoint, ...] = ()
+    """From the target, oldest first."""
+    points_bytes: int = 0
+    """What they took on its disk when ``points`` last changed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -179,6 +184,16 @@ class Standby(Stored):
     """Needs ``pairs``."""
     tracking: ChangeTracking = field(default_factory=ChangeTracking)
     """Written by the dispatcher. Needs ``pairs``."""
+    point_terms: PointTerms | None = None
+    """None: it keeps no restore points. This and the following fields need ``rewinds``."""
+    point_request: PointRequest | None = None
+    rewind: RewindOrder | None = None
+    """A committed one stays until both nodes have applied it."""
+
+    @property
+    def is_local(self) -> bool:
+        """Whether it is on the node of its source, and so serves only for restore points."""
+        return self.source_id == self.target_id
 
     @property
     def is_deleting(self) -> bool:

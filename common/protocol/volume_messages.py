@@ -16,6 +16,7 @@ from common.model.history import HistoryNote
 from common.model.pair import PairReport, PairTerms
 from common.model.read_check import ReadResult
 from common.model.restore import AssignedRestore, RestoreProgress
+from common.model.rewind import PointTerms, RewindOrder
 from common.model.standby import StandbyProgress
 from common.model.volume import Comparison, MovePhase, MoveProgress, VolumeFacts
 from common.restic.repository import Repository
@@ -52,6 +53,8 @@ class MoveReports:
     leftovers: tuple[str, ...] = ()
     """The failed moves of which the node still has installed volumes."""
     comparisons: Mapping[str, Comparison] = field(default_factory=dict)
+    local_sources: Mapping[str, StandbyProgress] = field(default_factory=dict)
+    """The source's part of the standbys whose target is the same node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -178,6 +181,9 @@ class AssignedStandby:
     joining: tuple[str, ...] = ()
     """Those of ``volumes`` that the next sync adds. The standby is complete without them."""
     pair: PairTerms | None = None
+    point_terms: PointTerms | None = None
+    """None: the target deletes its restore points."""
+    rewind: RewindOrder | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,11 +11,11 @@ from aiohttp import web
 from common.access.caller import Caller, needs_admin
 from common.engine_api.http import flag, json_response
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from common.features import PAIRS, PROTECTION, is_enabled
+from common.features import PAIRS, PROTECTION, REWINDS, is_enabled
 from common.ids import id_source
 from common.labels.table import VOLUME_FAILOVER_MAX_LOSS
 from common.labels.values import duration_between
-from common.model.protection import Protection, ServiceProtection
+from common.model.protection import DEFAULT_POINTS_SECONDS, Protection, ServiceProtection
 from common.model.service import Service
 from common.model.stack import Stack, check_stack_name
 from common.system.clock import Clock
@@ -138,6 +138,8 @@ def wanted_protection(state: State, stack: str, query: Mapping[str, str]) -> Pro
     present = protection_of(state, stack) or Protection(
         guards_binds=is_enabled(state.cluster(), PAIRS)
     )
+    if present.points_seconds is None and is_enabled(state.cluster(), REWINDS):
+        present = replace(present, points_seconds=DEFAULT_POINTS_SECONDS)
     wait_seconds = _wait_seconds(wait) if wait else present.failover_after_seconds
     if wait_seconds != 0:
         require_feature(state, "--failover-after", PAIRS)

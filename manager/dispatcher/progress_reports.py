@@ -16,13 +16,15 @@ from common.model.copy import changed
 from common.model.fields import Timestamp
 from common.model.node import node_name
 from common.model.restore import RestoreProgress, VolumeRestore
-from common.model.standby import FREEZES_KEPT, ChangeTracking, StandbyProgress
+from common.model.rewind import POINTS_MAX, RestorePoint
+from common.model.standby import FREEZES_KEPT, ChangeTracking, Standby, StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeMove
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Update
 from manager.store.state import State
 
+_ID_CHARS_MAX: Final = 64
 _COUNT_MAX: Final = 2**52
 _SECONDS_MAX: Final = 7 * 86400.0
 _TIME_MAX: Final = float(2**32)
@@ -98,9 +100,13 @@ def standby_updates(
     """Records each side's report. A standby has many syncs, so an error is not final."""
 
     def change(key: str, current: State) -> Change | None:
-        standby, report = current.standbys.get(key), bounded(reports[key])
+        standby, report = current.standbys.get(key), reports[key]
         if standby is None:
             return None
+        has_points = node_id == standby.target_id and standby.point_terms is not None
+        report = bounded(
+            changed(report, points=_checked_points(standby, report) if has_points else ())
+        )
         after, tracking, report = standby, report.tracking, changed(report, tracking=None)
         if node_id == standby.target_id:
             if standby.pair and standby.is_complete and report.has_data:  # the pair reports it
@@ -118,6 +124,15 @@ def standby_updates(
         return None if after == standby else Update(object=after)
 
     return effective_updates(state, {key: partial(change, key) for key in reports})
+
+
+def _checked_points(standby: Standby, report: StandbyProgress) -> tuple[RestorePoint, ...]:
+    names = {volume.name for volume in (*standby.volumes, *standby.joining, *standby.deleting)}
+    return tuple(
+        changed(point, lacks=tuple(sorted(names.intersection(point.lacks))))
+        for point in report.points[-POINTS_MAX:]
+        if len(point.id) <= _ID_CHARS_MAX and point.id.isprintable()
+    )
 
 
 def _with_tracking(old: ChangeTracking, new: ChangeTracking | None) -> ChangeTracking:
@@ -142,6 +157,6 @@ def bounded(value: Any, kind: object = None) -> Any:  # noqa: ANN401 - returns t
     if type(value) is int:
         return min(max(value, 0), _COUNT_MAX)
     if type(value) is float:
-        limit = _TIME_MAX if kind == Timestamp else _SECONDS_MAX
+        limit = _TIME_MAX if kind in (Timestamp, Timestamp | None) else _SECONDS_MAX
         return min(max(value, 0.0), limit) if math.isfinite(value) else 0.0
     return value[:TEXT_CHARS_MAX] if type(value) is str else value

@@ -33,6 +33,7 @@ def _deleting(state: State, standby: Standby) -> AssignedStandby:
         source_id="",
         target_id=standby.target_id,
         empty_volumes=confirmation.empty,
+        point_terms=standby.point_terms,
         pair=_terms(standby),
     )
 
@@ -51,13 +52,15 @@ def _assigned(state: State, standby: Standby, *, is_target: bool) -> AssignedSta
         has_last_writes=standby.has_last_writes and not is_target,
         joining=tuple(one.name for one in standby.joining),
         pair=_terms(standby),
+        point_terms=standby.point_terms,
+        rewind=standby.rewind,
     )
 
 
 def _terms(standby: Standby) -> PairTerms | None:
     if standby.pair is None:
         return None
-    has_ended = standby.activation or standby.is_deleting
+    has_ended = standby.activation or standby.is_deleting or standby.rewind
     return replace(standby.pair.terms, interval_seconds=0.0) if has_ended else standby.pair.terms
 
 
