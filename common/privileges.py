@@ -26,3 +26,4 @@ class Privilege(StrEnum):
     LOG_DRIVERS = "log-drivers"
     VOLUME_OPTIONS = "volume-options"
     NETWORK_OPTIONS = "network-options"
+    REWIND = "rewind"

@@ -15,6 +15,7 @@ from manager.data.moves.loops import ColocationLoop, EvacuationLoop, GatheringLo
 from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
+from manager.data.rewinds.loop import RewindLoop
 from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
 from manager.orchestrator.loops import (
     AttachmentTaskLoop,
@@ -71,6 +72,7 @@ def control_loops(
         StandbySyncLoop(),
         FailoverLoop(),
         ReleaseLoop(),
+        RewindLoop(),
         CloneLoop(),
         RebalanceLoop(),
         OneOffLoop(),

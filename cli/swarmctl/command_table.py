@@ -84,6 +84,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.stack_deploy": "config deploy logs plan rm rollback",
         "commands.stack_promote": "promote",
         "commands.stack_protect": "protect",
+        "commands.stack_rewind": "rewind",
     },
     "swarm": {
         "commands.swarm": "init inspect join join-token leave set-address update",

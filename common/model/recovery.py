@@ -54,6 +54,8 @@ class RecoveredGroup:
     """Since when the target is to start no writer, for a failback. This and the next two need ``pairs``."""
     next_seal_at: Timestamp = 0.0
     returned_at: Timestamp = 0.0
+    is_rewound: bool = False
+    """The standby has a rewind that the lost copies may lack. Needs ``rewinds``."""
 
     @property
     def names(self) -> tuple[str, ...]:

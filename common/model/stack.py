@@ -3,13 +3,14 @@
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import Final
 
 from common.errors import InvalidInputError
 from common.model.fields import Timestamp
 from common.model.meta import Stored
 from common.model.protection import Protection
-from common.model.service import Outcome, PinnedImage, ServiceSpec
+from common.model.service import JobStatus, Outcome, PinnedImage, ServiceSpec
 from common.model.volume import VolumeGuard
 
 STACK_LABEL: Final = "com.docker.stack.namespace"
@@ -99,6 +100,71 @@ class PendingWrite:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class StackPeriod(Stored):
+    """A time in which the services of a stack with restore points did not change."""
+
+    stack: str
+    began_at: Timestamp
+    digest: str
+    ended_at: Timestamp = 0.0
+    release: int = 0
+    """The number of the latest release before it."""
+    members: tuple[Member, ...] = ()
+    completed: tuple[str, ...] = ()
+    """The members that had run to their end."""
+    migrations: Mapping[str, JobStatus] = field(default_factory=dict)
+    networks: Mapping[str, str] = field(default_factory=dict)
+    """The names of the members' networks, by id."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReleasePoint:
+    """The restore point from just before the first change of a release."""
+
+    requested_at: Timestamp
+    at: Timestamp = 0.0
+    """When it was taken, or given up for the ``error``."""
+    ids: tuple[str, ...] = ()
+    """One for each standby."""
+    period_id: str = ""
+    error: str = ""
+
+
+class RewindPhase(StrEnum):
+    """Written by the leader."""
+
+    STOPPING = "stopping"
+    STAGING = "staging"
+    APPLYING = "applying"
+    STARTING = "starting"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RewoundGroup:
+    """The volumes of one standby in a rewind."""
+
+    standby_id: str
+    point_id: str
+    volumes: tuple[str, ...]
+    written_until: Timestamp
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rewind:
+    """What makes a rollback return to a period and its data, instead of to ``previous``."""
+
+    period_id: str
+    groups: tuple[RewoundGroup, ...]
+    is_undo: bool = False
+    phase: RewindPhase = RewindPhase.STOPPING
+
+    @property
+    def is_committed(self) -> bool:
+        """Whether it can no longer be given up."""
+        return self.phase in (RewindPhase.APPLYING, RewindPhase.STARTING)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Release(Stored):
     """One deploy or rollback of a stack. The client chooses the id, and sends it with each write."""
 
@@ -145,6 +211,20 @@ class Release(Stored):
     """The services whose new tasks wait for those of ``stopping``."""
     stopping: tuple[str, ...] = ()
     """The ids of services that it has removed or scaled to zero, until their tasks have stopped."""
+    point: ReleasePoint | None = None
+    """This and ``rewind`` need the feature ``rewinds``."""
+    rewind: Rewind | None = None
+
+    @property
+    def has_rewound(self) -> bool:
+        """Whether it is a rewind that is committed."""
+        return self.rewind is not None and self.rewind.is_committed
+
+    @property
+    def holds_stack(self) -> bool:
+        """Whether it is a rewind during which no task of the stack may run."""
+        is_early = self.rewind is not None and self.rewind.phase is not RewindPhase.STARTING
+        return is_early and self.outcome is Outcome.PENDING
 
     @property
     def is_applying(self) -> bool:

@@ -189,6 +189,29 @@ class Standby(Stored):
     point_request: PointRequest | None = None
     rewind: RewindOrder | None = None
     """A committed one stays until both nodes have applied it."""
+    stack: str = ""
+    """The stack whose restore points it keeps."""
+    held_by: str = ""
+    """The release that is rewinding its volumes."""
+
+    def is_done(self, report: StandbyProgress) -> bool:
+        """Whether the node with this report has completed the present step of ``rewind``."""
+        return (
+            self.rewind is not None and report.ended_id == self.rewind.step_id and not report.error
+        )
+
+    @property
+    def is_held(self) -> bool:
+        """Whether nothing but a rewind or a recovery may use its volumes, or end it."""
+        return bool(self.held_by or (self.rewind and not self.is_done(self.source)))
+
+    @property
+    def owes_point(self) -> bool:
+        """Whether ``point_request`` needs a new sync."""
+        return self.point_request is not None and self.point_request.sync_id in (
+            "",
+            *self.failed_ids,
+        )
 
     @property
     def is_local(self) -> bool:

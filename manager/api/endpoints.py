@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     import manager.api.recoveries
     import manager.api.removed_tasks
     import manager.api.restores
+    import manager.api.rewinds
     import manager.api.rollouts
     import manager.api.routes_certificates
     import manager.api.routes_dns
@@ -123,6 +124,7 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
     access = lazily(lambda: manager.api.access.Access(node, wall, rng))
     trust = lazily(lambda: manager.api.trust.Trust(node, wall, rng))
     stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
+    rewinds = lazily(lambda: manager.api.rewinds.Rewinds(node, clock, rng))
     clones = lazily(lambda: manager.api.clones.Clones(node, clock, rng))
     submissions = lazily(lambda: manager.api.submissions.Submissions(node, engine, clock))
     stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine, clock))
@@ -319,9 +321,14 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
         Endpoint("POST /swarmd/stacks/{name}/deploy", stacks.deploy, OWN_STACK, change("stack deploy"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/promote", stacks.promote, OWN_STACK, change("stack promote"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/protect", protections.protect,
-                 OWN_STACK, change("stack protect", details=("max-loss", "failover-after", "dry-run")), CURRENT),
+                 OWN_STACK, change("stack protect", details=("max-loss", "failover-after", "restore-points", "dry-run")),
+                 CURRENT),
         Endpoint("GET /swarmd/protections", protections.list, ANY_ROLE, quiet("stack list"), CURRENT),
         Endpoint("POST /swarmd/stacks/{name}/rollback", stacks.rollback, OWN_STACK, change("stack rollback"), CURRENT),
+        Endpoint("GET /swarmd/stacks/{name}/restore-points", rewinds.list_points,
+                 VIEW_OR_OWN_STACK, quiet("stack restore points"), CURRENT),
+        Endpoint("POST /swarmd/stacks/{name}/rewind", rewinds.rewind,
+                 OWN_STACK, change("stack rewind", details=("at", "before-release", "undo", "dry-run")), CURRENT),
         Endpoint("GET /swarmd/releases/{id}", stacks.inspect_release, ANY_ROLE, quiet("release inspect"), CURRENT),
         Endpoint("POST /swarmd/releases/{id}/{action:renew|submit|fail}", stacks.act,
                  DEPLOY, change("release {action}"), CURRENT),

@@ -3,7 +3,7 @@
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
@@ -30,6 +30,8 @@ from manager.cluster.clock.display import shown_date
 from manager.orchestrator.convergence import Convergence
 from manager.services.stacks import history, promotion, releases
 from manager.services.stacks.outcome import judge_member
+from manager.services.stacks.point_wait import has_migrated, point_warnings, points_seconds
+from manager.services.stacks.rewound import members_of
 from manager.store.changes import Change, Update
 from manager.store.state import State
 
@@ -73,6 +75,14 @@ def check_id(key: str, noun: str) -> None:
         raise InvalidInputError(f"a {noun} ID must be 16 to 64 letters and digits")
 
 
+def is_started(state: State, draft: Release) -> bool:
+    """Whether the request for a release is a repeated one. Raises ``InvalidInputError`` if its id is taken."""
+    known = state.releases.get(draft.id)
+    if known is not None and known.stack != draft.stack:
+        raise InvalidInputError(f"release {draft.id} belongs to stack {known.stack}")
+    return known is not None
+
+
 async def write(store: ClientStore, decide: Callable[[State], Sequence[Change]], what: str) -> None:
     """Proposes a decision about all stacks, and repeats it after conflicting writes."""
     for _ in range(ATTEMPTS_MAX):
@@ -110,6 +120,8 @@ class Stacks:
         earlier = history.needed_ids(state, history.previous_good(found))
         earlier |= history.needed_by_services(history.services_of(state, name))
         earlier |= history.archive_ids(state, found)
+        for period in state.periods_by_stack.of(name):
+            earlier |= history.needed_ids(state, replace(period, members=members_of(state, period)))
         clones: Json = {"Clone": None, "Rehearsals": []}
         if state.clones:
             clones = manager.api.render.clones.clones_of_stack(state, name)
@@ -129,6 +141,7 @@ class Stacks:
         name = request.match_info["name"]
 
         def decide(state: State) -> list[Change]:
+            releases.refuse_during_rewind(state, name)
             changes = releases.removed(state, name)
             if clone := state.clone_named(name):
                 changes += manager.data.clones.requests.on_stack_removal(
@@ -191,12 +204,7 @@ class Stacks:
         rehearsal_id = "" if is_rollback else request.query.get("rehearsal", "")
 
         def decide(state: State) -> list[Change]:
-            known = state.releases.get(draft.id)
-            if known is None:
-                return self._started(state, draft, to, rehearsal_id)
-            if known.stack != draft.stack:
-                raise InvalidInputError(f"release {draft.id} belongs to stack {known.stack}")
-            return []
+            return [] if is_started(state, draft) else self._started(state, draft, to, rehearsal_id)
 
         await self._write(request, decide)
         return self._release_response(request, draft.id, status=201)
@@ -263,6 +271,9 @@ def release_json(state: State, release_id: str, now: float) -> Json:
             convergence = judge_member(state, release, member, now)
             item.update(Outcome=convergence.outcome.value, Reason=convergence.reason)
     pending = [write.name for write in release.pending]
+    shown["SuggestsRewind"] = bool(
+        points_seconds(state, release.stack) and release.previous
+    ) and has_migrated(state, release)
     return shown | {"Pending": pending, "CanApply": is_enabled(state.cluster(), RELEASES)}
 
 
@@ -300,7 +311,8 @@ def _rendered(state: State, release: Release) -> Json:
         "Previous": release.previous,
         "RollbackID": next((one.id for one in others if one.undoes == release.number), ""),
         "Recovered": release.has_recovered,
-        "Warnings": list(release.warnings),
+        "Warnings": [*release.warnings, *point_warnings(release)],
+        "Rewind": release.rewind and {"Committed": release.rewind.is_committed},
         "Services": [
             {
                 "Name": one.name,

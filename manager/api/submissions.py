@@ -39,6 +39,7 @@ from manager.orchestrator.spec_changes import Difference, auth_of, difference, i
 from manager.security.audit.trail import trail_of
 from manager.services.stacks import releases
 from manager.services.stacks.pending import next_step
+from manager.services.stacks.point_wait import WAIT_SECONDS_MAX, awaits_point
 from manager.services.stacks.service_writes import deployed, has_new_revision
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.filtered import unfiltered
@@ -93,6 +94,10 @@ class Submissions:
                 return True
             return not next_step(unfiltered(store.state), release, self._clock.now()).writes.stages
 
+        def has_point(state: State) -> bool:
+            return key not in state.releases or not awaits_point(state, state.releases[key])
+
+        await until(store, has_point, WAIT_SECONDS_MAX)
         await until(store, lambda state: is_waiting(state.releases.get(key)), FIRST_WRITES_SECONDS)
 
     async def _checked(self, request: web.Request, release: Release, body: _Body) -> list[_Item]:

@@ -165,7 +165,7 @@ def _add_names(needs: Needs, image: str) -> None:
 
 
 def _add_releases(needs: Needs, state: State, stack: str, *, with_history: bool) -> None:
-    """A stack rollback may create a removed service again, or go back further than the last good revision."""
+    """A rollback or a rewind may create a removed service again, or go back further than the last good revision."""
     from manager.services.stacks.history import (  # noqa: PLC0415 - only with stacks
         history_of,
         last_good,
@@ -175,12 +175,12 @@ def _add_releases(needs: Needs, state: State, stack: str, *, with_history: bool)
     )
 
     history = history_of(state, stack)
-    if not history:
-        return
-    targets = last_good(history), previous_good(history), numbered(history, history[-1].previous)
+    previous = history[-1].previous if history else 0
+    targets = last_good(history), previous_good(history), numbered(history, previous)
     releases = history if with_history else {one.id: one for one in targets if one}.values()
-    for release in releases:
-        for member in release.members:
+    periods = state.periods_by_stack.of(stack)
+    for members in (*(item.members for item in releases), *(item.members for item in periods)):
+        for member in members:
             spec = saved_spec(state, member)
             name = _parsed(image_of(spec)) if spec else None
             if spec and name and (digest := name.digest or member.image.digest):

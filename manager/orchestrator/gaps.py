@@ -49,7 +49,7 @@ def expects_task(state: State, service: Service) -> bool:
         return True
     if service.job_status is not None or wants_no_tasks(service):
         return False
-    if awaits_predecessor(service, state):
+    if awaits_predecessor(service, state) or _is_rewinding(service, state):
         return True
     if not _has_served(service, tasks):
         if not _takes_over(service, state):
@@ -58,6 +58,18 @@ def expects_task(state: State, service: Service) -> bool:
             return True
     slots = by_node(tasks) if isinstance(service.spec.mode, Global) else by_number(tasks)
     return any(_will_serve(slot, service, state) for slot in slots.values())
+
+
+def _is_rewinding(service: Service, state: State) -> bool:
+    """A rewind removes all tasks. One that is given up ends before their successors exist."""
+    release = latest_release(state, stack_of(service))
+    if release is None or release.rewind is None:
+        return False
+    tasks = (
+        task for task in state.tasks_of_service(service.id) if task.desired_state < TaskState.REMOVE
+    )
+    is_new = not any(map(has_ended, tasks)) and not release.rewind.is_committed
+    return is_new or release.outcome is Outcome.PENDING
 
 
 def _has_served(service: Service, tasks: Iterable[Task]) -> bool:

@@ -15,6 +15,7 @@ from common.model.service import Outcome, Replicated, RunCause, Service
 from common.model.stack import Release
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from common.releases.latest import pending_release
 from common.services.disconnect import must_end_first
 from common.services.jobs import (
     is_job_mode,
@@ -22,6 +23,7 @@ from common.services.jobs import (
     is_per_node,
     last_run,
     pending_run,
+    stack_of,
 )
 from common.services.revisions import current_revision, is_under_way
 from common.services.service_volumes import mounts_volumes
@@ -99,8 +101,11 @@ class ServiceLoop:
             case Service() as service:
                 concerned = self._note_service(state, service, changed)
                 return self._and_waiting(concerned, service.spec.name)
-            case Release(stack=stack):
-                return self._and_waiting((), stack_key(stack))
+            case Release(stack=stack, rewind=rewind):
+                held = [item.id for item in state.services_by_stack.of(stack)] if rewind else []
+                for service_id in held:
+                    self._changed.note_service(service_id)
+                return self._and_waiting(held, stack_key(stack))
             case Node(id=node_id):
                 return self._note_node(state, node_id, changed)
             case Cluster() as cluster:
@@ -126,6 +131,10 @@ class ServiceLoop:
         if service is None:
             self._forget(key)
             return Decision()
+        if (release := pending_release(state, stack_of(service))) and release.holds_stack:
+            from manager.orchestrator import held_stacks  # noqa: PLC0415 - only in a rewind
+
+            return held_stacks.decide(state, service, now)
         slots = self._changed.take(key, now)
         if _becomes_migration(state, service):
             view = ServiceView(service=service, tasks=state.tasks_of_service(key), nodes={})

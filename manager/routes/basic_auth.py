@@ -21,7 +21,7 @@ def users_of(state: State, spec: ServiceSpec, route: Route) -> tuple[str, Users]
     Raises:
         InvalidInputError: the service has no such secret, or it has no valid list.
     """
-    found = _reference(spec, route)
+    found = reference_of(spec, route)
     secret = state.secrets.get(found.secret_id) if found is not None else None
     if secret is None and ":" in route.secret:  # not quoted, since it may be a password
         raise InvalidInputError(
@@ -48,11 +48,11 @@ def check_users(state: State, spec: ServiceSpec, route: Route, before: Service |
         InvalidInputError: as ``users_of``, or the secret has placeholders or an unusable hash.
         ConflictError: it has hashes, and an older manager could lead.
     """
-    found = _reference(spec, route)
+    found = reference_of(spec, route)
     secret = state.secrets.get(found.secret_id) if found is not None else None
     if secret is not None and before is not None:
         used = (
-            _reference(before.spec, one) for one in known_routes(before.spec.labels) if one.secret
+            reference_of(before.spec, one) for one in known_routes(before.spec.labels) if one.secret
         )
         if any(one is not None and one.secret_id == secret.id for one in used):
             return
@@ -93,16 +93,17 @@ def _without_placeholders(secret: Secret) -> bytes:
 def routes_without_secret(spec: ServiceSpec) -> list[Route]:
     """The routes that admit no user, because the service lacks their secret."""
     routes = known_routes(spec.labels)
-    return [route for route in routes if route.secret and _reference(spec, route) is None]
+    return [route for route in routes if route.secret and reference_of(spec, route) is None]
 
 
 def secret_ids(spec: ServiceSpec) -> dict[str, str]:
     """The secret with the users of each route that has one, by the route's name."""
-    found = ((one.name, _reference(spec, one)) for one in known_routes(spec.labels) if one.secret)
+    found = ((one.name, reference_of(spec, one)) for one in known_routes(spec.labels) if one.secret)
     return {name: reference.secret_id for name, reference in found if reference is not None}
 
 
-def _reference(spec: ServiceSpec, route: Route) -> SecretReference | None:
+def reference_of(spec: ServiceSpec, route: Route) -> SecretReference | None:
+    """The secret of the spec that has the users of the route."""
     container = spec.task_template.container_spec
     references = container.secrets if container is not None else ()
     return next((one for one in references if route.secret in _names(one)), None)

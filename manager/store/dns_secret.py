@@ -45,6 +45,9 @@ def _templates(state: State) -> Iterator[tuple[str, TaskSpec]]:
     for release in state.releases.values():
         saved = [one.spec for one in release.members] + [one.spec for one in release.pending]
         yield from _of_specs(f"release {release.number} of stack {release.stack}", saved)
+    for period in state.periods.values():
+        earlier_specs = (member.spec for member in period.members)
+        yield from _of_specs(f"a restore point of stack {period.stack}", earlier_specs)
     for task in state.tasks.values():
         yield f"a task of service {task.service_name}", task.spec
 

@@ -12,6 +12,7 @@ from common.features import (
     OUTCOMES,
     PROTECTION,
     RECOVERY,
+    REWINDS,
     ROLLOUTS,
     ROUTES,
     STANDBY,
@@ -34,7 +35,7 @@ from common.model.restore import Restore, VolumeRestore
 from common.model.routes import AcmeOrder, RouteFailure, RouteHost, Routing, UserCertificate
 from common.model.secret import Secret
 from common.model.service import Service
-from common.model.stack import Release, Stack
+from common.model.stack import Release, Stack, StackPeriod
 from common.model.standby import Standby
 from common.model.swarm_time import SwarmTime
 from common.model.task import Task
@@ -88,6 +89,7 @@ StoredObject = (
     | DnsName
     | Clone
     | SwarmTime
+    | StackPeriod
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -212,6 +214,9 @@ class SwarmTables(Tables):
         self.acme_orders_by_hour = by_keys(AcmeOrder, lambda order: (order.hour,))
 
         self.standbys = declare(Standby, "standby", STANDBY, DROP, KEEP)
+        self.standbys_by_stack = by_keys(
+            Standby, lambda item: (item.stack,) if item.stack and item.volumes else ()
+        )
         self.standbys_by_source = by_key(Standby, lambda one: one.source_id)
         self.standbys_by_target = by_key(Standby, lambda one: one.target_id)
         self.standbys_by_volume = by_keys(Standby, lambda one: one.names)
@@ -232,6 +237,9 @@ class SwarmTables(Tables):
         self.clones_by_source = by_key(Clone, lambda one: one.source)
 
         self.times = declare(SwarmTime, "swarm_time", HOSTS, COPY, KEEP)
+
+        self.periods = declare(StackPeriod, "stack_period", REWINDS, DROP, KEEP)
+        self.periods_by_stack = by_keys(StackPeriod, lambda period: (period.stack,))
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

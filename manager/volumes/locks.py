@@ -1,4 +1,4 @@
-"""Volume locks: a move, a backup, a restore, a recovery, a failover or a deletion keeps tasks away from a volume.
+"""Volume locks: a move, a backup, a restore, a recovery, a failover, a rewind or a deletion keeps tasks off a volume.
 
 The orchestrator stops them, the scheduler starts none, and the operation continues once ``running_users`` is empty.
 A lock is derived from the stored operation, so it ends with it and changes no service.
@@ -94,6 +94,7 @@ def locks_of(state: State, service: Service) -> VolumeLocks | None:
     locks = [
         *_of_moves(state, names),
         *_of_deletions(state, names),
+        *_of_rewinds(state, names),
         *_of_parts(parts),
         *_of_restores(state, volumes),
         *(one for one in _of_recoveries(state) if any(user.service == name for user in one.users)),
@@ -124,6 +125,18 @@ def _of_moves(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
             source = state.volumes.copy(name, move.source_id) if move.stops_users else None
             if source is not None and (lock := lock_of_move(state, source)):
                 yield from (lock, VolumeLock(name, move.target_id, lock.reason))
+
+
+def _of_rewinds(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
+    for name in names:
+        for standby in state.standbys_by_volume.of(name):
+            if standby.is_held:
+                yield VolumeLock(name, standby.source_id, f"volume {name} is being rewound")
+
+
+def why_held(state: State, names: Iterable[str]) -> str:
+    """Names a volume that a rewind holds; "" if there is none."""
+    return next((lock.reason for lock in _of_rewinds(state, names)), "")
 
 
 def _of_deletions(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
@@ -257,6 +270,7 @@ def why_locked_out(state: State, task: Task) -> str:
         restores = _of_restores(state, state.restore.named(volume.name))
         names = () if _is_unclaimed(state, task, volume) else (volume.name,)
         placed = (*_of_moves(state, names), *_of_deletions(state, names))
+        placed += tuple(_of_rewinds(state, (volume.name,)))
         for lock in (*restores, *others, *placed, *_of_activations(state, (volume.name,))):
             if lock.name == volume.name and _awaits(state, task, volume, lock):
                 return lock.reason
@@ -294,7 +308,7 @@ def changes_locks(old: object, new: object) -> bool:
         case VolumeMove() as moving, VolumeMove() as move:
             return moving.stops_users != move.stops_users
         case Standby() as former, Standby() as standby:
-            return former.outlook is not standby.outlook
+            return (former.outlook, former.is_held) != (standby.outlook, standby.is_held)
         case _:
             return True
 
@@ -325,7 +339,9 @@ def locked_services(state: State, changed: Changed) -> Iterable[str]:  # noqa: P
             return _mounting(state, volumes) if any(one.stops_users for one in both_moves) else ()
         case Standby() as standby:
             both = (one for one in (changed.old, standby) if isinstance(one, Standby))
-            locking = (one for one in both if one.outlook is FailoverOutlook.IMMINENT)
+            locking = (
+                one for one in both if one.outlook is FailoverOutlook.IMMINENT or one.is_held
+            )
             return _mounting(state, (name for one in locking for name in one.names))
         case _:
             return ()

@@ -42,10 +42,10 @@ def migrations_of(state: State, names: Collection[str]) -> list[Service]:
     A migration that depends on no service with a volume does not say what it changes, so it counts for its whole
     stack. If that has no volumes, it counts for the services on its networks.
     """
-    found = {one.id: one for one in with_dependents(state, names) if _is_migration(one)}
+    found = {one.id: one for one in with_dependents(state, names) if is_migration(one)}
     for service in filter(None, map(state.service_named, names)):
         for other in _neighbours(state, service):
-            if _is_migration(other) and not _depends_on_data(state, other):
+            if is_migration(other) and not _depends_on_data(state, other):
                 found[other.id] = other
     return sorted(found.values(), key=lambda one: one.spec.name)
 
@@ -71,7 +71,7 @@ def _has_gap(volume: VolumeData, key: str, start: float, end: float) -> bool:
 def interrupting_volumes(state: State, migration: Service, now: float) -> tuple[str, ...]:
     """The volumes that have gone back in time during the pending run of a migration, which has to be repeated."""
     run = pending_run(migration)
-    if run is None or not _is_migration(migration):
+    if run is None or not is_migration(migration):
         return ()
     inventory = Inventory(state)
     names = {
@@ -92,7 +92,7 @@ def is_undone(service: Service) -> bool:
     return (
         service.job_status is not None
         and bool(service.job_status.undone_by)
-        and _is_migration(service)
+        and is_migration(service)
     )
 
 
@@ -201,7 +201,8 @@ def _writers(state: State, copy: VolumeCopy) -> set[str]:
     return {need.service.spec.name for need in needs if need.mount.writes}
 
 
-def _is_migration(service: Service) -> bool:
+def is_migration(service: Service) -> bool:
+    """Whether it is a migration with replicas, and no one-off command."""
     status = service.job_status
     is_job = status is not None and status.one_off is None and slot_count(service.spec.mode) != 0
     return is_job and kind_of(service) is Kind.MIGRATION
@@ -221,7 +222,7 @@ def _neighbours(state: State, service: Service) -> Iterator[Service]:
     if (stack := service.spec.labels.get(STACK_LABEL)) is not None:
         yield from state.services_labelled(f"{STACK_LABEL}={stack}")
     for network_id in networks_of(service):
-        users = filter(_is_migration, state.services_using_network(network_id))
+        users = filter(is_migration, state.services_using_network(network_id))
         yield from (one for one in users if not _has_data_in_its_stack(state, one))
 
 

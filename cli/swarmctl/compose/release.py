@@ -59,7 +59,7 @@ class Release:
         body: Json | None = None,
         **query: str,
     ) -> "Release":
-        """Starts a "deploy" or a "rollback", which supersedes a pending release of the stack."""
+        """Starts a "deploy", "rollback" or "rewind", which supersedes a pending release of the stack."""
         path, own_id = f"/swarmd/stacks/{stack}/{kind}", os.urandom(_ID_BYTES).hex()
         return cls(
             client, failover, failover.call(lambda: client.post(path, body, id=own_id, **query))

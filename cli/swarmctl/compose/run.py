@@ -54,6 +54,10 @@ _STILL_CLONE: Final = (
     "stack {0} has no services, but is still an isolated clone of {1}: "
     "for an ordinary stack, first run `swarmctl stack rm {0}` and delete any volumes that it keeps"
 )
+_REWIND: Final = (
+    "\nA migration may have changed the data. To undo that, with all writes since, run: "
+    "swarmctl stack rewind --before-release {} {}"
+)
 _STILL_MIGRATION: Final = (
     "remains a migration, although no service waits for it",
     f"to confirm that, set {MIGRATION.name} to true in deploy.labels; for a long-running service, set restart: always",
@@ -452,11 +456,12 @@ def _fail(
     elif state["Reason"].rpartition(": ")[2] not in message:
         message += f"\n{release.title} did not converge: {state['Reason']}"
     rollback = release.rollback()
+    advice = _REWIND.format(state["Release"], state["Stack"]) if state.get("SuggestsRewind") else ""
     if rollback is None:
-        raise failure(message)
+        raise failure(message + advice)
     target = f"release {state['Previous']}" if state["Previous"] else "an empty stack"
     if not waiting.waits:
-        raise failure(f"{message}\nThe stack is returning to {target}.")
+        raise failure(f"{message}\nThe stack is returning to {target}.{advice}")
     screen = Screen(is_quiet=waiting.is_quiet)
     screen.say(f"Release {state['Release']} failed; returning to {target}")
     screen.warn(rollback.state.get("Warnings", ()))
@@ -469,7 +474,7 @@ def _fail(
     result = f"The stack {state['Stack']} was rolled back to {target}."
     if reason:
         result = f"The rollback to {target} did not converge: {reason}"
-    raise failure(f"{message}\n{result}")
+    raise failure(f"{message}\n{result}{advice}")
 
 
 def roll_back(client: Client, name: str, to: int, waiting: Waiting) -> None:

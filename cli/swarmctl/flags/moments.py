@@ -28,6 +28,14 @@ def moment(text: str) -> str:
     return f"{seconds}.{nanoseconds:09d}"
 
 
+def time_or_duration(text: str) -> str:
+    """As ``moment``, but a duration stays one: the manager counts it by the swarm's clock."""
+    try:
+        return f"{arguments.duration(text)}ns"
+    except ValueError:
+        return moment(text)
+
+
 def _of_date(text: str) -> str:
     found = _DATE.fullmatch(text)
     try:

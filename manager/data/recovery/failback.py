@@ -87,6 +87,7 @@ def _returned_copies(state: State, recovery: Recovery, group: RecoveredGroup) ->
     claimed = (state.volumes.copy(copy.name, group.target_id) for copy in copies)
     is_possible = (
         len(copies) == len(group.volumes)
+        and not group.is_rewound
         and is_enabled(state.cluster(), PAIRS)
         and supports(node, PAIRS)
         and recovery.created_at > rolled_back_at(state)

@@ -96,7 +96,12 @@ def switched(
         if lost is not None:
             since = lost.stale.since if lost.stale else now
             digest = known.facts.activated_digest if failover and known and known.facts else ""
-            mark = replace(stale, since=since, failover=failover, activated_digest=digest)
+            mark = replace(
+                stale,
+                since=since,
+                failover=failover,
+                activated_digest="" if group.is_rewound else digest,
+            )
             yield Update(object=replace(lost, users=(), former_users=(), stale=mark, blocked=""))
         if not node_id:
             continue

@@ -8,6 +8,7 @@ from common.model.node import Node
 from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.service import Service
+from common.model.stack import Release, Stack
 from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy
@@ -47,6 +48,11 @@ class StandbyPlacementLoop:
         """Decides about the standbys of one source."""
         from manager.data.standbys.placement import place  # noqa: PLC0415 - only with standbys
 
+        if (
+            any(standby.is_held for standby in state.standbys_by_source.of(key))
+            and key in state.nodes
+        ):
+            return Decision()  # its order must reach the source, even without its target
         return (
             place(state, key, now, new_id) if is_enabled(state.cluster(), STANDBY) else Decision()
         )
@@ -56,7 +62,7 @@ class StandbySyncLoop:
     """Notes stops, requests syncs, and awaits the deletion of a standby in deletion; its key is the id of a standby."""
 
     name = "standby syncs"
-    kinds = (Cluster, Node, Service, Task, VolumeCopy, Recovery, Standby, ReadCheck)
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, Recovery, Standby, ReadCheck, Stack, Release)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -64,8 +70,8 @@ class StandbySyncLoop:
         return list(state.standbys)
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """The affected standbys; all of them if a feature may have been enabled."""
-        if isinstance(changed.new, Cluster):
+        """The affected standbys; all of them if a feature or a protection may have changed."""
+        if isinstance(changed.new or changed.old, Cluster | Stack):
             return list(state.standbys)
         return [one.id for one in _standbys(state, changed)] if state.standbys else ()
 
@@ -109,7 +115,13 @@ def _sources(state: State) -> set[str]:
 
 
 def _outline(standby: Standby) -> object:
-    return standby.source_id, standby.is_complete, standby.failures, standby.avoided
+    return (
+        standby.source_id,
+        standby.is_complete,
+        standby.failures,
+        standby.avoided,
+        standby.is_held,
+    )
 
 
 def _copies(state: State, changed: Changed) -> Iterable[VolumeCopy]:
@@ -129,6 +141,8 @@ def _standbys(state: State, changed: Changed) -> Iterable[Standby]:
             return standby, *others
         case Node(id=node_id) | Recovery(node_id=node_id):
             return *state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id)
+        case Release(stack=stack):
+            return state.standbys_by_stack.of(stack)
         case ReadCheck(subject_id=key):
             return [state.standbys[key]] if key in state.standbys else ()
         case Task() as task:

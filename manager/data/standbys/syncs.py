@@ -10,7 +10,7 @@ from common.model.node import NodeState
 from common.model.pair import PROTECTED_FROZEN_SHARE_MAX, Pair, PairTerms
 from common.model.standby import FREEZES_KEPT, Standby, StopStage
 from common.services.standby_labels import standby_seconds
-from manager.data.standbys import stops
+from manager.data.standbys import point_terms, stops
 from manager.data.standbys.targets import FAILURES_MAX
 from manager.store.changes import Update
 from manager.store.decision import Decision, NewId
@@ -39,11 +39,11 @@ RETRY_SECONDS_MAX: Final = 60.0
 
 def advance(state: State, standby: Standby, now: float, new_id: NewId) -> Decision:
     """Notes stops, ends the sync in progress, or requests the next one."""
-    if (noted := stops.noted(state, standby, now)) != standby:
+    if (noted := point_terms.derived(state, stops.noted(state, standby, now))) != standby:
         return _write(noted)
     if (pair := _wanted_pair(state, standby, new_id)) != standby.pair:
         return _write(replace(standby, pair=pair))
-    return _advance_sync(state, standby, now, new_id)
+    return Decision() if standby.rewind else _advance_sync(state, standby, now, new_id)
 
 
 def _wanted_pair(state: State, standby: Standby, new_id: NewId) -> Pair | None:
@@ -69,7 +69,7 @@ def _wanted_pair(state: State, standby: Standby, new_id: NewId) -> Pair | None:
 
 
 def _is_done(group: VolumeGroup, standby: Standby) -> bool:
-    has_work = group.users or standby.joining or standby.needs_repair
+    has_work = group.users or standby.joining or standby.needs_repair or standby.point_request
     return not has_work and standby.has_last_writes
 
 
@@ -90,12 +90,18 @@ def _advance_sync(state: State, standby: Standby, now: float, new_id: NewId) -> 
     # An exit cannot wait. Two in a row do, so that a node at most doubles the share of its freezes.
     may_be_early = _is_asked(state, standby) and not standby.is_early
     may_be_early = may_be_early and is_enabled(state.cluster(), PROTECTION)
-    due = max(_due_at(state, standby, interval), 0.0 if may_be_early else allowed_at)
+    due = max(
+        _due_at(state, standby, interval), 0.0 if may_be_early or standby.owes_point else allowed_at
+    )
     # A start in the future means that the clock was set back.
     if standby.started_at <= now < due:
         return Decision(look_again_at=None if due == math.inf else due)
     requested = replace(stops.after_request(standby), is_early=may_be_early and now < allowed_at)
-    return _write(replace(requested, sync_id=new_id(), started_at=now))
+    requested = replace(requested, sync_id=new_id(), started_at=now)
+    if standby.point_request and standby.owes_point:
+        request = replace(standby.point_request, sync_id=requested.sync_id)
+        requested = point_terms.derived(state, replace(requested, point_request=request))
+    return _write(requested)
 
 
 def usual_freeze_seconds(state: State, group: VolumeGroup) -> float:
@@ -150,7 +156,11 @@ def _is_asked(state: State, standby: Standby) -> bool:
 
 
 def _due_at(state: State, standby: Standby, interval: float) -> float:
-    if _is_asked(state, standby) or stops.has_stop(standby, StopStage.STOPPED):
+    if (
+        _is_asked(state, standby)
+        or standby.owes_point
+        or stops.has_stop(standby, StopStage.STOPPED)
+    ):
         return standby.started_at + URGENT_SECONDS_MIN
     # A last sync that was cancelled counts no failure.
     is_lacking = not standby.is_complete or bool(standby.joining or standby.needs_repair)

@@ -13,7 +13,7 @@ from common.model.network import NODE_NETWORKS, Network
 from common.model.routes import RouteHost
 from common.model.secret import Secret
 from common.model.service import Outcome, PinnedImage, Service, ServiceSpec
-from common.model.stack import STACK_LABEL, Release, Stack
+from common.model.stack import STACK_LABEL, Member, Release, Rewind, Stack
 from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeGuard, VolumeMove
@@ -31,9 +31,11 @@ from manager.security.policy.rules import Subject, subject_of
 from manager.security.policy.scope import controls
 from manager.security.policy.specs import check_spec, is_allowed, refusals_of
 from manager.services.stacks.history import history_of, numbered, saved_spec, services_of
+from manager.services.stacks.rewound import members_of
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.kinds import KINDS, StoredObject
 from manager.store.state import State
+from manager.volumes.standbys import source_copies
 
 _Named = Service | Secret | Config | Network
 _WRITABLE: Final = (Service, Task, Secret, Config, Network, Stack, Release, VolumeCopy, VolumeMove)
@@ -339,6 +341,17 @@ def _guarded(ownership: Ownership, old: StoredObject | None, new: Service) -> Se
     return replace(new, volume_guard=guard)
 
 
+def _rewound(ownership: Ownership, rewind: Rewind) -> Sequence[Member]:
+    """The services that a rewind writes, if the caller may give up the writes to its volumes."""
+    state, caller = ownership.state, ownership.caller
+    if not ownership.has(Grant.PRIVILEGE, Privilege.REWIND):
+        raise needs_grant(caller, "a rewind", Grant.PRIVILEGE, Privilege.REWIND)
+    for group in rewind.groups:
+        if not all(map(ownership.owns, source_copies(state, state.standbys[group.standby_id]))):
+            raise needs_admin(caller, "a rewind of volumes that are not the stack's own")
+    return members_of(state, state.periods[rewind.period_id])
+
+
 def _check_rollback(ownership: Ownership, release: Release, changes: Sequence[Change]) -> None:
     """The leader restores the specs of a stack later, so they are checked when a release that may do so starts."""
     if not (release.is_rollback or release.is_atomic):
@@ -349,7 +362,8 @@ def _check_rollback(ownership: Ownership, release: Release, changes: Sequence[Ch
     target = numbered([*history, *history_of(state, release.stack)], release.previous)
     unchanged = set()
     refusals: list[ForbiddenError] = []
-    for member in target.members if target else ():
+    members = target.members if target else ()
+    for member in _rewound(ownership, release.rewind) if release.rewind else members:
         spec, present = saved_spec(state, member), state.service_named(member.name)
         subject = Subject(ownership, member.name, release.stack)
         if spec is None or (present and _is_same(present, spec, member.image)):

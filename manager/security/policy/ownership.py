@@ -20,7 +20,7 @@ from common.model.node import Node
 from common.model.routes import RouteFailure
 from common.model.secret import Secret
 from common.model.service import Service
-from common.model.stack import STACK_LABEL, Release, Stack
+from common.model.stack import STACK_LABEL, Release, Stack, StackPeriod
 from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
@@ -90,7 +90,7 @@ class Ownership:
                 stack = owner_of(item)
             case Stack():
                 stack = item.id
-            case Release():
+            case Release() | StackPeriod():
                 stack = item.stack
             case VolumeCopy():
                 return self._owns_copy(item.name, item.node_id)

@@ -9,13 +9,13 @@ from common.errors import InvalidInputError, SwarmdError
 from common.features import RELEASES, is_enabled
 from common.model.service import Outcome, Service, ServiceSpec
 from common.model.stack import PendingWrite, Release
-from common.releases.progress import Stage
+from common.releases.progress import Stage, Writes
 from common.routes.labels import known_routes, plain_routes
 from common.services.jobs import stack_of
 from common.services.revisions import current_revision, revisions_of
 from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.orchestrator import transitions
-from manager.orchestrator.convergence import Convergence
+from manager.orchestrator.convergence import PENDING, Convergence
 from manager.orchestrator.kept_routes import (
     Settled,
     with_common_settings,
@@ -24,7 +24,14 @@ from manager.orchestrator.kept_routes import (
 )
 from manager.routes.handovers import with_owners
 from manager.services.protection_conflicts import conflict_of_writes
-from manager.services.stacks import moved_ports, releases, restore, service_writes, settings
+from manager.services.stacks import (
+    moved_ports,
+    releases,
+    restore,
+    rewound,
+    service_writes,
+    settings,
+)
 from manager.services.stacks.history import (
     file_settings_of,
     history_of,
@@ -33,6 +40,7 @@ from manager.services.stacks.history import (
     why_not_writable,
 )
 from manager.services.stacks.pending import Step, next_step
+from manager.services.stacks.point_wait import awaits_point
 from manager.services.stacks.setting_records import route_names
 from manager.services.stacks.shared_routes import remembered
 from manager.store.changes import Change, Create, Delete, Update
@@ -47,6 +55,8 @@ ENTRY_BYTES: Final = 1024 * 1024
 
 def advance(state: State, release: Release, now: float, new_id: NewId) -> Decision:
     """The next entry of a release that ``is_applying``. It includes the release, so a newer one fences it."""
+    if awaits_point(state, release):
+        return Decision()
     step = next_step(state, release, now)
     end = _end_of(state, release, step)
     if end is None:
@@ -60,6 +70,20 @@ def advance(state: State, release: Release, now: float, new_id: NewId) -> Decisi
             return Decision(changes=changes, look_again_at=step.convergence.look_again_at)
     unfinished = replace(release, pending=tuple(step.pending.values()))
     return Decision(changes=tuple(releases.ended(state, unfinished, end, new_id)))
+
+
+def at_once(state: State, release: Release, now: float, new_id: NewId) -> tuple[Change, ...]:
+    """All writes of a rewind. No task runs, so they need no order. Raises ``SwarmdError`` if one has become invalid."""
+    period = state.periods.get(release.rewind.period_id) if release.rewind else None
+    if why := rewound.why_not_restorable(state, period):
+        raise InvalidInputError(why)
+    left = sorted(restore.pending_writes(state, release), key=lambda write: not write.is_removal)
+    pending = {write.name: write for write in left}
+    writes = Writes(
+        dict.fromkeys(pending, Stage.COMPLETE), {}, {}, {}, is_submitted=True, is_stuck=False
+    )
+    routes = {route for write in left for route in _routes(write.spec)}
+    return _Entry(state, release, Step(pending, writes, PENDING, routes), now, new_id).changes()
 
 
 def _end_of(state: State, release: Release, step: Step) -> Convergence | None:
@@ -117,7 +141,7 @@ class _Entry:
     def _is_full(self) -> bool:
         """Whether the rest of the step goes into another entry."""
         is_large = len(self._stages) >= SERVICES_PER_ENTRY_MAX or self._size >= ENTRY_BYTES
-        return is_large and self._released.isdisjoint(self._unclaimed)
+        return is_large and not self._release.rewind and self._released.isdisjoint(self._unclaimed)
 
     def _add(self, write: PendingWrite, stage: Stage) -> None:
         state, release = self._state, self._release
@@ -133,6 +157,9 @@ class _Entry:
             wanted = self._wanted(write, write.spec, before, stage)
             written = restore.restored if release.is_rollback else service_writes.deployed
             after = written(state, write, wanted, self._new_id(), self._now)
+        if release.rewind:
+            period = state.periods[release.rewind.period_id]
+            after = rewound.rewound(state.services.get(after.id), after, period)
         after = transitions.authored(
             state.services.get(after.id), after, release.author, release.commit
         )

@@ -9,7 +9,9 @@ from common.errors import InvalidInputError
 from common.labels.validation import settings_in
 from common.model.network import NODE_NETWORKS
 from common.model.service import Outcome, Revision, Service, ServiceSpec
-from common.model.stack import STACK_LABEL, Member, Release
+from common.model.stack import STACK_LABEL, Member, Release, StackPeriod
+from common.model.task import TaskState
+from common.services.jobs import slot_count
 from common.services.revisions import (
     current_revision,
     is_paused,
@@ -18,8 +20,10 @@ from common.services.revisions import (
     revision_numbered,
     spec_of,
 )
+from manager.orchestrator.runs import have_all_completed
 from manager.orchestrator.spec_changes import Difference, difference, image_of
 from manager.store.state import State
+from manager.volumes.migrations import is_undone
 
 RELEASES_MAX: Final = 10
 """Per stack. The releases that a rollback would return to are kept in addition."""
@@ -56,7 +60,9 @@ def goes_back(state: State, release: Release) -> bool:
 
 
 def is_good(release: Release) -> bool:
-    """Whether a rollback can return to the release."""
+    """Whether a rollback can return to the release. After a rewind no other fits the data, even if it has failed."""
+    if release.has_rewound:
+        return release.outcome is not Outcome.PENDING
     return release.has_recovered or release.outcome in (Outcome.SUCCEEDED, Outcome.UNTESTED)
 
 
@@ -102,7 +108,7 @@ def saved(
     own_ids = {one.service_id for one in own}
     members, size = [], 0
     for service in sorted(services, key=lambda one: one.spec.name):
-        revision = current_revision(service) if service.id in own_ids else _best_revision(service)
+        revision = current_revision(service) if service.id in own_ids else best_revision(service)
         spec = spec_of(service, revision)
         fits = size + (spec_bytes := len(encode(spec))) <= SPECS_BYTES_MAX
         size += spec_bytes * fits
@@ -155,7 +161,20 @@ def _image_name(spec: ServiceSpec) -> str:
     return name if ":" in name.rpartition("/")[2] else image_of(spec)
 
 
-def _best_revision(service: Service) -> Revision:
+def has_run_to_end(state: State, member: Member) -> bool:
+    """Whether a service has run to its end, with the revision of the member."""
+    service = state.services[member.service_id]
+    if service.job_status is None:
+        tasks = state.tasks_of_service(service.id)
+        is_over = all(task.status.state > TaskState.RUNNING for task in tasks)
+        return slot_count(service.spec.mode) != 0 and is_over and have_all_completed(service, tasks)
+    revision = revision_numbered(service, member.revision)
+    has_succeeded = revision is not None and revision.outcome is Outcome.SUCCEEDED
+    return has_succeeded and not is_undone(service)
+
+
+def best_revision(service: Service) -> Revision:
+    """The current revision; the last good one while that is in doubt."""
     current = current_revision(service)
     is_doubtful = current.outcome is Outcome.FAILED or is_under_way(service) or is_paused(service)
     return (last_good_revision(service) if is_doubtful else None) or current
@@ -191,7 +210,7 @@ def objects_of(spec: ServiceSpec) -> Iterator[tuple[str, str, str]]:
         yield "network", network.target, network.target
 
 
-def needed_ids(state: State, release: Release | None) -> set[str]:
+def needed_ids(state: State, release: Release | StackPeriod | None) -> set[str]:
     """The ids of the secrets, configs and networks that a rollback to the release needs."""
     specs = (saved_spec(state, member) for member in (release.members if release else ()))
     return {key for spec in specs if spec is not None for _, key, _ in objects_of(spec)}
@@ -291,11 +310,16 @@ def _chosen(state: State, name: str, history: History, to: int, hint: str | None
             )
         return found
     latest, target = history[-1], last_good(history)
+    changed = next((one for one in reversed(history) if not one.is_unchanged), latest)
+    if changed.has_rewound:
+        raise InvalidInputError(
+            f"stack {name} was rewound, so its previous release is newer than its data",
+            hint=f"use `swarmctl stack rewind --undo {name}`, or choose a release with `--to`",
+        )
     if not is_good(latest):
         target = numbered(history, latest.previous) if latest.is_rollback else target
     elif is_same(latest.members, saved(state, services_of(state, name), latest.members)):
         # A rollback that is repeated must not undo the good release before it, too.
-        changed = next((one for one in reversed(history) if not one.is_unchanged), latest)
         if goes_back(state, changed):
             raise InvalidInputError(
                 f"stack {name} was already rolled back to release {changed.previous}", hint=hint

@@ -6,7 +6,7 @@ from typing import Final
 
 from common.model.node import Node, is_down_or_removed
 from common.model.service import Outcome, Service
-from common.model.stack import STACK_LABEL, Release
+from common.model.stack import STACK_LABEL, Release, Stack
 from common.model.task import Task, may_run
 from common.services.scaling import wants_no_tasks
 from manager.store.changes import Update
@@ -24,7 +24,7 @@ class ReleaseLoop:
     """Its key is the name of a stack."""
 
     name = "stack releases"
-    kinds = (Node, Release, Service, Task)
+    kinds = (Node, Release, Service, Stack, Task)
     settle_seconds = 0.05
 
     def __init__(self) -> None:
@@ -72,7 +72,7 @@ class ReleaseLoop:
             _is_stopping(state, service_id) for service_id in release.stopping
         ):
             return Decision(changes=(Update(object=replace(release, held=(), stopping=())),))
-        if release.outcome is not Outcome.PENDING:
+        if release.outcome is not Outcome.PENDING or release.holds_stack:
             return Decision()
         if release.is_applying:
             from manager.services.stacks import apply  # noqa: PLC0415 - loaded on first use

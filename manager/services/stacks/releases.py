@@ -10,6 +10,7 @@ from common.features import PROTECTION, RELEASES, is_enabled
 from common.labels.validation import settings_in
 from common.model.service import Outcome, Service
 from common.model.stack import COPIED_LABEL, STACK_LABEL, Member, Release, Stack
+from common.releases.latest import pending_release
 from common.routes.labels import protected_names
 from common.services.revisions import current_revision, revision_numbered
 from manager.orchestrator.convergence import Convergence
@@ -63,7 +64,9 @@ def started(
     Raises:
         NotFoundError: there is no stack to roll back.
         InvalidInputError: a rollback has nothing to return to.
+        ConflictError: the stack is being rewound.
     """
+    refuse_during_rewind(state, draft.stack)
     services = services_of(state, draft.stack)
     before = _settled(state, history_of(state, draft.stack), now)
     pending = before[-1] if before and before[-1].outcome is Outcome.PENDING else None
@@ -72,7 +75,9 @@ def started(
     if services and not is_unwinding:
         history = _with_baseline(state, draft.stack, before, now, new_id)
     number = history[-1].number + 1 if history else 1
-    if draft.is_rollback:
+    if draft.rewind:
+        draft = replace(draft, previous=good.number if (good := last_good(history)) else 0)
+    elif draft.is_rollback:
         draft = _as_rollback(state, draft, history, to)
         history = _for_any_leader(state, history, draft.previous)
     elif pending is not None and is_unwinding:
@@ -96,6 +101,15 @@ def started(
         ]
     new = replace(draft, number=number, message=draft.message[:TEXT_LENGTH_MAX])
     return _stored(state, [*history, _still_holding(new, before)])
+
+
+def refuse_during_rewind(state: State, name: str) -> None:
+    """Raises ``ConflictError`` while a rewind holds the stack: nothing can supersede that."""
+    if (release := pending_release(state, name)) and release.holds_stack:
+        raise ConflictError(
+            f"stack {name} is being rewound by release {release.number}",
+            hint="try again afterwards; `swarmctl status` shows what it waits for",
+        )
 
 
 def _still_holding(release: Release, earlier: History) -> Release:
@@ -149,9 +163,18 @@ def _returning_to(state: State, rollback: Release, target: Release | None) -> Re
 
 
 def _settled(state: State, history: list[Release], now: float) -> list[Release]:
-    """The history with a success that the leader has not recorded yet."""
+    """The history with a success that the leader has not recorded yet, or the services of an unfinished rewind."""
     if history and history[-1].outcome is Outcome.PENDING and _is_complete(state, history[-1], now):
         return [*history[:-1], _succeeded(state, history)]
+    if history and (latest := history[-1]).has_rewound and latest.outcome is not Outcome.SUCCEEDED:
+        if latest.outcome is Outcome.PENDING:
+            latest = replace(
+                latest, outcome=Outcome.SUPERSEDED, reason="superseded by the next release"
+            )
+        return [
+            *history[:-1],
+            replace(latest, members=saved(state, services_of(state, latest.stack))),
+        ]
     return history
 
 
@@ -412,4 +435,9 @@ def _succeeded(state: State, history: History) -> Release:
     members = saved(state, services_of(state, release.stack), release.members)
     before = numbered(history, release.number - 1)
     is_unchanged = before is not None and is_good(before) and is_same(members, before.members)
-    return replace(release, outcome=Outcome.SUCCEEDED, members=members, is_unchanged=is_unchanged)
+    return replace(
+        release,
+        outcome=Outcome.SUCCEEDED,
+        members=members,
+        is_unchanged=is_unchanged and not release.rewind,
+    )

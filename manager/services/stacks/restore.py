@@ -22,7 +22,7 @@ from manager.services.setting_warnings import (
     ineffective_warnings,
     password_warnings,
 )
-from manager.services.stacks import settings
+from manager.services.stacks import rewound, settings
 from manager.services.stacks.history import (
     file_settings_of,
     history_of,
@@ -99,6 +99,9 @@ def _mount_warnings(present: ServiceSpec, earlier: ServiceSpec) -> Iterator[str]
 def pending_writes(state: State, release: Release) -> list[PendingWrite]:
     """What is left of a rollback. It is derived from the history, so that a leader of any release can continue it."""
     history, target = history_of(state, release.stack), _target_of(state, release)
+    if release.rewind:
+        period = state.periods[release.rewind.period_id]
+        target = replace(target, members=rewound.members_of(state, period))
     done = {member.name for member in release.members} - set(release.staged)
     found = [
         _write_of(state, member)
@@ -110,12 +113,14 @@ def pending_writes(state: State, release: Release) -> list[PendingWrite]:
     return found + [
         PendingWrite(name=service.spec.name, service_id=service.id, is_removal=True)
         for service in services_of(state, release.stack)
-        if service.id in later and service.spec.name.casefold() not in names
+        if (release.rewind or service.id in later) and service.spec.name.casefold() not in names
     ]
 
 
 def _target_of(state: State, release: Release) -> Release:
     """The rollback of a first release returns to a stack without services."""
+    if release.rewind:
+        return replace(release, members=state.periods[release.rewind.period_id].members)
     found = numbered(history_of(state, release.stack), release.previous)
     return found or Release(id="", stack=release.stack, number=0)
 
@@ -149,6 +154,8 @@ def with_settings(
     target = _target_of(state, release)
     member = next(member for member in target.members if member.name == spec.name)
     merge, in_files = settings.from_release(state, target, member, spec, before)
+    if release.rewind:
+        merge = merge._replace(spec=rewound.with_present_passwords(state, merge.spec))
     return Settled(merge.spec, in_files or ())
 
 

@@ -19,6 +19,7 @@ from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import current_revision, is_rollback
 from manager.cluster.clock.display import shown_date_seconds
+from manager.data.rewinds.progress import awaited_step, obstacles
 from manager.orchestrator.convergence import Goal, moved_at, tasks_of_last_run
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.error_rate_result import WAITS
@@ -27,6 +28,7 @@ from manager.orchestrator.tasks import is_dirty
 from manager.services.reachability import network_warnings
 from manager.services.stacks.outcome import goal_of, judge_member
 from manager.services.stacks.pending import next_step
+from manager.services.stacks.point_wait import point_warnings
 from manager.status.progress import runs, services
 from manager.status.progress.kind import Deployed, OperationKind, Query
 from manager.status.progress.last_syncs import after_last_syncs_of
@@ -55,6 +57,14 @@ def status(state: State, query: Query, now: float) -> Status:
     release = state.releases.get(query.id)
     if release is None:
         raise NotFoundError(f"release {query.id[:100]} not found")
+    if release.rewind and release.holds_stack:
+        awaited, warnings = (
+            awaited_step(state, release, release.rewind),
+            obstacles(state, release.rewind),
+        )
+        return Status(
+            "release", release.id, OperationState.RUNNING, waits_for=(awaited,), warnings=warnings
+        )
     is_closed = _is_closed(state, release)
     parts = [
         _Service(state, release, member, now).part(query, is_closed=is_closed)
@@ -68,7 +78,7 @@ def status(state: State, query: Query, now: float) -> Status:
         failures = (f"service {row.name}: {row.error}" for row in rows.values() if row.error)
         reason = "" if result is OperationState.RUNNING else reason or next(failures, "")
     members = [*filter(None, (state.services.get(one.service_id) for one in release.members))]
-    warnings = release.warnings + network_warnings(state, members)
+    warnings = release.warnings + point_warnings(release) + network_warnings(state, members)
     if result is not OperationState.RUNNING:  # only now are the images known
         for service in members:
             warnings += tuple(services.volume_warnings(state, service))

@@ -1,0 +1,1 @@
+"""Restore points of stacks, and rewinds to them."""

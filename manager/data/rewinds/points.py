@@ -1,0 +1,206 @@
+"""The instants to which a stack can return: a restore point of each standby, and the services of that time. Pure."""
+
+import math
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from common.errors import ConflictError, NotFoundError
+from common.model.rewind import RestorePoint
+from common.model.stack import Release, StackPeriod
+from common.model.standby import Standby
+from manager.services.stacks.history import history_of, numbered
+from manager.services.stacks.point_wait import points_seconds
+from manager.store.state import State
+from manager.volumes.claims import is_node_lost, name_of_node
+from manager.volumes.histories import derived_id
+from manager.volumes.standbys import created_empty_at, source_copies
+
+MARGIN_SECONDS: Final = 1.0
+"""A node's swarm time is late by the delay of the leader's answers."""
+
+
+class Selector(NamedTuple):
+    """What the user has asked for; one field is set."""
+
+    at: float = 0.0
+    """In calendar time."""
+    before_release: int = 0
+    is_undo: bool = False
+    key: str = ""
+    """``Instant.key`` of a preview that the user has confirmed."""
+
+
+class Instant(NamedTuple):
+    """An earlier state of a stack."""
+
+    at: float
+    """The stack was in it no later than this."""
+    points: Mapping[str, RestorePoint]
+    """By standby. One is left out if its volumes were created later."""
+    period: StackPeriod | None
+    """None if its services are no longer known."""
+    before: Release | None = None
+    """The release that it was taken for."""
+
+    @property
+    def key(self) -> str:
+        """Identifies it while its points last."""
+        ids = sorted(point.id for point in self.points.values())
+        return derived_id(self.period.id if self.period else "", *ids)
+
+
+def periods_of(state: State, stack: str) -> list[StackPeriod]:
+    """Oldest first."""
+    return sorted(state.periods_by_stack.of(stack), key=attrgetter("began_at", "created_at"))
+
+
+def standbys_with_points(state: State, stack: str) -> list[Standby]:
+    """One for each group of volumes: while a standby is replaced, that with the oldest point."""
+    found: dict[tuple[str, str], Standby] = {}
+    for standby in sorted(state.standbys_by_stack.of(stack), key=_first_point):
+        keys = [
+            (copy.name, copy.node_id) for copy in source_copies(state, standby) if not copy.stale
+        ]
+        if found.keys().isdisjoint(keys):
+            found |= dict.fromkeys(keys, standby)
+    return list({standby.id: standby for _, standby in sorted(found.items())}.values())
+
+
+def _first_point(standby: Standby) -> tuple[float, str]:
+    return min((point.began_at for point in standby.target.points), default=math.inf), standby.id
+
+
+def written_until(standby: Standby, point: RestorePoint) -> float:
+    """The point has every write from before this time."""
+    until = standby.data_at if point.unchanged_until is None else point.unchanged_until
+    return max(point.began_at, until)
+
+
+def fits(standby: Standby, point: RestorePoint, period: StackPeriod) -> bool:
+    """Whether the volumes had the point's data at some time of the period."""
+    is_in_time = point.read_at + MARGIN_SECONDS <= (period.ended_at or math.inf)
+    return is_in_time and period.began_at <= written_until(standby, point)
+
+
+def instants(state: State, stack: str) -> list[Instant]:
+    """Those whose services are known, oldest first. A point from the middle of a release belongs to none."""
+    standbys, found = standbys_with_points(state, stack), dict[str, Instant]()
+    for period in periods_of(state, stack):
+        found |= {instant.key: instant for instant in _in_period(state, standbys, period)}
+    for release in history_of(state, stack):
+        if instant := _before(state, standbys, release):
+            found[instant.key] = instant
+    return sorted(found.values(), key=attrgetter("at"))
+
+
+def _in_period(
+    state: State, standbys: list[Standby], period: StackPeriod | None
+) -> Iterator[Instant]:
+    read_at, since = attrgetter("read_at"), period.began_at if period else 0.0
+    created = {standby.id: _created_at(state, standby) for standby in standbys}
+    fitting = {
+        standby.id: sorted(
+            (
+                point
+                for point in standby.target.points
+                if not period or fits(standby, point, period)
+            ),
+            key=read_at,
+        )
+        for standby in standbys
+    }
+    for at in sorted(
+        {max(point.read_at, since) for points in fitting.values() for point in points}
+    ):
+        counts = {key: bisect_right(points, at, key=read_at) for key, points in fitting.items()}
+        if all(count or at < created[key] for key, count in counts.items()):
+            points = {key: fitting[key][count - 1] for key, count in counts.items() if count}
+            yield Instant(at, points, period)
+
+
+def _before(state: State, standbys: list[Standby], release: Release) -> Instant | None:
+    taken = release.point
+    if taken is None or (period := state.periods.get(taken.period_id)) is None:
+        return None
+    points = {
+        standby.id: point
+        for standby in standbys
+        for point in standby.target.points
+        if point.id in taken.ids
+    }
+    is_whole = all(item.id in points or taken.at < _created_at(state, item) for item in standbys)
+    return Instant(taken.at, points, period, release) if points and is_whole else None
+
+
+def _created_at(state: State, standby: Standby) -> float:
+    return min(map(created_empty_at, source_copies(state, standby)))
+
+
+def why_unavailable(state: State, stack: str) -> str:
+    """Why no restore point of the stack can be read now; "" if they can."""
+    standbys = standbys_with_points(state, stack)
+    if not points_seconds(state, stack):
+        command = f"swarmctl stack protect --restore-points 24h {stack}"
+        return f"stack {stack} keeps no restore points: `{command}` starts that"
+    for standby in standbys:
+        if is_node_lost(state, standby.target_id):
+            host = name_of_node(state, standby.target_id)
+            return f"the restore points of stack {stack} are on node {host}, which is down"
+    if not any(standby.target.points for standby in standbys):
+        return f"stack {stack} has no restore points yet: they need a complete standby, on upgraded nodes"
+    return ""
+
+
+def chosen(state: State, stack: str, selector: Selector) -> Instant:
+    """The latest instant that is not after the requested one.
+
+    Raises:
+        ConflictError: the points cannot be read, or the last rewind is undone already.
+        NotFoundError: there is no such instant.
+    """
+    if why := why_unavailable(state, stack):
+        raise ConflictError(why)
+    known, hint = (
+        instants(state, stack),
+        f"`swarmctl stack rewind {stack}` lists its restore points",
+    )
+    if selector.key:
+        found, what = (
+            [item for item in known if item.key == selector.key],
+            "from that time any more",
+        )
+    elif selector.at:
+        unknown = _in_period(state, standbys_with_points(state, stack), None)
+        found = [
+            item for item in (*unknown, *known) if state.time.to_calendar(item.at) <= selector.at
+        ]
+        what = "that old"
+    else:
+        release = _release(state, stack, selector)
+        found = [item for item in known if item.before is release]
+        if not (found or release.rewind):
+            found = [item for item in known if item.at <= release.created_at]
+        what = f"from before release {release.number}"
+    if not found:
+        raise NotFoundError(f"stack {stack} has no restore point {what}", hint=hint)
+    return found[-1]
+
+
+def _release(state: State, stack: str, selector: Selector) -> Release:
+    history, hint = history_of(state, stack), f"see `swarmctl stack history {stack}`"
+    if not selector.is_undo:
+        if release := numbered(history, selector.before_release):
+            return release
+        raise NotFoundError(f"stack {stack} has no release {selector.before_release}", hint=hint)
+    for release in reversed(history):
+        if release.rewind and release.rewind.is_committed:
+            if not release.rewind.is_undo:
+                return release
+            command = f"swarmctl stack rewind --before-release {release.number} {stack}"
+            raise ConflictError(
+                f"the last rewind of stack {stack} is undone already",
+                hint=f"`{command}` repeats it",
+            )
+    raise NotFoundError(f"stack {stack} has no rewind to undo", hint=hint)

@@ -1,0 +1,129 @@
+"""Starts a rewind, and says what it gives up. Pure."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from common.errors import ConflictError
+from common.model.service import Service, ServiceSpec
+from common.model.stack import Member, Release, Rewind, RewoundGroup, StackPeriod
+from common.routes.labels import protected_names
+from common.services.jobs import last_run, pending_run
+from common.services.service_volumes import node_volumes_of_service, volumes_of_service
+from manager.cluster.clock.display import shown_date_seconds
+from manager.data.rewinds.checks import why_no_rewind
+from manager.data.rewinds.points import Instant, written_until
+from manager.services.stacks import restore
+from manager.services.stacks.history import is_same, objects_of, saved, services_of
+from manager.services.stacks.rewound import members_of, why_not_restorable
+from manager.store.state import State
+from manager.volumes.anonymous import shown_path
+from manager.volumes.migrations import is_migration
+from manager.volumes.uncovered import uncovered_mounts
+
+
+def drafted(state: State, draft: Release, instant: Instant, *, is_undo: bool) -> Release:
+    """The release that rewinds the stack to the instant.
+
+    Raises:
+        ConflictError: that is not possible now.
+    """
+    stack, period = draft.stack, instant.period
+    why = why_not_restorable(state, period)
+    if why or period is None:
+        clone = f"swarmctl stack clone --at {shown_date_seconds(instant.at + 1)} {stack} NAME"
+        raise ConflictError(
+            f"cannot rewind stack {stack}: {why}", hint=f"`{clone}` copies the data of that time"
+        )
+    if not services_of(state, stack):
+        raise ConflictError(f"stack {stack} has no services", hint="deploy it first")
+    if why := why_no_rewind(state, stack):
+        raise ConflictError(f"cannot rewind stack {stack}: {why}")
+    rewind = Rewind(period_id=period.id, groups=groups_of(state, instant), is_undo=is_undo)
+    before = f", before release {instant.before.number}" if instant.before else ""
+    moment = shown_date_seconds(min(group.written_until for group in rewind.groups))
+    release = replace(draft, rewind=rewind, is_rollback=True)
+    return replace(
+        release,
+        message=f"{'undo: ' * is_undo}rewind to {moment}{before}",
+        protected_routes=protected_names(spec.labels for spec in _specs(state, release).values()),
+    )
+
+
+def groups_of(state: State, instant: Instant) -> tuple[RewoundGroup, ...]:
+    """The volumes of an instant, with the time of their data."""
+    return tuple(
+        RewoundGroup(
+            standby_id=key,
+            point_id=point.id,
+            volumes=tuple(name for name in state.standbys[key].names if name not in point.lacks),
+            written_until=written_until(state.standbys[key], point),
+        )
+        for key, point in instant.points.items()
+    )
+
+
+def _specs(state: State, release: Release) -> dict[str, ServiceSpec]:
+    """As they will be written, with the present settings."""
+    return {
+        write.name: restore.with_settings(state, release, write.spec, None).spec
+        for write in restore.pending_writes(state, release)
+        if write.spec
+    }
+
+
+def effects(state: State, release: Release, period: StackPeriod) -> Iterator[str]:
+    """What happens to the services, their secrets and their migrations."""
+    services, specs = services_of(state, release.stack), _specs(state, release)
+    present = {member.name: member for member in saved(state, services)}
+    yield from (f"service {name} is removed" for name in sorted(present.keys() - specs.keys()))
+    for member in members_of(state, period):
+        if text := _effect(present.get(member.name), replace(member, spec=specs[member.name])):
+            yield f"service {member.name} {text}"
+    for name, spec in specs.items():
+        service = state.service_named(name)
+        had = set(objects_of(service.spec)) if service else set()
+        for kind, _, secret in sorted(set(objects_of(spec)) - had):
+            if kind == "secret":
+                yield f"service {name} goes back to secret {secret}"
+    for service in sorted(
+        state.services_by_stack.of(release.stack), key=lambda item: item.spec.name
+    ):
+        name, run = service.spec.name, last_run(service)
+        if pending_run(service):
+            yield f"the run of job {name} is cancelled"
+        if (
+            run
+            and is_migration(service)
+            and 0 < period.ended_at <= (run.ended_at or run.started_at)
+        ):
+            yield f"the later runs of migration {name} are undone: only a deploy runs it again"
+
+
+def _effect(present: Member | None, earlier: Member) -> str:
+    if present is None:
+        return f"is created again, with image {earlier.image_name}"
+    if present.image_name != earlier.image_name:
+        return f"goes from image {present.image_name} to {earlier.image_name}"
+    if present.image.digest != earlier.image.digest:
+        return f"gets image {earlier.image_name} as it was then"
+    return (
+        "" if is_same((present,), (earlier,)) else "gets its configuration and files of that time"
+    )
+
+
+def uncovered(state: State, release: Release, rewind: Rewind) -> list[str]:
+    """The data that stays as it is, of the present services and of those that return."""
+    specs: Mapping[str, ServiceSpec] = _specs(state, release)
+    covered, found = {name for group in rewind.groups for name in group.volumes}, set[str]()
+    for service in (
+        *services_of(state, release.stack),
+        *(Service(id="", spec=spec) for spec in specs.values()),
+    ):
+        for volume in (*volumes_of_service(service, 1), *node_volumes_of_service(service)):
+            if volume.writes and volume.name not in covered:
+                found.add(f"volume {volume.name}")
+        for mount in (mount for mount in uncovered_mounts(state, service) if mount.is_data):
+            found.add(
+                f"the {mount.kind} at {shown_path(mount.target)} of service {service.spec.name}"
+            )
+    return sorted(found)

@@ -1,0 +1,59 @@
+"""What a standby derives from its stack: the restore points to keep, and whether a rewind holds it. Pure."""
+
+from dataclasses import replace
+
+from common.features import REWINDS, supports
+from common.model.rewind import PointTerms
+from common.model.standby import Standby
+from common.releases.latest import pending_release
+from manager.services.stacks.history import history_of
+from manager.services.stacks.point_wait import awaits_point, points_seconds
+from manager.store.state import State
+from manager.volumes.claims import live_users
+from manager.volumes.standbys import source_copies
+
+
+def derived(state: State, standby: Standby) -> Standby:
+    """Whatever ends a release also withdraws its requests here, except for a committed order."""
+    stack = _stack(state, standby)
+    release = pending_release(state, stack)
+    holder = release.id if release and release.holds_stack else ""
+    request, order = standby.point_request, standby.rewind
+    if not (
+        request
+        and release
+        and request.release_id == release.id
+        and (holder or awaits_point(state, release))
+    ):
+        request = None
+    if order and (not holder or holder != standby.held_by):
+        # The next sync repairs a standby without data.
+        is_applied = standby.is_done(standby.target) or not standby.target.has_data
+        if not order.is_committed or (is_applied and standby.is_done(standby.source)):
+            order = None
+    after = replace(standby, stack=stack, held_by=holder, point_request=request, rewind=order)
+    return replace(after, point_terms=_terms(state, after) if stack else None)
+
+
+def _stack(state: State, standby: Standby) -> str:
+    """The stack that wants its restore points; "" if none does."""
+    if standby.rewind and standby.rewind.is_committed:
+        return standby.stack
+    copies = source_copies(state, standby)
+    users = (user.service.protection for copy in copies for user in live_users(state, copy))
+    names = sorted({protection.stack for protection in users if protection}) or [standby.stack]
+    nodes = filter(None, map(state.nodes.get, (standby.source_id, standby.target_id)))
+    is_supported = all(supports(node, REWINDS) for node in nodes)
+    return next((name for name in names if is_supported and points_seconds(state, name)), "")
+
+
+def _terms(state: State, standby: Standby) -> PointTerms | None:
+    if not (seconds := points_seconds(state, standby.stack)):
+        return standby.point_terms
+    pinned: list[str] = []
+    for release in history_of(state, standby.stack):
+        if release.rewind and release.holds_stack:
+            pinned += (group.point_id for group in release.rewind.groups)
+        pinned += release.point.ids if release.point else ()
+    pinned += [standby.point_request.sync_id] if standby.point_request else ()
+    return PointTerms(keep_seconds=seconds, pinned=tuple(dict.fromkeys(filter(None, pinned))))
