@@ -11,6 +11,9 @@ from common.text.wording import and_more, named
 
 OFF: Final = "off"
 FAILOVER_AFTER: Final = "failover-after"
+RESTORE_POINTS: Final = "restore-points"
+FIELDS: Final = {FAILOVER_AFTER: "FailoverAfter", RESTORE_POINTS: "RestorePoints"}
+"""The field of the response for each parameter that release 0.4.0 lacks."""
 OLDER_MANAGER: Final = (
     "this manager runs a release that cannot protect stacks: upgrade the managers"
 )
@@ -43,17 +46,21 @@ def request_protection(
 
 def check_understood(query: Mapping[str, str], plan: Json) -> None:
     """Fails if a manager of release 0.4.0 has ignored a parameter."""
-    if query.get(FAILOVER_AFTER) and "FailoverAfter" not in plan:
-        raise failure(
-            f"this manager runs a release without --{FAILOVER_AFTER}: upgrade the managers"
-        )
+    for name, field in FIELDS.items():
+        if query.get(name) and field not in plan:
+            raise failure(f"this manager runs a release without --{name}: upgrade the managers")
 
 
 def plan_lines(plan: Json) -> list[str]:
-    """What a protection means, and the moves that it needs."""
+    """What a protection means, the moves that it needs, and what it deletes."""
     moves = (
         f"Move:      {named('volume', one['Volumes'])} from {one['From']} to {one['To']}, "
         f"which restarts {and_more(one['Services'])}"
         for one in plan.get("Moves", ())
     )
-    return [*plan.get("Notes", ()), *moves]
+    lines = [*plan.get("Notes", ()), *moves]
+    if plan.get("DeletesRestorePoints"):
+        kept = plan["RestorePoints"]
+        older = "" if kept in ("", OFF) else f" older than {kept}"
+        lines.append(f"Delete:    all restore points{older}")
+    return lines

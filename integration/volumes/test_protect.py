@@ -62,3 +62,35 @@ def test_a_protected_stack_has_its_volumes_on_one_node_and_one_standby(tmp_path)
 
         ctl("stack", "protect", "--off", "shop")
         wait_for("the standby to go", lambda: not standby_logs())
+
+
+def test_one_host_keeps_a_local_standby_that_continues_after_a_restart(tmp_path):
+    file = tmp_path / "compose.yaml"
+    database = service("data") | {"deploy": {"update_config": {"monitor": "100ms"}}}
+    file.write_text(json.dumps({"services": {"db": database}, "volumes": {"data": {}}}))
+    with lab(f"swarmd-lo{os.getpid()}", ("m1",)) as cluster:
+        cluster.start()
+        cluster.form(("m1",), ())
+        host = cluster["m1"]
+        host.import_hello("1")
+        host.ctl("stack", "deploy", "-c", str(file), "shop")
+        volumes = host.data_root / "volumes"
+
+        def copied(name):
+            return [path.read_text() for path in volumes.glob(f"{STANDBYS}/*/trees/*/_data/{name}")]
+
+        command = "stack protect --failover-after never shop"
+        assert command in host.ctl("stack", "protect", "shop", check=False).stderr
+        assert "does not survive the host" in host.ctl(*command.split()).stdout
+        assert copied("log") == ["started\n"]
+        assert "only keeps restore points" in host.ctl("status").stderr
+        assert "standby (local" in host.ctl("volume", "ls", "--all-nodes").stdout
+
+        host.stop()
+        (volumes / "shop_data/_data/later").write_text("row")
+        host.start()
+        wait_for("a routine sync", lambda: copied("later") == ["row"])
+        assert copied("log") == ["started\n"], "the service has kept running"
+
+        host.ctl("compose", "-p", "shop", "-f", str(file), "down", "--volumes")
+        wait_for("the deletion of both copies", lambda: not [*volumes.rglob("later")])

@@ -19,28 +19,40 @@ from common.text.warning_lists import first_warnings
 from common.text.wording import and_more, named
 from manager.cluster.quorum import has_spare_manager, managers_in
 from manager.data.moves.colocation import disagreements
+from manager.data.protection.checks import placed_groups
 from manager.data.protection.preview import Preview
+from manager.data.standbys.local import is_single_host, stays_local
 from manager.dispatcher.fence_times import time_to_fence
 from manager.status.problems.drill.survival import data_without_standby
 from manager.volumes.protected_services import interval_for
 from manager.volumes.warnings import WARNINGS_MAX, overruled_off_warnings
 
 
-def notes(preview: Preview) -> list[str]:
+def notes(preview: Preview, *, has_backups: bool) -> list[str]:
     """What was chosen, and what a lost host then costs."""
     covered = preview.covered
     if not covered:
         return [
-            f"Stack {preview.stack} has no volume to protect yet. Those that you add are covered."
+            f"Stack {preview.stack} has no volume to protect yet. Those that you add are covered.",
+            *_about_points(preview),
         ]
     interval = max(interval_of(one) or 0.0 for one in covered)
     limit = min(accepted_loss_of(one) or 0.0 for one in covered)
+    is_local = is_single_host(preview) or any(
+        stays_local(preview, group) for group in placed_groups(preview)
+    )
+    keeper = "the same host" if is_local else "another node"
     found = [
         f"Volumes:   {', '.join(preview.coverage.volumes)}",
         f"Services:  {', '.join(one.spec.name for one in covered)}",
-        f"Standby:   another node gets a copy every {exact_span(interval_for(preview.protection))}",
+        f"Standby:   {keeper} gets a copy every {exact_span(interval_for(preview.protection))}",
     ]
-    if (wait := preview.protection.failover_after_seconds) is None:
+    if is_local:
+        found += [
+            "Disk:      the volumes take twice their space, plus the restore points",
+            "Failover:  none; the copy does not survive the host. It moves to a second node once one can keep it",
+        ]
+    elif (wait := preview.protection.failover_after_seconds) is None:
         found += [
             "Failover:  never; the services wait for their host, or for `swarmctl node recover`",
             f"Data loss: none if the host returns; about {exact_span(interval)} of writes if it has died",
@@ -58,6 +70,11 @@ def notes(preview: Preview) -> list[str]:
             f"Downtime:  {downtime}, plus their start; a drill shows the worst",
             f"Data loss: {lost}; no failover if it could exceed {exact_span(limit)}",
         ]
+    found += _about_points(preview)
+    if not has_backups:
+        found += [
+            "Backups:   none, and a standby does not replace them; see `swarmctl backup configure`"
+        ]
     return [
         *found,
         *first_warnings(
@@ -74,6 +91,16 @@ def warnings(preview: Preview, now: float) -> list[str]:
     found += disagreements(preview, preview.covered, now)
     found += (text for one in preview.covered for text in overruled_off_warnings(one))
     return first_warnings(found, WARNINGS_MAX)
+
+
+def _about_points(preview: Preview) -> Iterator[str]:
+    if seconds := preview.protection.points_seconds:
+        yield (
+            f"Rewind:    restore points are kept for {exact_span(seconds)}, and retain deleted data; "
+            f"`swarmctl stack rewind {preview.stack}` lists them"
+        )
+    elif seconds is not None:
+        yield "Rewind:    restore points are off"
 
 
 def _is_paired(preview: Preview, service: Service) -> bool:

@@ -2,6 +2,7 @@
 
 import math
 import random  # noqa: TID251 - only named as a type
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -45,6 +46,8 @@ from manager.volumes.protected_services import Services, protection_of
 Json = dict[str, Any]
 _NEVER: Final = "never"
 _WAIT: Final = duration_between(min_seconds=0, max_hours=12)
+_OFF: Final = "off"
+_POINTS: Final = duration_between(min_seconds=600, max_hours=30 * 24)
 
 
 class Protections:
@@ -76,7 +79,7 @@ class Protections:
 
         def decide() -> list[Change]:
             state = unfiltered(store.state)
-            wanted = wanted_protection(state, name, request.query)
+            wanted = wanted_protection(state, name, request.query, is_deploy=is_deploy)
             if wanted and not (is_deploy or services_of(state, name) or protection_of(state, name)):
                 raise NotFoundError(f"nothing found in stack: {name}")
             if wanted and is_deploy:
@@ -116,14 +119,17 @@ class Protections:
         await update_in_sequence(store, decide)
 
 
-def wanted_protection(state: State, stack: str, query: Mapping[str, str]) -> Protection | None:
-    """By the parameters ``max-loss``, which may be "off", and ``failover-after``. An omitted one keeps its value.
+def wanted_protection(
+    state: State, stack: str, query: Mapping[str, str], *, is_deploy: bool = False
+) -> Protection | None:
+    """By ``max-loss``, which may be "off", ``failover-after`` and ``restore-points``. An omitted one keeps its value.
 
     Raises:
         InvalidInputError: a value is invalid.
         ConflictError: a manager runs an older release.
     """
     text, wait = query.get("max-loss", ""), query.get("failover-after", "")
+    points = query.get("restore-points", "")
     try:
         seconds = VOLUME_FAILOVER_MAX_LOSS.type.parse(text) if text else 0.0
     except ValueError:  # its text offers "off" and 1s, which the command and the checks refuse
@@ -131,14 +137,19 @@ def wanted_protection(state: State, stack: str, query: Mapping[str, str]) -> Pro
             f'invalid --max-loss "{text}"', hint="use a duration of up to 12h, such as 5m"
         ) from None
     if seconds is None:
-        if wait:
-            raise InvalidInputError("failover-after cannot be combined with max-loss=off")
+        if wait or points:
+            name = "failover-after" if wait else "restore-points"
+            raise InvalidInputError(f"{name} cannot be combined with max-loss=off")
         return None
     require_feature(state, "the protection of a stack", PROTECTION)
-    present = protection_of(state, stack) or Protection(
-        guards_binds=is_enabled(state.cluster(), PAIRS)
-    )
-    if present.points_seconds is None and is_enabled(state.cluster(), REWINDS):
+    stored = protection_of(state, stack)
+    present = stored or Protection(guards_binds=is_enabled(state.cluster(), PAIRS))
+    # Restore points retain deleted data, so an unchanged deploy must not turn them on.
+    gets_default = present.points_seconds is None and not (stored and is_deploy)
+    if points:
+        require_feature(state, "--restore-points", REWINDS)
+        present = replace(present, points_seconds=_points_seconds(points))
+    elif gets_default and is_enabled(state.cluster(), REWINDS):
         present = replace(present, points_seconds=DEFAULT_POINTS_SECONDS)
     wait_seconds = _wait_seconds(wait) if wait else present.failover_after_seconds
     if wait_seconds != 0:
@@ -158,6 +169,16 @@ def _wait_seconds(text: str) -> float | None:
         raise InvalidInputError(
             f'invalid --failover-after "{text}"',
             hint="use a duration of up to 12h, such as 10m, or never",
+        ) from None
+
+
+def _points_seconds(text: str) -> float:
+    in_hours = re.sub(r"^([0-9]{1,3})d", lambda days: f"{int(days[1]) * 24}h", text)
+    try:
+        return 0.0 if text.lower() == _OFF else float(math.ceil(_POINTS.parse(in_hours)))
+    except ValueError:
+        raise InvalidInputError(
+            f'invalid --restore-points "{text}"', hint="use a duration from 10m to 30d, or off"
         ) from None
 
 
@@ -192,7 +213,7 @@ def plan(
         for part in one.moves
     ]
     texts = {
-        "Notes": protection_text.notes(preview),
+        "Notes": protection_text.notes(preview, has_backups=state.backup.config() is not None),
         "Warnings": protection_text.warnings(preview, now),
     }
     return _change(state, stack, wanted) | texts | {"Moves": moves}
@@ -214,7 +235,9 @@ def for_deploy(
         SwarmdError: as ``plan`` and ``check_writes``.
     """
     present = protection_of(state, stack)
-    wanted = wanted_protection(state, stack, query) if "max-loss" in query else present
+    wanted = (
+        wanted_protection(state, stack, query, is_deploy=True) if "max-loss" in query else present
+    )
     if wanted != present:
         covered = Preview(state, stack, wanted, written).covered if wanted else ()
         answer = plan(state, caller, stack, wanted, written, now)
@@ -236,17 +259,25 @@ def _check_own(state: State, caller: Caller, preview: Preview) -> None:
 
 
 def _change(state: State, stack: str, wanted: Protection | None) -> Json:
-    before = _settings(protection_of(state, stack))
-    previous = {"Previous": before["MaxLoss"], "PreviousFailoverAfter": before["FailoverAfter"]}
-    return previous | _settings(wanted)
+    present = protection_of(state, stack)
+    before = _settings(present)
+    old, new = ((item.points_seconds if item else None) or 0.0 for item in (present, wanted))
+    return _settings(wanted) | {
+        "Previous": before["MaxLoss"],
+        "PreviousFailoverAfter": before["FailoverAfter"],
+        "PreviousRestorePoints": before["RestorePoints"],
+        "DeletesRestorePoints": new < old,
+    }
 
 
 def _settings(protection: Protection | None) -> Json:
-    """``FailoverAfter`` is empty if a failover does not wait."""
+    """``FailoverAfter`` is empty if a failover does not wait, and ``RestorePoints`` if they were never set."""
     wait = protection.failover_after_seconds if protection else 0.0
+    points = protection.points_seconds if protection else None
     return {
         "MaxLoss": exact_span(protection.max_loss_seconds) if protection else "",
         "FailoverAfter": _NEVER if wait is None else exact_span(wait) if wait else "",
+        "RestorePoints": "" if points is None else exact_span(points) if points else _OFF,
     }
 
 

@@ -309,6 +309,7 @@ def _render_copy(state: State, copy: VolumeCopy) -> Json:
 
 def _render_standby(state: State, standby: Standby, name: str) -> Json:
     node, source = state.nodes.get(standby.target_id), state.volumes.copy(name, standby.source_id)
+    note = "it keeps restore points, and does not survive the host" if standby.is_local else ""
     return {
         "ID": standby.id,
         "Name": name,
@@ -317,7 +318,7 @@ def _render_standby(state: State, standby: Standby, name: str) -> Json:
         "NodeState": "removed" if node is None else node.status.state.value,
         "State": "standby",
         "Services": services_of(state, source) if source else [],
-        "Note": standby.error and f"the last sync failed: {standby.error}",
+        "Note": f"the last sync failed: {standby.error}" if standby.error else note,
         "History": standby.volume(name).history.id,
         "DataAt": shown_date(standby.data_at) if standby.is_complete else "",
         "Size": standby.target.size_bytes

@@ -128,6 +128,7 @@ class Code(Enum):
     # Whether a stack would survive
     WOULD_FAIL = Wording("{services} might not survive the loss of {node}: {cause}")
     ONLY_COPY = Wording("no standby of {volumes} on {node} is complete and on a node that is up")
+    LOCAL_STANDBY = Wording("the standby of {volumes} is on the same host, and only keeps restore points")
     SOURCE_LOST = Wording("the data of {volumes} on {node} is already unavailable")
     DOWN_ALREADY = Wording("{services} is already down, and has no node to run on")
     STANDBY_LACKS_IMAGE = Wording("the node of its standby lacks an image: {quote}")

@@ -95,35 +95,45 @@ def restore_updates(
 
 
 def standby_updates(
-    state: State, node_id: str, reports: Mapping[str, StandbyProgress]
+    state: State,
+    node_id: str,
+    reports: Mapping[str, StandbyProgress],
+    local_sources: Mapping[str, StandbyProgress] | None = None,
 ) -> list[StatusUpdate]:
     """Records each side's report. A standby has many syncs, so an error is not final."""
+    local = local_sources or {}
 
     def change(key: str, current: State) -> Change | None:
-        standby, report = current.standbys.get(key), reports[key]
-        if standby is None:
+        if (standby := current.standbys.get(key)) is None:
             return None
-        has_points = node_id == standby.target_id and standby.point_terms is not None
-        report = bounded(
-            changed(report, points=_checked_points(standby, report) if has_points else ())
-        )
-        after, tracking, report = standby, report.tracking, changed(report, tracking=None)
-        if node_id == standby.target_id:
-            if standby.pair and standby.is_complete and report.has_data:  # the pair reports it
-                report = changed(report, size_bytes=standby.target.size_bytes)
-            after = changed(standby, target=report)
-        elif node_id == standby.source_id and report.ended_id:  # a restart forgets the last freeze
-            after = changed(standby, source=report)
-            if report.ended_id != standby.source.ended_id and not (
-                standby.pair and standby.data_at
-            ):
-                freezes = (*standby.freezes, report.frozen_seconds)
-                after = changed(after, freezes=freezes[-FREEZES_KEPT:])
-        if node_id == standby.source_id and is_enabled(state.cluster(), PAIRS):
-            after = changed(after, tracking=_with_tracking(standby.tracking, tracking))
+        after, sources = standby, local if standby.is_local else reports
+        if node_id == standby.target_id and key in reports:
+            after = _with_target(after, reports[key])
+        if node_id == standby.source_id and key in sources:
+            after = _with_source(current, after, sources[key])
         return None if after == standby else Update(object=after)
 
-    return effective_updates(state, {key: partial(change, key) for key in reports})
+    return effective_updates(state, {key: partial(change, key) for key in (*reports, *local)})
+
+
+def _with_target(standby: Standby, report: StandbyProgress) -> Standby:
+    points = _checked_points(standby, report) if standby.point_terms else ()
+    report = bounded(changed(report, points=points, tracking=None))
+    if standby.pair and standby.is_complete and report.has_data:  # the pair reports it
+        report = changed(report, size_bytes=standby.target.size_bytes)
+    return changed(standby, target=report)
+
+
+def _with_source(state: State, standby: Standby, report: StandbyProgress) -> Standby:
+    after, report = standby, bounded(changed(report, points=()))
+    if report.ended_id:  # a restart forgets the last freeze
+        after = changed(standby, source=changed(report, tracking=None))
+        if report.ended_id != standby.source.ended_id and not (standby.pair and standby.data_at):
+            freezes = (*standby.freezes, report.frozen_seconds)
+            after = changed(after, freezes=freezes[-FREEZES_KEPT:])
+    if is_enabled(state.cluster(), PAIRS):
+        after = changed(after, tracking=_with_tracking(standby.tracking, report.tracking))
+    return after
 
 
 def _checked_points(standby: Standby, report: StandbyProgress) -> tuple[RestorePoint, ...]:

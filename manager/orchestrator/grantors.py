@@ -30,7 +30,10 @@ def standbys_of_stack(state: State, service: Service) -> Collection[Standby]:
     names = {copy.name for member in members for copy in state.volumes.of_service(member.spec.name)}
     names.update(copy.name for copy in (state.copies_by_stack.of(stack) if stack else ()))
     return {
-        item.id: item for name in sorted(names) for item in state.standbys_by_volume.of(name)
+        item.id: item
+        for name in sorted(names)
+        for item in state.standbys_by_volume.of(name)
+        if not item.is_local
     }.values()
 
 

@@ -131,7 +131,9 @@ class VolumeData:
         """The earlier states of a history that are available, newest first, including those before it branched."""
         # Not those of its ancestors: a standby may have later writes than its time says.
         own_standbys = self.histories[key].standbys if key in self.histories else []
-        found: list[Source] = [one for one in own_standbys if one.is_available]
+        found: list[Source] = [
+            one for one in own_standbys if one.is_available and not one.standby.is_local
+        ]
         until, left = math.inf, dict(self.histories)
         while until and (data := left.pop(key, None)):
             moved = (

@@ -147,7 +147,8 @@ def unavailable_standby(state: State, loss: Loss) -> str:
     """Says that a node that is down has newer data than any source; "" if none has."""
     newest = max((one.data_at for one in loss.sources), default=0.0)
     for standby in standbys_of(state, loss.copy):
-        if standby.is_complete and not is_available(state, standby) and standby.data_at > newest:
+        is_newer = standby.is_complete and standby.data_at > newest
+        if is_newer and not (standby.is_local or is_available(state, standby)):
             is_open = standby.pair is not None and not standby.pair.is_fenced
             serving = "; if the two are only cut off together, they still serve" if is_open else ""
             return (

@@ -53,14 +53,21 @@ def standbys_of(state: State, copy: VolumeCopy) -> list[Standby]:
     )
     return sorted(
         found,
-        key=lambda one: (is_available(state, one), one.is_complete, one.data_at, one.id),
+        key=lambda one: (
+            is_available(state, one),
+            one.is_complete,
+            not one.is_local,
+            one.data_at,
+            one.id,
+        ),
         reverse=True,
     )
 
 
 def complete_standby(state: State, copy: VolumeCopy) -> Standby | None:
-    """The best standby with data of the copy. Its node may be down."""
-    return next((one for one in standbys_of(state, copy) if one.is_complete), None)
+    """The best standby with data of the copy on another node, which may be down."""
+    remote = (standby for standby in standbys_of(state, copy) if not standby.is_local)
+    return next((standby for standby in remote if standby.is_complete), None)
 
 
 def needs_recovery(state: State, copy: VolumeCopy) -> bool:
@@ -71,7 +78,7 @@ def needs_recovery(state: State, copy: VolumeCopy) -> bool:
 
 
 def is_available(state: State, standby: Standby) -> bool:
-    """Whether a recovery can use it now."""
+    """Whether its data can be read now. A recovery can use it, unless it is local."""
     return standby.is_complete and not is_node_lost(state, standby.target_id)
 
 

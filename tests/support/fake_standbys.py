@@ -52,6 +52,7 @@ class StandbyAgents:
     pairs: dict = field(default_factory=lambda: defaultdict(dict))
     """By target and standby."""
     _reports: dict = field(default_factory=lambda: defaultdict(dict))
+    _local_sources: dict = field(default_factory=lambda: defaultdict(dict))
     _spools: dict = field(default_factory=lambda: defaultdict(dict))
     _unreported: set = field(default_factory=set)
     _since: dict = field(default_factory=dict)
@@ -62,6 +63,7 @@ class StandbyAgents:
     def restart(self, node_id, *, has_rebooted=False):
         """The agent loses what it has in memory."""
         self._reports.pop(node_id, None)
+        self._local_sources.pop(node_id, None)
         self._spools.pop(node_id, None)
         for pair in self.pairs[node_id].values():
             pair.restart(has_rebooted=has_rebooted)
@@ -82,6 +84,7 @@ class StandbyAgents:
         reports, due = self._reports[key], self._step_pairs(key, assigned.values(), now)
         for standby_id in sorted(self.stored[key].keys() - assigned.keys()):
             self._keep(key, standby_id, now)
+        local = self._local_sources[key]
         for one in assigned.values():
             report = reports.get(one.id, StandbyProgress())
             if not one.volumes:
@@ -92,14 +95,15 @@ class StandbyAgents:
             elif one.activation and one.activation.id != report.ended_id:
                 report = self._activate(one, now) or report
             elif one.sync_id not in ("", report.ended_id):
-                step = self._read if key == one.source_id else self._receive
+                self._read_local(one, local, now)
+                step = self._receive if key == one.target_id else self._read
                 report = step(one, now) or report
             is_stored = one.id in self.stored[key]
             is_damaged = is_stored and one.id in self.damaged
             has_data = is_stored and not is_damaged
             reports[one.id] = replace(report, has_data=has_data, is_damaged=is_damaged)
         changes = self._inventory_changes(state, key, now, new_id)
-        changes += (update.change(state) for update in standby_updates(state, key, reports))
+        changes += (update.change(state) for update in standby_updates(state, key, reports, local))
         if changes and self.pairs[key]:  # one entry cannot change a standby twice
             due = now
         changes = changes or self._pair_changes(state, key, now)
@@ -167,6 +171,11 @@ class StandbyAgents:
                 volume.is_damaged = standby_id in self.damaged
                 kind = "damaged-standby" if volume.is_damaged else "standby"
                 self._install(node_id, name + kept_suffix(kind, now), volume)
+
+    def _read_local(self, assigned, reports, now):
+        known = reports.get(assigned.id, StandbyProgress())
+        if assigned.source_id == assigned.target_id and known.ended_id != assigned.sync_id:
+            reports[assigned.id] = self._read(assigned, now) or known
 
     def _read(self, assigned, now):
         key = assigned.sync_id

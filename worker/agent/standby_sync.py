@@ -100,20 +100,23 @@ class StandbySync:
             self._deleted.intersection(deleting),
         )
         self._targets.assign(self._kept)
-        self.sources.assign(
-            {one.id: one for one in standbys if one.source_id == node_id != one.target_id}
-        )
+        self.sources.assign({one.id: one for one in standbys if one.source_id == node_id})
 
     def reports(self) -> dict[str, StandbyProgress]:
         """The progress of each standby that has something to report."""
         found = {key: one.progress for key, one in self._targets.active().items() if one.is_loaded}
-        found |= {
-            key: replace(source.progress, tracking=source.tracking.report())
-            for key, source in self.sources.active().items()
-            if source.progress.ended_id or source.tracking.report() != ChangeTracking()
-        }
+        found |= self.source_reports(is_local=False)
         found |= {key: StandbyProgress(ended_id=key) for key in sorted(self._deleted)}
         return dict(islice(found.items(), MOVE_REPORTS_MAX))
+
+    def source_reports(self, *, is_local: bool) -> dict[str, StandbyProgress]:
+        """Local standbys are reported separately, because their targets report under the same ids."""
+        return {
+            key: replace(source.progress, tracking=source.tracking.report())
+            for key, source in self.sources.active().items()
+            if (key in self._kept) == is_local
+            if source.progress.ended_id or source.tracking.report() != ChangeTracking()
+        }
 
     def pair_reports(self) -> PairReports:
         """Of each pair that has something to report."""
@@ -123,7 +126,9 @@ class StandbySync:
             if source.assigned.pair
         }
         found |= {
-            key: report for key, pair in self._pairs.active().items() if (report := pair.report())
+            key: replace(report, freezes=found.get(key, report).freezes)
+            for key, pair in self._pairs.active().items()
+            if (report := pair.report())
         }
         # Those of targets first: a failover waits for them.
         return PairReports(pairs=dict(islice(reversed(found.items()), MOVE_REPORTS_MAX)))

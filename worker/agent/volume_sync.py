@@ -159,6 +159,7 @@ class VolumeSync:
             parts={key: one.progress for key, one in self._parts.active().items()},
             restores={key: one.progress for key, one in self._restores.active().items()},
             standbys=self.standbys.reports(),
+            local_sources=self.standbys.source_reports(is_local=True),
             read_checks=self._read_checks.results,
             leftovers=tuple(self._volumes.membership.leftovers()[:MOVE_REPORTS_MAX]),
             comparisons={key: copy.result for key, copy in old_copies if copy.result},
@@ -178,6 +179,7 @@ class VolumeSync:
         """Follows the assignments until cancelled. Stored ones only protect volumes, and continue pairs."""
         changed = self._volumes.changed
         async with asyncio.TaskGroup() as group:
+            self._group = group
             group.create_task(self.standbys.run())
             await changed.until(lambda: self.standbys.is_assigned)
             group.create_task(self._remove_expired())
@@ -218,10 +220,11 @@ class VolumeSync:
 
     def _target_dependencies(self) -> "TargetDependencies":
         from worker.volumes.peers.dialing import TargetDependencies  # noqa: PLC0415 - rarely needed
+        from worker.volumes.peers.loopback import LoopbackLinks  # noqa: PLC0415 - as above
 
         return TargetDependencies(
             volumes=self._volumes,
-            links=self._links,
+            links=LoopbackLinks(self._links, self._node_id, self.serve_node, lambda: self._group),
             pull=self._pull,
             has_image=self._images.has,
             settle=self._settle,

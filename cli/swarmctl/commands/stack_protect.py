@@ -12,7 +12,13 @@ from cli.swarmctl.follow import Operation, follow
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.status_screen import StatusScreen
 from cli.swarmctl.prompt import confirm
-from cli.swarmctl.protection import FAILOVER_AFTER, OFF, plan_lines, request_protection
+from cli.swarmctl.protection import (
+    FAILOVER_AFTER,
+    OFF,
+    RESTORE_POINTS,
+    plan_lines,
+    request_protection,
+)
 from common.model.stack import STACK_LABEL
 from common.operation import DRILL, OperationState, Status
 from common.system.stopwatch import Stopwatch
@@ -35,47 +41,53 @@ _FAILURES_MAX: Final = 10
         "--failover-after DURATION",
         'Wait this long for a lost host; "never" leaves it to `node recover` (default 0s, or the present value)',
     ),
+    option(
+        "--restore-points DURATION",
+        'Keep restore points this long, from 10m to 30d, or "off" (default 24h, or the present value)',
+    ),
     switch("--off", "End the protection, and delete the standbys that no label asks for"),
     switch("--dry-run", "Show what it would do, and change nothing"),
-    switch("-y --yes", "Do not prompt before moving volumes"),
+    switch("-y --yes", "Do not prompt before moving volumes or deleting restore points"),
     switch("-d --detach", "Exit immediately instead of waiting for the standbys"),
 )
 def protect(  # noqa: PLR0913 - one for each flag
     stack: str,
     max_loss: str | None,
     failover_after: str | None,
+    restore_points: str | None,
     *,
     off: bool,
     dry_run: bool,
     yes: bool,
     detach: bool,
 ) -> None:
-    """Make a stack survive the loss of a host.
+    """Make a stack survive the loss of a host, and keep restore points.
 
     Another node keeps a standby of its volumes, and takes over if their host is lost. That covers every service and
     job that uses them, also those added later, until --off. The exit code is 0 once the standbys are complete,
-    and a drill finds that the stack's services survive.
+    and a drill finds that the stack's services survive. On a single host, --failover-after never keeps the standby
+    there, only for its restore points.
     """
     if max_loss is not None and (off or max_loss.lower() in ("", OFF)):
         raise wrong_usage(
             "--max-loss needs a duration such as 5m, and cannot be combined with --off"
         )
-    if failover_after is not None and (off or not failover_after):
-        raise wrong_usage(
-            '--failover-after needs a duration such as 10m or "never", and cannot be combined with --off'
-        )
+    options = _given(FAILOVER_AFTER, failover_after, "never", off=off)
+    options |= _given(RESTORE_POINTS, restore_points, OFF, off=off)
     client, failover, screen = current_client(), Failover(Stopwatch()), StatusScreen()
 
     def post(**flags: str) -> dict[str, Any]:
-        flags |= {FAILOVER_AFTER: failover_after} if failover_after else {}
+        flags |= options
         return request_protection(client, failover, stack, OFF if off else max_loss or "", **flags)
 
     if off:
-        was_protected = post(**{"dry-run": str(int(dry_run))})["Previous"]
+        ended = post(**{"dry-run": str(int(dry_run))})
+        was_protected = ended["Previous"]
         if not (was_protected or _service_ids(client, stack)):
             raise failure(f"nothing found in stack: {stack}")
         result = "would no longer be" if dry_run else "is no longer"
         effect = " That ends its failover, and the standbys that no label asks for."
+        effect += " It deletes the restore points." if ended.get("DeletesRestorePoints") else ""
         echo(
             f"Stack {stack} {result} protected.{effect}"
             if was_protected
@@ -88,11 +100,19 @@ def protect(  # noqa: PLR0913 - one for each flag
     screen.warn(plan["Warnings"])
     if dry_run:
         return
-    if plan["Moves"] and not yes:
+    if (plan["Moves"] or plan.get("DeletesRestorePoints")) and not yes:
         confirm("Nothing was changed.")
     post(moves=str(int(bool(plan["Moves"]))))
     if not detach:
         _await_protection(client, stack, screen)
+
+
+def _given(name: str, value: str | None, word: str, *, off: bool) -> dict[str, str]:
+    if value is not None and (off or not value):
+        raise wrong_usage(
+            f'--{name} needs a duration such as 10m or "{word}", and cannot be combined with --off'
+        )
+    return {name: value} if value else {}
 
 
 def _await_protection(client: Client, stack: str, screen: StatusScreen) -> None:

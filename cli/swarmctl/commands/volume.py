@@ -132,6 +132,8 @@ def _placement(copy: Mapping[str, Any]) -> dict[str, str]:
         at = copy["DataAt"]
         lack = "damaged" if copy.get("IsDamaged") else "no data yet"
         details.insert(0, f"as of {formatting.ago(at, now()).lower()}" if at else lack)
+        if copy.get("SourceID") == copy["NodeID"]:
+            details.insert(0, "local")
     return {
         "Services": ",".join(copy.get("Services") or ()),
         "State": state,

@@ -13,7 +13,7 @@ from cli.swarmctl.compose.faults import Fault, FaultyFileError, key_text
 from cli.swarmctl.compose.ordering import in_planned_order, is_updating, service_changes
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step, unchanged_spec, unsupported
 from cli.swarmctl.compose.project import Project, full_name
-from cli.swarmctl.compose.protection import wanted_loss, wanted_wait
+from cli.swarmctl.compose.protection import wanted_loss, wanted_options
 from cli.swarmctl.compose.shipping import BIND
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.service_files import with_ids
@@ -91,7 +91,9 @@ def forecast(
     by_line = dict(enumerate(steps, len(lines) + 1))
     body = io.BytesIO("".join([*lines, *(_line(step, present) for step in steps)]).encode())
     path, asked = f"/swarmd/stacks/{stack.name}/check", {"warnings": "1"} if is_whole else {}
-    asked |= {} if max_loss is None else {"max-loss": max_loss, **wanted_wait(project.extensions)}
+    asked |= (
+        {} if max_loss is None else {"max-loss": max_loss, **wanted_options(project.extensions)}
+    )
     try:
         answer = json.loads(b"".join(client.upload(path, body, content="text/plain", **asked)))
     except ApiError as error:

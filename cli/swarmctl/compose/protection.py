@@ -13,7 +13,7 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.protection import (
-    FAILOVER_AFTER,
+    FIELDS,
     OFF,
     OLDER_MANAGER,
     Json,
@@ -33,11 +33,11 @@ def wanted_loss(extensions: Mapping[str, Any]) -> str | None:
     return None if wanted is None else ("" if wanted else OFF)
 
 
-def wanted_wait(extensions: Mapping[str, Any]) -> dict[str, str]:
-    """The parameter ``failover-after``, if the files have it."""
+def wanted_options(extensions: Mapping[str, Any]) -> dict[str, str]:
+    """The other parameters that the files have."""
     wanted = own_settings(extensions).get("protect")
-    wait = wanted.get(FAILOVER_AFTER) if isinstance(wanted, dict) else None
-    return {FAILOVER_AFTER: wait} if wait else {}
+    given = wanted if isinstance(wanted, dict) else {}
+    return {name: given[name] for name in FIELDS if given.get(name)}
 
 
 def ignored(project: Project) -> Project:
@@ -60,14 +60,15 @@ def change_of(project: Project, plan: Json | None) -> Json:
     """
     if plan is None and wanted_loss(project.extensions) not in (None, OFF):
         raise failure(OLDER_MANAGER)
-    check_understood(wanted_wait(project.extensions), plan or {})
+    check_understood(wanted_options(project.extensions), plan or {})
     return plan if plan and _differences(plan) else {}
 
 
 def _differences(plan: Json) -> tuple[Difference, ...]:
+    keys = {"MaxLoss": "Previous"} | {field: f"Previous{field}" for field in FIELDS.values()}
     return tuple(
         Difference(f"Protection.{key}", plan[previous] or None, plan[key] or None)
-        for key, previous in (("MaxLoss", "Previous"), ("FailoverAfter", "PreviousFailoverAfter"))
+        for key, previous in keys.items()
         if plan.get(previous) != plan.get(key)
     )
 
@@ -80,8 +81,9 @@ def step_of(stack: str, plan: Json) -> Step:
 def apply(client: Client, failover: Failover, stack: str, plan: Json, screen: Screen) -> None:
     """Stores the change. It belongs to no release, so it stays if the deploy fails."""
     flags = {"deploy": "1"}
-    if plan["MaxLoss"] and plan.get("FailoverAfter") != plan.get("PreviousFailoverAfter"):
-        flags[FAILOVER_AFTER] = plan["FailoverAfter"] or "0s"
+    for name, field in FIELDS.items():
+        if plan["MaxLoss"] and plan.get(field) != plan.get(f"Previous{field}"):
+            flags[name] = plan[field] or "0s"
     request_protection(client, failover, stack, plan["MaxLoss"] or OFF, **flags)
     screen.say(f"{'Protecting' if plan['MaxLoss'] else 'Ending the protection of'} stack {stack}")
     for line in plan_lines(plan):

@@ -583,11 +583,17 @@ class Protect(Object):
     """True, false, or a mapping. An empty value, as from an unset variable, must not pass for either."""
 
     def __init__(self) -> None:
-        wait = Converted(
-            lambda text, at: "never" if text == "never" else short_forms.duration(text, at),
-            "a duration such as 10m, or never",
-        )
-        fields = {"max-loss": DURATION, "failover-after": wait}
+        def duration_or(word: str) -> Converted:
+            return Converted(
+                lambda text, at: word if text == word else short_forms.duration(text, at),
+                f"a duration such as 10m, or {word}",
+            )
+
+        fields = {
+            "max-loss": DURATION,
+            "failover-after": duration_or("never"),
+            "restore-points": duration_or("off"),
+        }
         super().__init__(fields, short=BOOLEAN.read, takes_null=True)
 
     @override

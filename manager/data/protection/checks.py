@@ -14,6 +14,7 @@ from manager.cluster.quorum import can_be_lost, why_no_quorum
 from manager.data.moves.colocation import Colocation
 from manager.data.protection.preview import Preview
 from manager.data.standbys import targets
+from manager.data.standbys.local import allows_local, is_single_host, may_be_local
 from manager.services.protection_conflicts import conflict_of
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -38,8 +39,14 @@ def check_swarm(state: State, stack: str, protection: Protection) -> None:
     Raises:
         ConflictError: nothing can fail over in this swarm.
     """
-    if len(state.nodes) <= 1:
-        hint = f"add two hosts, and make all three managers; or add one, and {_WITHOUT_FAILOVER}"
+    if is_single_host(state) and not allows_local(protection):
+        points = "--restore-points 24h " if protection.points_seconds == 0 else ""
+        hint = (
+            f"`swarmctl stack protect --failover-after never {points}{stack}` keeps restore points on it. To survive "
+            "its loss, add a host; for an automatic failover add two, and make all three managers"
+        )
+        if points and protection.failover_after_seconds is None:
+            hint = "its standby would only keep restore points: leave them on, or end the protection with --off"
         raise _refusal(stack, "the swarm has only one host", hint)
     _check_quorum(state, stack, protection, ())
 
@@ -112,6 +119,8 @@ def _check_source(preview: Preview, group: VolumeGroup) -> None:
 
 def _check_second_node(preview: Preview, group: VolumeGroup) -> None:
     _check_quorum(preview, preview.stack, preview.protection, (group.node_id,))
+    if may_be_local(preview, group):
+        return
     usable = (
         one.target_id != group.node_id
         and is_available(preview, one)
@@ -147,7 +156,7 @@ def _check_unplaced(preview: Preview, group: VolumeGroup) -> None:
     reasons = {one.id: targets.why_cannot_take_over(preview, group, one) for one in nodes}
     suitable = [key for key, why in reasons.items() if not why]
     _check_quorum(preview, preview.stack, preview.protection, suitable[:1])
-    if not suitable[1:]:
+    if not (suitable[1:] or is_single_host(preview)):
         volumes = named("volume", sorted({one.volume.name for one in group.users}))
         node = next(one for one in nodes if reasons[one.id])
         reason = f"fewer than two nodes can have {volumes} ({node_name(node)}: {reasons[node.id]})"

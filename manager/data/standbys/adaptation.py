@@ -80,5 +80,5 @@ def _is_adaptable(state: State, group: VolumeGroup, standby: Standby) -> bool:
         and standby.activation is None
         and not is_used_by_move(state, standby)
         and not targets.is_failing(standby)
-        and not targets.why_cannot_take_over(state, group, target)
+        and (standby.is_local or not targets.why_cannot_take_over(state, group, target))
     )

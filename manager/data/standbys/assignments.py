@@ -14,7 +14,8 @@ from manager.volumes.standbys import is_used_by_recovery
 
 def standby_assignments(state: State, node_id: str) -> tuple[AssignedStandby, ...]:
     """Only the target gets the images, with their registry credentials."""
-    standbys = (*state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id))
+    sent = (standby for standby in state.standbys_by_source.of(node_id) if not standby.is_local)
+    standbys = (*sent, *state.standbys_by_target.of(node_id))
     return tuple(
         _deleting(state, one)
         if one.is_deleting
@@ -40,16 +41,19 @@ def _deleting(state: State, standby: Standby) -> AssignedStandby:
 
 def _assigned(state: State, standby: Standby, *, is_target: bool) -> AssignedStandby:
     source = state.nodes.get(standby.source_id)
+    address = "" if source is None else share_address(source)
     return AssignedStandby(
         id=standby.id,
         volumes={one.name: one.created_at for one in (*standby.volumes, *standby.joining)},
         source_id=standby.source_id,
         target_id=standby.target_id,
-        source_address="" if source is None else share_address(source),
+        source_address="local" if standby.is_local else address,  # without one it would be relayed
         sync_id=standby.sync_id,
-        images=images_of(tasks_of_standby(state, standby)) if is_target else (),
+        images=images_of(tasks_of_standby(state, standby))
+        if is_target and not standby.is_local
+        else (),
         activation=_activation(state, standby) if is_target else None,
-        has_last_writes=standby.has_last_writes and not is_target,
+        has_last_writes=standby.has_last_writes and (standby.is_local or not is_target),
         joining=tuple(one.name for one in standby.joining),
         pair=_terms(standby),
         point_terms=standby.point_terms,

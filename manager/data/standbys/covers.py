@@ -43,7 +43,7 @@ def covers(state: State, group: VolumeGroup) -> Iterator[Cover]:
     holding: dict[str, set[str]] = {}
     for copy in group.copies:
         for standby in standbys_of(state, copy):
-            if standby.is_complete and standby.source_id == group.node_id:
+            if standby.is_complete and standby.source_id == group.node_id and not standby.is_local:
                 holding.setdefault(standby.id, set()).add(copy.name)
     ranked = sorted(
         (state.standbys[key] for key in holding),

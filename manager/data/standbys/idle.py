@@ -112,9 +112,13 @@ def _services(state: State, copy: VolumeCopy) -> list[str]:
 
 def idle_text(state: State, standby: Standby) -> str:
     """Says that the standby outlasts the services of its volumes, and how to end it; "" if it does not."""
-    names = [copy.name for copy in idle_copies(state, standby)]
-    if not names:
+    copies = idle_copies(state, standby)
+    if not (names := [copy.name for copy in copies]):
         return ""
+    if standby.is_local:  # on its node, `volume rm` would remove the volumes themselves
+        text = f"the local standby of {named('volume', names)} stays without a service"
+        stack = copies[0].standby_stack
+        return f"{text}: `swarmctl stack protect --off {stack}` ends it" if stack else text
     host = name_of_node(state, standby.target_id)
     return (
         f"the standby of {named('volume', names)} stays on {host} without a service: "

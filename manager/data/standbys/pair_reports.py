@@ -26,7 +26,7 @@ def with_report(
     if standby.pair is None:
         return standby
     if node_id == standby.source_id:
-        return replace(standby, freezes=report.freezes or standby.freezes)
+        standby = replace(standby, freezes=report.freezes or standby.freezes)
     if node_id != standby.target_id or report.status is None:
         return standby
     standby = replace(standby, pair=replace(standby.pair, status=report.status))

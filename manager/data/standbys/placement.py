@@ -11,6 +11,7 @@ from manager.data.recovery.retirement import detach, retire, retire_unwanted
 from manager.data.standbys import targets
 from manager.data.standbys.adaptation import adapted_standby, without_leavers
 from manager.data.standbys.idle import with_dropped_volumes
+from manager.data.standbys.local import may_be_local
 from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change, Create, Update
 from manager.store.decision import Decision, NewId
@@ -139,18 +140,32 @@ def _wanted(state: State, group: VolumeGroup, now: float, new_id: NewId) -> list
     known = _known(state, group)
     if any(copy.move_id or is_missing(copy) for copy in group.copies):
         return known
-    known = [one for one in known if _may_read(state, group, one)]
+    known = [one for one in known if one.is_local or _may_read(state, group, one)]
     current = [one for one in known if copied_group(state, one)]
     adapted = None if current else adapted_standby(state, group, known, now)
-    best = adapted or _best(state, group, current, now, new_id)
+    remote = [standby for standby in current if not standby.is_local]
+    best = adapted or _best(state, group, remote, now, new_id)
     if best is None:
-        return known
+        return _with_local(state, group, known, new_id)
     if best.is_complete and not best.joining:
         return [best]
     earlier = (
         next((one for one in known if _has_data_of(one, copy)), None) for copy in group.copies
     )
     return [best, *{one.id: one for one in earlier if one and one.id != best.id}.values()]
+
+
+def _with_local(
+    state: State, group: VolumeGroup, known: list[Standby], new_id: NewId
+) -> list[Standby]:
+    """The standbys of a group for which no other node is suitable."""
+    local = next((item for item in known if item.is_local and copied_group(state, item)), None)
+    if local and local.is_complete and not local.joining:
+        return [standby for standby in known if standby is local or not standby.is_local]
+    if local or not may_be_local(state, group) or targets.why_no_source(state, group):
+        return known
+    node = state.nodes[group.node_id]
+    return [_new(with_dropped_volumes(state, group, node), node, {}, new_id()), *known]
 
 
 def _may_read(state: State, group: VolumeGroup, standby: Standby) -> bool:

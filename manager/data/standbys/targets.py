@@ -65,6 +65,8 @@ def drawbacks(state: State, group: VolumeGroup, node: Node, unable: Container[st
 
 def is_failing(standby: Standby) -> bool:
     """Whether its syncs fail for a reason that another target may not have."""
+    if standby.is_local:  # any other target replaces it anyway
+        return False
     if standby.failures and standby.target.is_full:
         return True
     # A source that the target cannot reach reports nothing, so its last error may be of a much earlier sync.

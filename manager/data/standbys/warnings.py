@@ -6,6 +6,7 @@ from typing import Final
 from common.features import PAIRS, supports
 from common.model.service import Service
 from manager.data.standbys import syncs, targets
+from manager.data.standbys.local import may_be_local
 from manager.store.state import State
 from manager.volumes.claims import has_options, is_node_lost
 from manager.volumes.groups import VolumeGroup, group_of
@@ -22,7 +23,7 @@ def unplaced_warnings(state: State, service: Service) -> list[str]:
             continue
         group = group_of(state, copy)
         why = targets.outdated_source(state, copy.node_id) or targets.why_no_target(state, group)
-        if why and wanted_interval(group):
+        if why and wanted_interval(group) and not may_be_local(state, group):
             return [f"service {service.spec.name} has no standby: {why}"]
     return []
 

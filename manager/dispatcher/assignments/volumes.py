@@ -77,7 +77,7 @@ def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[Stat
         *progress_reports.move_updates(state, node_id, reports.moves),
         *backup_reports.part_updates(state, node_id, reports.parts),
         *progress_reports.restore_updates(state, node_id, reports.restores),
-        *progress_reports.standby_updates(state, node_id, reports.standbys),
+        *progress_reports.standby_updates(state, node_id, reports.standbys, reports.local_sources),
         *read_check_updates(state, node_id, reports.read_checks),
         *comparison_updates(state, node_id, reports.comparisons),
         *leftover_updates(state, node_id, reports.leftovers),
@@ -86,7 +86,7 @@ def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[Stat
 
 def _work_entries(reports: MoveReports) -> int:
     work = (reports.moves, reports.parts, reports.restores, reports.standbys, reports.comparisons)
-    return max(map(len, (*work, reports.read_checks, reports.leftovers)))
+    return max(map(len, (*work, reports.read_checks, reports.leftovers, reports.local_sources)))
 
 
 def volume_kind(clock: Clock) -> AssignmentKind:

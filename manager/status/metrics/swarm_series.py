@@ -138,7 +138,9 @@ class SwarmSeries:
 
     def _add_standbys(self) -> int:
         """Returns the number of volumes with a complete standby. Of two on one node, the newer counts."""
-        complete = (one for one in self._state.standbys.values() if one.is_complete)
+        complete = (
+            one for one in self._state.standbys.values() if one.is_complete and not one.is_local
+        )
         newest = {
             (name, name_of_node(self._state, standby.target_id)): standby
             for standby in sorted(complete, key=lambda one: one.data_at)

@@ -14,6 +14,7 @@ from common.text.wording import and_more, named
 from manager.cluster.quorum import keeps_quorum
 from manager.cluster.reasons import Code, Reason, swarmctl
 from manager.data.standbys import failover, idle, placement, syncs, targets
+from manager.data.standbys.local import is_single_host, may_be_local
 from manager.data.standbys.warnings import long_pause, why_untracked
 from manager.orchestrator.grantors import will_be_locked
 from manager.status.problems.drill import loss
@@ -129,8 +130,11 @@ class StandbyCheck:
     def _of_standby(self, group: VolumeGroup, interval: float) -> Iterator[Problem]:
         state = self._state
         standbys = [one for one in standbys_of(state, group.copies[0]) if copied_group(state, one)]
+        is_local = may_be_local(state, group)
+        standbys = [standby for standby in standbys if is_local or not standby.is_local]
         if not standbys or not is_available(state, best := standbys[0]):
-            reasons = [*map(self._progress, standbys), targets.why_unplaced(state, group)]
+            why_unplaced = targets.why_no_source if is_local else targets.why_unplaced
+            reasons = [*map(self._progress, standbys), why_unplaced(state, group)]
             reasons += self._avoided(standbys)
             if not any(reasons):
                 reasons = ["the first copy has not started yet"]
@@ -145,17 +149,28 @@ class StandbyCheck:
             yield _problem(group, "standby-late", "standby is late", reason, *others)
         if repair := failover.why_needs_repair(state, best):
             reasons = [repair.text(state), "" if is_late else self._progress(best)]
-            if best.error and best.tracking.has_missed_write:
+            if best.error and best.tracking.has_missed_write and not best.is_local:
                 move = swarmctl("volume move", group.copies[0].name, host)
                 reasons.append(
                     f"if it is too large to sync without tracking, run `{move}`, which reads all data; or turn it "
                     f"on again: delete change-tracking-off in the data root of {name_of_node(state, group.node_id)}"
                 )
             yield _problem(group, "standby-needs-repair", "standby needs repair", *reasons)
+        if best.is_local:
+            yield from self._still_local(group, standbys[1:])
+            return
         why = targets.why_cannot_take_over(state, group, state.nodes[best.target_id])
         if why := why or best.target.image_error:
             reason = f"node {host} has its standby, but could not start its services: {why}"
             yield _problem(group, "standby-unusable", f"standby unusable on {host}", reason)
+
+    def _still_local(self, group: VolumeGroup, others: Sequence[Standby]) -> Iterator[Problem]:
+        """With a second node, the user may expect that it has the data."""
+        if not is_single_host(self._state):
+            reason = Reason(Code.LOCAL_STANDBY, volumes=group.names).text(self._state)
+            causes = (*map(self._progress, others), targets.why_unplaced(self._state, group))
+            problem = _problem(group, "standby-local", "standby on the same host", reason, *causes)
+            yield replace(problem, is_note=not any(standby.error for standby in others))
 
     def _avoided(self, standbys: Sequence[Standby]) -> list[str]:
         avoided = placement.avoided_nodes(standbys, self._now).keys()

@@ -20,6 +20,7 @@ from manager.data.protection.checks import placed_groups, why_too_many_volumes
 from manager.data.protection.preview import Preview
 from manager.data.standbys import stops, targets
 from manager.data.standbys.covers import needed_names
+from manager.data.standbys.local import is_single_host, stays_local
 from manager.data.standbys.warnings import long_pause, why_untracked
 from manager.status.problems.drill.report import NodeResult
 from manager.status.problems.drill.survival import Survival, survival
@@ -97,7 +98,8 @@ def with_drill(
 
 
 def _conclusion(state: State, found: Survival) -> Iterator[str]:
-    yield drill_advice(may_drill=unfiltered(state) is state)
+    if not is_single_host(state):
+        yield drill_advice(may_drill=unfiltered(state) is state)
     yield f"It {sentence(state, found)}"
     if found.has_times and (loss := found.cut_off_loss_seconds) > found.pause_loss_seconds:
         yield (
@@ -133,7 +135,8 @@ def _of_group(state: State, group: VolumeGroup, now: float, *, must_move: bool) 
 def _of_standby(state: State, group: VolumeGroup, name: str, now: float) -> Row:
     standbys = _standbys(state, group)
     if not standbys:
-        return Row(name, "waiting for a standby", error=targets.why_unplaced(state, group))
+        why = targets.why_no_source if stays_local(state, group) else targets.why_unplaced
+        return Row(name, "waiting for a standby", error=why(state, group))
     whole = (one for one in standbys if is_available(state, one) and _is_whole(group, one))
     if best := next(whole, None):
         source, target = (name_of_node(state, one) for one in (group.node_id, best.target_id))
@@ -141,14 +144,16 @@ def _of_standby(state: State, group: VolumeGroup, name: str, now: float) -> Row:
             return Row(name, f"repairing the standby on {target}", error=best.error)
         if stops.unsynced_services(stops.noted(state, best, now)):
             return Row(name, f"syncing the last writes to {target}", error=best.error)
-        return Row(name, f"on {source}, standby on {target}", _DONE)
+        place = "the same host" if best.is_local else target
+        return Row(name, f"on {source}, standby on {place}", _DONE)
     first = standbys[0]
     return Row(name, f"copying to {name_of_node(state, first.target_id)}", error=first.error)
 
 
 def _standbys(state: State, group: VolumeGroup) -> list[Standby]:
     found = {one.id: one for copy in group.copies for one in standbys_of(state, copy)}.values()
-    return [one for one in found if one.source_id == group.node_id and copied_group(state, one)]
+    wanted = (standby for standby in found if not standby.is_local or stays_local(state, group))
+    return [one for one in wanted if one.source_id == group.node_id and copied_group(state, one)]
 
 
 def _is_whole(group: VolumeGroup, standby: Standby) -> bool:

@@ -68,7 +68,7 @@ def _bound_volumes(state: State, node: Node) -> Iterator[Row]:
     """Those whose services need a bind, a device or a port that the standby's host lacks."""
     for group in groups_on(state, node.id):
         for standby in standbys_of(state, group.copies[0])[:1]:
-            target = state.nodes.get(standby.target_id)
+            target = None if standby.is_local else state.nodes.get(standby.target_id)
             if target and (why := why_host_unfit(state, group, target)):
                 for name in group.names:
                     yield Row(name, f"volume {name} cannot be handed over: {why.text(state)}")

@@ -15,6 +15,7 @@ from manager.cluster.reasons import Code, Reason
 from manager.data.protection.checks import placed_groups
 from manager.data.protection.preview import Preview
 from manager.data.standbys.failover import why_needs_repair
+from manager.data.standbys.local import may_be_local
 from manager.orchestrator.slots import is_wanted
 from manager.services.stacks.history import services_of
 from manager.status.problems.drill import loss
@@ -50,7 +51,7 @@ class Survival:
     reasons: tuple[Reason, ...] = ()
     """For the result, the most serious first."""
     faults: tuple[Reason, ...] = ()
-    """Those that fail ``stack protect``. It only warns about the quorum, failed pulls and uncovered data."""
+    """Those that fail ``stack protect``. It only warns about the quorum, pulls, local standbys and uncovered data."""
     notes: tuple[Reason, ...] = ()
     failover_after_seconds: float | None = 0.0
     seconds: float = 0.0
@@ -91,7 +92,7 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
             (gaps if node.is_only_manager and not has_data else reasons).append(reason)
     wait = preview.protection.failover_after_seconds
     why = why_no_quorum(state, [group.node_id for group in groups])
-    if wait is None and why and why.code is Code.DATA_ON_ONLY_MANAGER:
+    if wait is None and standbys and why and why.code is Code.DATA_ON_ONLY_MANAGER:
         gaps.append(Reason(Code.LOST_WITH_SWARM, node=why.node))
     if reasons:
         result = Survives.NO
@@ -105,7 +106,7 @@ def survival(state: State, stack: str, nodes: Sequence[NodeResult] | None, now: 
         stack=stack,
         result=result,
         reasons=(*reasons, *gaps),
-        faults=tuple(faults),
+        faults=tuple(why for why in faults if why.code is not Code.LOCAL_STANDBY),
         notes=tuple(loss.pair_notes(state, standbys)),
         failover_after_seconds=wait,
     )
@@ -143,6 +144,8 @@ def _why_no_copy(state: State, group: VolumeGroup) -> Reason | None:
     host, standby = name_of_node(state, group.node_id), complete_standby(state, group.copies[0])
     if is_node_lost(state, group.node_id) or any(map(has_disappeared, group.copies)):
         return Reason(Code.SOURCE_LOST, volumes=group.names, node=host)
+    if standby is None and may_be_local(state, group):
+        return Reason(Code.LOCAL_STANDBY, volumes=group.names)
     if standby is None or not is_available(state, standby):
         return Reason(Code.ONLY_COPY, volumes=group.names, node=host)
     target = state.nodes[standby.target_id]
