@@ -85,6 +85,9 @@ def test_one_host_keeps_a_local_standby_that_continues_after_a_restart(tmp_path)
         assert copied("log") == ["started\n"]
         assert "only keeps restore points" in host.ctl("status").stderr
         assert "standby (local" in host.ctl("volume", "ls", "--all-nodes").stdout
+        shorter = host.ctl("stack", "protect", "--restore-points", "1h", "shop", check=False)
+        assert "older than 1h" in shorter.stdout
+        assert "pass --yes" in shorter.stderr
 
         host.stop()
         (volumes / "shop_data/_data/later").write_text("row")

@@ -50,7 +50,7 @@ from manager.volumes.groups import (
 from manager.volumes.history_notes import successor_of
 from manager.volumes.locks import lock_of_move, moving_text
 from manager.volumes.needed_features import features_to_store
-from manager.volumes.standbys import complete_standby
+from manager.volumes.standbys import complete_standby, standbys_of
 
 if TYPE_CHECKING:
     from manager.volumes.group_nodes import GroupNode
@@ -410,10 +410,12 @@ def missing_text(state: State, copy: VolumeCopy) -> str:
         )
     has_others = any(map(has_data, state.volumes.named(copy.name)))
     choose = f"choose another copy with `swarmctl volume use {copy.name} NODE`, "
+    has_local = any(standby.is_complete for standby in standbys_of(state, copy))
+    kept = ", which keeps its local standby as a volume that you can export" if has_local else ""
     return (
         f"volume {copy.name} has disappeared from node {host}: restore its directory or a backup, "
         f"{choose if has_others else ''}"
-        f"or start without the data with `swarmctl volume rm --node {host} {copy.name}`"
+        f"or start without the data with `swarmctl volume rm --node {host} {copy.name}`{kept}"
     )
 
 

@@ -13,7 +13,10 @@ async def test_a_credential_protects_and_sees_only_its_own_stack():
         assert (await swarm.call("POST", f"{BILLING}?max-loss=off"))[0] == 403
         assert (await swarm.call("POST", f"{SHOP}?deploy=1"))[0] == 200
         listed = await swarm.call("GET", "/swarmd/protections")
-        assert listed == (200, [{"Stack": "shop", "MaxLoss": "5m", "FailoverAfter": ""}])
+        assert listed == (
+            200,
+            [{"Stack": "shop", "MaxLoss": "5m", "FailoverAfter": "", "RestorePoints": "24h"}],
+        )
         assert (await swarm.call("POST", f"{SHOP}?max-loss=off"))[1]["Previous"] == "5m"
 
         await swarm.as_root("/services/create", spec("other_spy", container=volume("shop_data")))
@@ -57,8 +60,26 @@ async def test_invalid_requests_change_nothing(swarm):
             assert (await upgraded.call("POST", f"{SHOP}?max-loss={value}"))[0] == 400
         for value in ("-1s", "13h", "5", "nan", "off", "1m&max-loss=off"):
             assert (await upgraded.call("POST", f"{SHOP}?failover-after={value}"))[0] == 400
+        for value in ("0s", "9m", "30d1s", "7", "d", "nan", "never", "1h&max-loss=off"):
+            assert (await upgraded.call("POST", f"{SHOP}?restore-points={value}"))[0] == 400
         assert (await upgraded.root.call("POST", "/swarmd/stacks/typo/protect"))[0] == 404
         assert (await upgraded.root.call("POST", "/swarmd/stacks/gone/protect?max-loss=off"))[
             0
         ] == 200
         assert await upgraded.root.get("/swarmd/protections") == []
+
+
+async def test_restore_points_keep_their_value_and_the_answer_says_when_they_are_deleted():
+    async with two_stacks() as swarm:
+        await swarm.root.add(new_node("w1"), new_node("w2"))
+        for value, *expected in (
+            ("", "24h", False),
+            ("7d", "168h", False),
+            ("", "168h", False),
+            ("1d12h", "36h", True),
+            ("off", "off", True),
+            ("", "off", False),
+        ):
+            _, answer = await swarm.call("POST", f"{SHOP}?deploy=1&restore-points={value}")
+            assert [answer["RestorePoints"], answer["DeletesRestorePoints"]] == expected
+        assert (await swarm.call("POST", f"{BILLING}?restore-points=off"))[0] == 403

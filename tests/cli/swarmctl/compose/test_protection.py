@@ -14,6 +14,8 @@ from cli.swarmctl.compose.text import plan_text, project_text
 from cli.swarmctl.errors import FailureError
 from cli.swarmctl.output.service_text import pretty_service
 from cli.swarmctl.protection import protected_stacks
+from common.model.protection import Protection
+from common.model.stack import Stack
 from tests.cli.swarmctl.compose.conftest import SERVICE
 from tests.cli.swarmctl.compose.test_settings import shop  # noqa: F401 - a fixture
 from tests.support.volume_builders import new_node
@@ -154,9 +156,33 @@ async def test_failover_after_stays_until_a_file_changes_it(shop, run):  # noqa:
         assert stored() == (seconds, 20)
 
 
-def test_a_manager_that_ignores_failover_after_fails_the_deploy(folder):
-    project = folder.load(SERVICE + "x-swarmd: {protect: {failover-after: never}}")
-    with pytest.raises(FailureError, match="without --failover-after"):
+async def test_restore_points_begin_with_stack_protect_and_not_with_an_unchanged_file(shop, run):  # noqa: F811
+    def stored():
+        return shop.state.stacks["shop"].protection.points_seconds
+
+    await shop.swarm.add(Stack(id="shop", protection=Protection()))
+    await run(protect=True)  # on one host, any change would be refused
+    await shop.swarm.add(new_node("w1"), new_node("w2"))
+    await run({"max-loss": "2m"})
+    assert stored() is None
+    await shop.swarm.call("POST", "/swarmd/stacks/shop/protect")
+    assert stored() == 86400
+    assert "Protection.RestorePoints" in await run({"restore-points": "7d"}, plans=True)
+    for text, seconds in (("7d", 7 * 86400), ("off", 0)):
+        await run({"restore-points": text})
+        await run(protect=True)
+        assert stored() == seconds
+
+
+async def test_a_first_deploy_protects_on_one_host(run, capsys):
+    assert await run({"failover-after": "never"}) == {"shop": "5m"}
+    assert "does not survive the host" in "".join(capsys.readouterr())
+
+
+@pytest.mark.parametrize(("key", "value"), [("failover-after", "never"), ("restore-points", "off")])
+def test_a_manager_that_ignores_an_option_fails_the_deploy(folder, key, value):
+    project = folder.load(f"{SERVICE}x-swarmd: {{protect: {{{key}: {value}}}}}")
+    with pytest.raises(FailureError, match=f"without --{key}"):
         change_of(project, {"Previous": "", "MaxLoss": "5m"})
 
 

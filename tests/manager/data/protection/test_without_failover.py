@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from common.errors import ConflictError, InvalidInputError
-from common.features import PAIRS
+from common.features import PAIRS, REWINDS
 from common.model.protection import Protection
 from common.services.disconnect import is_leased
 from manager.api.protections import wanted_protection
@@ -52,10 +52,12 @@ async def test_a_label_for_a_failover_and_an_older_manager_are_refused():
             planned(found, NEVER)
         await found.world.abdicate()
         cluster = found.state.cluster()
-        older = tuple(name for name in cluster.features if name != PAIRS)
+        older = tuple(name for name in cluster.features if name not in (PAIRS, REWINDS))
         await found.world.store.propose([Update(object=replace(cluster, features=older))])
         with pytest.raises(ConflictError, match="needs the feature pairs"):
             wanted_protection(found.state, "shop", {"failover-after": "never"})
+        with pytest.raises(ConflictError, match="needs the feature rewinds"):
+            wanted_protection(found.state, "shop", {"restore-points": "off"})
 
 
 async def test_the_only_manager_may_have_the_data_and_the_answer_says_what_its_loss_costs():

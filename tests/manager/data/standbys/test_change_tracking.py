@@ -46,9 +46,9 @@ def report(monkeypatch):
     """Makes the agents report this from now on."""
 
     async def report(found, tracking):
-        def updates(state, node_id, reports):
+        def updates(state, node_id, reports, local_sources):
             sent = {key: replace(value, tracking=tracking) for key, value in reports.items()}
-            return standby_updates(state, node_id, sent)
+            return standby_updates(state, node_id, sent, local_sources)
 
         monkeypatch.setattr(fake_standbys, "standby_updates", updates)
         await found.change_node("w1", labels={"wakes the agent": repr(tracking)})
