@@ -312,7 +312,8 @@ def _rendered(state: State, release: Release) -> Json:
         "RollbackID": next((one.id for one in others if one.undoes == release.number), ""),
         "Recovered": release.has_recovered,
         "Warnings": [*release.warnings, *point_warnings(release)],
-        "Rewind": release.rewind and {"Committed": release.rewind.is_committed},
+        "Rewind": release.rewind
+        and {"Phase": release.rewind.phase.value, "Committed": release.has_rewound},
         "Services": [
             {
                 "Name": one.name,

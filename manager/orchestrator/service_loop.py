@@ -28,7 +28,7 @@ from common.services.jobs import (
 from common.services.revisions import current_revision, is_under_way
 from common.services.service_volumes import mounts_volumes
 from manager.autoscaling.view import Load
-from manager.orchestrator import global_services, replicated, runs, transitions
+from manager.orchestrator import runs, transitions
 from manager.orchestrator.changed_slots import ChangedSlots, Key
 from manager.orchestrator.dependencies import awaits_completion
 from manager.orchestrator.job_progress import JobProgress
@@ -149,6 +149,8 @@ class ServiceLoop:
     def _reconcile_slots(
         self, state: State, service: Service, slots: set[Key] | None, now: float, new_id: NewId
     ) -> Decision | Deferred:
+        from manager.orchestrator import global_services, replicated  # noqa: PLC0415 - only on a leader with services
+
         key, view = service.id, self._views.of(state, service, now)
         is_global = is_per_node(service.spec.mode)
         if slots is not None and not is_under_way(service) and view.waits_until is None:
