@@ -25,11 +25,12 @@ def with_report(
     """The standby after a report with bounded values."""
     if standby.pair is None:
         return standby
+    pair = standby.pair
     if node_id == standby.source_id:
         standby = replace(standby, freezes=report.freezes or standby.freezes)
     if node_id != standby.target_id or report.status is None:
         return standby
-    standby = replace(standby, pair=replace(standby.pair, status=report.status))
+    standby = replace(standby, pair=replace(pair, status=report.status))
     return _with_sync(state, standby, report, now)
 
 

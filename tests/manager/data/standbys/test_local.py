@@ -18,7 +18,7 @@ from manager.status.problems.drill.survival import survival
 from manager.store.changes import Delete
 from tests.manager.data.protection.test_protect import planned, promote, status
 from tests.manager.data.standbys.test_failed_disks import set_lost
-from tests.manager.data.standbys.test_one_instant import DB, deploy
+from tests.manager.data.standbys.test_one_instant import DB
 from tests.manager.status.problems.test_incidents import survey_of
 from tests.support.protected import SHOP, protect
 from tests.support.standby_site import site
@@ -98,10 +98,10 @@ async def test_it_outlasts_an_unsuitable_node_a_new_volume_and_a_drain():
     async with protected(on=PINNED) as found:
         [key] = found.state.standbys
         await found.join("w2")
-        await deploy(found, app="files")
+        await found.made.create("app", "files", labels=SHOP, on=PINNED)
         await found.advance(30)
         assert found.reasons() == {}
-        assert [note.kind for note in survey_of(found).notes()] == ["standby-local"]
+        assert [note.kind for note in survey_of(found).notes] == ["standby-local"]
         assert "does not survive" in " ".join(planned(found, LOCAL)["Notes"])
         await found.change_node("w1", availability=Availability.DRAIN)
         await found.advance(60)
