@@ -170,6 +170,10 @@ def test_an_upgrade_fails_no_request_and_the_stack_then_fails_over_as_drilled(tm
             assert report_lines(manager) == ["removed", "current"]
         print(f"{len(orders)} orders during the upgrade")
 
+        assert "keeps no restore points" in manager.ctl("stack", "rewind", "shop").stderr
+        manager.ctl("stack", "protect", "--yes", "--detach", "shop")
+        wait_for("a restore point", lambda: manager.ctl("stack", "rewind", "-q", "shop").stdout)
+
         standby = wait_for_standby(cluster, orders)
         [source] = (
             host

@@ -31,9 +31,10 @@ def moment(text: str) -> str:
 def time_or_duration(text: str) -> str:
     """As ``moment``, but a duration stays one: the manager counts it by the swarm's clock."""
     try:
-        return f"{arguments.duration(text)}ns"
+        arguments.duration(text)
     except ValueError:
         return moment(text)
+    return text
 
 
 def _of_date(text: str) -> str:
