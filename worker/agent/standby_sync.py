@@ -17,6 +17,7 @@ from common.system.clock import BootClock, Clock, SystemBootClock
 from worker.agent.attempts import Attempts
 from worker.volumes.local import LocalVolumes
 from worker.volumes.records import on_disk
+from worker.volumes.standby_store import rewind_key
 from worker.volumes.standbys.slots import SyncSlots
 
 if TYPE_CHECKING:
@@ -55,6 +56,8 @@ class StandbySync:
         self._kept: dict[str, AssignedStandby] = {}
         self._deleting: dict[str, AssignedStandby] = {}
         self._deleted: frozenset[str] = frozenset()
+        self._rewinds: set[str] = set()
+        """The keys of the rewinds that are ordered for this node's volumes."""
         self._needs_sweep = True
         self._pairs: Attempts[AssignedStandby, PairTarget] = Attempts(self._new_pair)
         self._file: PairFile | None = None
@@ -99,6 +102,13 @@ class StandbySync:
             deleting,
             self._deleted.intersection(deleting),
         )
+        rewinds = {
+            rewind_key(standby.id, standby.rewind.id)
+            for standby in standbys
+            if standby.rewind and standby.source_id == node_id
+        }
+        self._needs_sweep |= rewinds != self._rewinds
+        self._rewinds = rewinds
         self._targets.assign(self._kept)
         self.sources.assign({one.id: one for one in standbys if one.source_id == node_id})
 
@@ -187,12 +197,13 @@ class StandbySync:
             return key in self._kept or (key in self._deleting and key not in deleting)
 
         self._needs_sweep = False
+        are_released = await sweep_rewinds(self._volumes, lambda key: key in self._rewinds)
         is_done = await sweep_standbys(self._volumes, self._clock, is_assigned, self._order)
         # An order that was withdrawn meanwhile has left its standby in place, even if it is back.
         if is_done and deleting and not self._needs_sweep:
             self._deleted = deleting
             self._volumes.changed.notify()
-        return is_done
+        return is_done and are_released
 
     def _order(self, key: str) -> AssignedStandby | None:
         return self._deleting.get(key)
@@ -234,6 +245,18 @@ class StandbySync:
             partial(self._pairs.by_id.get, assigned.id),
             lambda: self.is_assigned,
         )
+
+
+async def sweep_rewinds(
+    volumes: LocalVolumes, is_ordered: Callable[[str], bool] = lambda _: False
+) -> bool:
+    """Ends each rewind that is no longer ordered. Returns False, and logs why, if any is left."""
+    if not (keys := list(volumes.standbys.rewinds)):
+        return True
+    from worker.volumes.points.rewind_source import RewindSource  # noqa: PLC0415 - rarely needed
+
+    removed = [await RewindSource(key, volumes).remove() for key in keys if not is_ordered(key)]
+    return all(removed)
 
 
 async def sweep_standbys(

@@ -18,7 +18,7 @@ from worker.agent.interfaces import AssignmentHandler
 from worker.agent.lease import lease_file
 from worker.agent.session import Connect
 from worker.agent.stand_in import StandIn
-from worker.agent.standby_sync import PAIRS_FILE, sweep_standbys
+from worker.agent.standby_sync import PAIRS_FILE, sweep_rewinds, sweep_standbys
 from worker.agent.state_file import StateFile
 from worker.containers.record import SERVICE_ID_LABEL
 from worker.images.pull_policy import Swarm
@@ -181,6 +181,7 @@ class AgentParts:
 
     async def _leave_volumes(self, *, is_removed: bool) -> None:
         await self._engine.volumes.membership.leave(is_removed=is_removed)
+        await sweep_rewinds(self._engine.volumes)
         await sweep_standbys(self._engine.volumes, self._clock)
 
     async def forget_tasks(self) -> None:

@@ -24,6 +24,7 @@ from worker.volumes.mounting import MountOptions
 from worker.volumes.volume import Volume
 
 STANDBYS = ".standbys"
+REWINDS = ".rewinds"
 _DATA = "_data"
 _RECORD = "record"
 _NEW = ".new-"
@@ -100,7 +101,7 @@ class VolumeDisk:
             self._recover_kept(record.parent)
         found = {}
         for path in self._root.iterdir():
-            if path.name == STANDBYS:
+            if path.name in (STANDBYS, REWINDS):
                 continue
             if path.name.startswith("."):
                 remove_tree(str(path))

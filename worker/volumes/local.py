@@ -48,6 +48,8 @@ __all__ = ["LocalVolumes", "Pruned", "Volume"]
 
 SIZES_AT_A_TIME = 2
 """Volumes whose files are counted at the same time."""
+REWIND_SECONDS_MAX = 60.0
+"""How long a container waits for the rewind of its volume."""
 _ONLY_STANDBY = (
     "this node has only its standby, which `swarmctl node recover` turns into a volume "
     "and `swarmctl service update --standby off` removes"
@@ -114,6 +116,7 @@ class LocalVolumes:
             SystemFailureError: the disk failed.
         """
         self.standbys.was_interrupted = await on_disk(any, self.root.glob(".index-source-*"))
+        await on_disk(self.standbys.load_rewinds)
         await self._records.open(assignments)
 
     async def retry_writes(self) -> Never:
@@ -187,19 +190,19 @@ class LocalVolumes:
 
     def is_idle(self, name: str) -> bool:
         """Whether no container runs with the volume, and nothing is being copied into it."""
-        return name not in self._running and name not in self._writes
+        return name not in self._running and not self.is_being_written(name)
 
     def has_only_readers(self, name: str) -> bool:
         """Whether the volume is idle except for tasks that have mounted it read-only."""
         is_read = all(self._is_reader(name, one) for one in self.running(name))
-        return is_read and name not in self._writes
+        return is_read and not self.is_being_written(name)
 
     def _is_reader(self, name: str, container_id: str) -> bool:
         return self.is_task(container_id) and name not in self._writable.get(container_id, ())
 
     def is_being_written(self, name: str) -> bool:
-        """Whether files are being copied into the volume, or a container is being given it."""
-        return name in self._writes
+        """Whether files are being copied into the volume, a container is being given it, or a rewind holds it."""
+        return name in self._writes or self.standbys.is_rewinding(name)
 
     def is_being_backed_up(self, name: str) -> bool:
         """Whether a backup or the sync of a standby reads the volume."""
@@ -392,7 +395,8 @@ class LocalVolumes:
         return VolumePlace(name=name, path=self.path(name))
 
     async def _fill_empty(self, name: str, layers: Sequence[str], target: str) -> None:
-        if name not in self._backed_up:  # its last holder has only just gone
+        # The caller has not waited for these if the last holder has only just gone.
+        if name not in self._backed_up and not self.standbys.is_rewinding(name):
             self._refuse_moved((name,))
             with self._counted((name,)):
                 await on_disk(self._disk.fill_empty, self._records.by_name[name], layers, target)
@@ -467,7 +471,17 @@ class LocalVolumes:
             self._holder_left.notify()
 
     async def _wait_for_backups(self, names: Collection[str]) -> None:
-        await self._holder_left.until(lambda: self._backed_up.isdisjoint(names))
+        """Also waits for a rewind, whose new tasks may arrive before it is applied."""
+
+        def rewinding() -> str:
+            return next(filter(self.standbys.is_rewinding, names), "")
+
+        while rewinding() or not self._backed_up.isdisjoint(names):
+            if not await self.changed.until(lambda: not rewinding(), REWIND_SECONDS_MAX):
+                raise UnavailableError(
+                    f"volume {rewinding()} is being rewound", hint="try again after the rewind"
+                )
+            await self._holder_left.until(lambda: self._backed_up.isdisjoint(names))
 
     @asynccontextmanager
     async def _locked_for_use(self, name: str) -> AsyncIterator[None]:

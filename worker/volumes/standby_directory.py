@@ -12,8 +12,10 @@ from common.encoding.codec import CodecError, decode, encode
 from common.model.pair import SwarmMoment
 from common.system.descriptors import closing_fd
 from common.system.files import replace_durably, sync_directory
+from worker.kernel.fs.directory_trees import remove_tree
 
 RECORD: Final = "generation"
+ROUND: Final = "round-"
 _TIMES: Final = struct.Struct(">3d")
 
 
@@ -38,6 +40,11 @@ class Generation:
     unchanged_at: SwarmMoment | None = None
     """A later time at which the source still had this data. It is not in the record, but in ``unchanged``."""
 
+    @property
+    def digests(self) -> dict[str, bytes]:
+        """The digest of each volume."""
+        return {name: tree.digest for name, tree in self.trees.items()}
+
 
 class StandbyDirectory:
     """With a ``record``, the trees are a generation once ``journal`` is replayed.
@@ -56,6 +63,10 @@ class StandbyDirectory:
         self.incoming = path / "incoming"
         """The journal before its commit."""
         self.journal = path / "journal"
+        self.staged = path / "staged"
+        """The complete journal of a rewind, until the managers commit or withdraw it."""
+        self.points = path / "points"
+        """While it exists, syncs save undo steps in it."""
         self.replaced = path / "replaced"
         """The volumes that an installation has replaced, until they are deleted."""
 
@@ -82,7 +93,7 @@ class StandbyDirectory:
         if not self.was_complete():
             return None
         newer = self.journal / RECORD
-        found = _read(newer if newer.exists() else self.record)
+        found = read_generation(newer if newer.exists() else self.record)
         note = b""
         if found and self.unchanged.exists():  # a new access time would cost a journal commit
             with os.fdopen(os.open(self.unchanged, os.O_NOATIME), "rb") as file:
@@ -104,16 +115,16 @@ class StandbyDirectory:
 
     def last_known(self) -> Generation | None:
         """What can still be read about the trees of a standby without a generation."""
-        return _read(self.damaged) or _read(self.draft)
+        return read_generation(self.damaged) or read_generation(self.draft)
 
     def remember(self, draft: Generation) -> None:
         """Stores the labels before any tree is written."""
-        if _read(self.draft) is None:
+        if read_generation(self.draft) is None:
             replace_durably(self.draft, encode(draft))
 
     def forget_departed(self, kept: Container[str]) -> None:
         """Removes the volumes without a tree from the record, except those whose loss is damage."""
-        if (found := _read(self.record)) is None:
+        if (found := read_generation(self.record)) is None:
             return
         trees = {
             name: one
@@ -122,6 +133,26 @@ class StandbyDirectory:
         }
         if trees != found.trees:
             replace_durably(self.record, encode(replace(found, trees=trees)))
+
+    def staged_generation(self) -> Generation | None:
+        """The result of the staged rewind."""
+        return read_generation(self.staged / RECORD)
+
+    def commit_staged(self) -> None:
+        """Commits the staged journal, if there is one."""
+        if self.staged.exists():
+            self.staged.rename(self.journal)
+        if self.journal.exists():
+            sync_directory(self.path)
+
+    def discard_staged(self, kept_id: str | None) -> None:
+        """Deletes the staged journal atomically, unless it has this sync id."""
+        found = self.staged_generation()
+        if self.staged.exists() and not (found and found.sync_id == kept_id):
+            remove_tree(str(self.incoming))
+            self.staged.rename(self.incoming)
+            sync_directory(self.path)
+            remove_tree(str(self.incoming))
 
     def invalidate(self) -> None:
         """Marks the trees as damaged, durably, if they were a generation. The next sync repairs them."""
@@ -141,7 +172,13 @@ def _sealed(generation: Generation, times: bytes) -> bytes:
     ).to_bytes(4)
 
 
-def _read(path: Path) -> Generation | None:
+def rounds_of(journal: Path) -> list[Path]:
+    """The rounds that are left in a journal, in order."""
+    return sorted(journal.glob(f"{ROUND}*"))
+
+
+def read_generation(path: Path) -> Generation | None:
+    """None if the record is missing or damaged."""
     try:
         return decode(Generation, path.read_bytes())
     except (FileNotFoundError, CodecError):

@@ -1,17 +1,21 @@
 """Where the standbys of this node are: beside its volumes, so that a rename installs one."""
 
+from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from common.aio.key_locks import KeyLocks
+from common.encoding.codec import CodecError, decode
 from common.errors import InvalidInputError
 from common.system.files import sync_directory
 from worker.kernel.fs.directory_trees import remove_tree
-from worker.volumes.disk import STANDBYS
+from worker.volumes.disk import REWINDS, STANDBYS
 
 if TYPE_CHECKING:
     from worker.volumes.standby_directory import StandbyDirectory
+
+HOLD: Final = "hold"
 
 
 class StandbyStore:
@@ -23,6 +27,24 @@ class StandbyStore:
         """The volumes of each source whose latest sync has found no change."""
         self.was_interrupted = False
         """Whether the previous swarmd has ended abruptly as a source, and so has left its indexes."""
+        self.rewinds: dict[str, Mapping[str, float]] = {}
+        """The rewinds of this node's volumes by ``rewind_key``, with the creation time of each held volume."""
+
+    def load_rewinds(self) -> None:
+        """Reads ``rewinds``. Blocks."""
+        for path in (self.root / REWINDS).glob("*"):
+            self.rewinds[path.name] = {}
+            # With a damaged hold, the rewind fails and reports it.
+            with suppress(FileNotFoundError, CodecError):
+                self.rewinds[path.name] = decode(dict[str, float], (path / HOLD).read_bytes())
+
+    def rewind_path(self, key: str) -> Path:
+        """The directory of a rewind on its source."""
+        return self.root / REWINDS / _checked(key)
+
+    def is_rewinding(self, name: str) -> bool:
+        """Whether a rewind holds a volume."""
+        return any(name in held for held in self.rewinds.values())
 
     def lock(self, standby_id: str) -> AbstractAsyncContextManager[None]:
         """Held by a sync, a move, an activation or a removal."""
@@ -51,6 +73,11 @@ class StandbyStore:
             path.rename(gone)
             sync_directory(path.parent)
         remove_tree(str(gone))
+
+
+def rewind_key(standby_id: str, order_id: str) -> str:
+    """Identifies a rewind on its source."""
+    return f"{standby_id}.{order_id}"
 
 
 def _checked(standby_id: str) -> str:

@@ -15,6 +15,7 @@ from common.errors import ConflictError
 from common.model.restore import LocalSource
 from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
+from worker.kernel.fs.directory_trees import remove_tree
 from worker.volumes.freezer import VolumeFreezer
 from worker.volumes.local import LocalVolumes
 from worker.volumes.records import on_disk
@@ -153,6 +154,7 @@ class Copier:
         async with (
             run_alongside(self._watch(local, group)),
             self._turn,
+            self._scratch() as scratch,
             start_helper(_PROGRAM, scratch=volumes.root) as helper,
         ):
             roots = await on_disk(identities, paths.values())
@@ -165,8 +167,19 @@ class Copier:
             if roots != await on_disk(identities, paths.values()):
                 raise ConflictError("a volume was replaced or populated during the copy")
             await steps.run("commit", digests=digests)
+            if local.point_id:
+                await steps.run("restore_point", scratch=scratch)
             self._check(local, group)
         return copied
+
+    @asynccontextmanager
+    async def _scratch(self) -> AsyncIterator[str]:
+        """A path for the helper's journal. Like all hidden directories, it is removed at startup."""
+        path = str(self._volumes.root / ".clone-journal")
+        try:
+            yield path
+        finally:
+            await run_whole(on_disk(remove_tree, path))
 
     async def _watch(self, local: LocalSource, group: _Group) -> None:
         while True:
@@ -218,11 +231,16 @@ class Copier:
         await steps.catch_up()
         async with self._between_syncs(local.standby_id):
             generation = await on_disk(_whole_generation, directory, local)
+            data_at = generation.started_at
+            if local.point_id:
+                data_at = await steps.run(
+                    "open_point", directory=str(directory.path), point_id=local.point_id
+                )
             await steps.run("finish")
         trees = {name: generation.trees[name] for name in local.volumes}
         labels = {name: one.labels for name, one in trees.items()}
         digests = {name: one.digest.hex() for name, one in trees.items()}
-        return Copied(data_at=generation.started_at, labels=labels), digests
+        return Copied(data_at=data_at, labels=labels), digests
 
     @asynccontextmanager
     async def _between_syncs(self, standby_id: str) -> AsyncIterator[None]:

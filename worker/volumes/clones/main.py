@@ -9,16 +9,20 @@ import os
 import socket
 import sys
 from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
 sys.path.append(str(Path(__file__).resolve().parents[3]))
 
-from common.errors import SystemFailureError
+from common.errors import ConflictError, SystemFailureError
 from common.system.descriptors import closing_fd
 from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.file_ranges import has_reflinks, reflink, write_back
+from worker.volumes.points.jobs import restore_copy
+from worker.volumes.points.store import PointStore
 from worker.volumes.rounds import Rounds
+from worker.volumes.standby_directory import StandbyDirectory
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, segments
@@ -105,7 +109,9 @@ class LocalCopy(Rounds):
     def __init__(
         self, paths: Mapping[str, str], staged: Mapping[str, str], headroom_bytes: int
     ) -> None:
-        self._staged = staged
+        self._staged, self._cleanup = staged, ExitStack()
+        self._undo: dict[str, tuple[list[IO[bytes]], bytes]] = {}
+        """For a restore point: the steps of each volume, and the digest that they lead to."""
         roots = {name: os.open(path, inodes.DIRECTORY) for name, path in staged.items()}
         self._space = SpaceGuard(next(iter(roots.values())), headroom_bytes)
         self._targets: dict[str, _Target] = {}
@@ -132,6 +138,22 @@ class LocalCopy(Rounds):
         for target in self._targets.values():
             target.is_frozen = True
         self._run_frozen_round()
+
+    def open_point(self, directory: str, point_id: str) -> float:
+        """Opens the steps from the standby's generation to a point, under its lock; returns the point's time."""
+        store = PointStore(StandbyDirectory(Path(directory)))
+        (point, *_), steps = store.open_steps(point_id, self._cleanup)
+        for name in self._staged:
+            if name not in steps:
+                raise ConflictError(f"the restore point does not have volume {name}")
+            self._undo[name] = steps[name], point.digests[name]
+        return point.point.began_at
+
+    def restore_point(self, scratch: str) -> None:
+        """Takes the committed copies back to that point, durably."""
+        for name, (steps, digest) in self._undo.items():
+            restore_copy(name, self._staged[name], steps, digest, Path(scratch))
+        self._space.require(0, 0)
 
     def commit(self, digests: Mapping[str, str]) -> None:
         """Compares the copies with a standby's digests, except for reflinks, and makes them durable."""

@@ -43,6 +43,11 @@ class Request:
     """Opens the link of a pair: the source repeats ``Renewal``, and the target answers each with ``Grant``."""
     intact_id: str = ""
     """The sync whose files the target still has. The source may then answer ``is_unchanged``."""
+    rewinds: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    """Offers the journal of the rewind ``sync_id``: the digest of each volume before and after it.
+
+    The target sends the journal after a first status. The source answers ``is_unchanged`` once it has staged it.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

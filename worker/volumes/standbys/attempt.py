@@ -6,6 +6,7 @@ from typing import Any, Final
 from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_isolated
 from common.errors import ConflictError
+from common.model.rewind import RewindOrder
 from common.model.standby import StandbyProgress
 from common.protocol.volume_messages import AssignedStandby
 from common.system.disk_space import is_disk_full
@@ -14,6 +15,8 @@ from worker.volumes.transfer.space import DiskFullError
 
 SYNC_HOURS_MAX: Final = 24
 """Against a peer that never finishes. A first sync continues where the previous one ended."""
+RETRY_SECONDS: Final = 10.0
+"""After the disk has failed."""
 
 
 class SyncCancelledError(ConflictError):
@@ -41,6 +44,10 @@ class StandbyAttempt(VolumeAttempt[AssignedStandby, StandbyProgress]):
             await run_isolated(run())
         finally:
             work.close()  # it may have been cancelled before its start
+
+    def _is_pending(self, order: RewindOrder) -> bool:
+        """Whether this node has not completed the step of a rewind."""
+        return self.progress.ended_id != order.step_id or bool(self.progress.error)
 
     def _report_end(self, ended_id: str, error: Exception | None, **fields: object) -> None:
         self._report(

@@ -88,6 +88,8 @@ class StandbyCopy:
         pair_record: bytes = b"",
     ) -> None:
         """Receives a sync, after ``check_updatable``. If it fails, the standby is the old generation or the new one."""
+        if await on_disk(self._directory.staged.exists):
+            raise ConflictError("the standby is being rewound")
         draft = Generation(
             sync_id=sync_id,
             started_at=self._clock.now(),

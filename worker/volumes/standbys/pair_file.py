@@ -47,7 +47,9 @@ class PairFile:
     def assign(self, standbys: Sequence[AssignedStandby]) -> None:
         """Replaces the assignments."""
         kept = tuple(
-            replace(standby, sync_id="", images=(), activation=None, has_last_writes=False)
+            replace(
+                standby, sync_id="", images=(), activation=None, has_last_writes=False, rewind=None
+            )
             for standby in standbys
             if standby.pair and standby.source_id
         )

@@ -86,6 +86,17 @@ class PairTarget:
         """Whether it may be activated: no task runs on a grant of it."""
         return self._terms.is_revoked and self._grants.fenced_id == self._terms.id
 
+    @property
+    def latest_sync(self) -> LatestSync | None:
+        """What is known about the data of the standby."""
+        return self._report.sync
+
+    @property
+    def needs_repair(self) -> bool:
+        """Whether the standby may lack a write that the source's change tracking has missed."""
+        missed_id = self._file.missed_id(self.assigned.id) if self.generation else ""
+        return missed_id not in ("", self.latest_sync and self.latest_sync.repaired_id)
+
     def report(self) -> PairReport | None:
         """None until it has read its disk, and has had the time to reach the source."""
         is_linked = self._grants.is_linked(self._now())
@@ -93,7 +104,6 @@ class PairTarget:
         if is_early or self._loaded is None:
             return None
         limit = self._file.limit(self.assigned.id) if self.is_fenced else 0.0
-        missed_id = self._file.missed_id(self.assigned.id) if self.generation else ""
         repaired_id = self._report.sync.repaired_id if self._report.sync else ""
         status = PairStatus(
             granted_within_seconds=limit and limit + FENCE_SECONDS,
@@ -101,7 +111,7 @@ class PairTarget:
             is_linked=is_linked,
             has_rebooted=self._file.has_rebooted(self.assigned.id),
             is_failing=self._is_failing,
-            needs_repair=missed_id not in ("", repaired_id),
+            needs_repair=self.needs_repair,
             repaired_id=repaired_id,
         )
         return replace(self._report, status=status)
@@ -227,9 +237,14 @@ class PairTarget:
 
     def begin_sync(self) -> SwarmMoment:
         """Call it before each request to the source."""
-        self._began_at, writers = self._now(), self._writers()
+        self._began_at = self._now()
         self._former_trees = self.generation and self.generation.trees
         self._missed_before_sync = self._file.missed_id(self.assigned.id)
+        return self.moment()
+
+    def moment(self) -> SwarmMoment:
+        """The best lower bound of the swarm time."""
+        writers = self._writers()
         if told := writers.swarm_moment() if writers else None:
             return told
         loaded = self._loaded or SwarmMoment()

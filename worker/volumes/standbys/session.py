@@ -1,5 +1,6 @@
 """The two ends of a sync in the daemon. Each runs ``helper/main.py``, and relays bytes between it and the stream."""
 
+import logging
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -23,6 +24,7 @@ Step = Literal[
 ]
 _PROGRAM: Final = Path(__file__).with_name("helper") / "main.py"
 _fork_helper = partial(start_helper, _PROGRAM, is_forked=True)
+_log = logging.getLogger(__name__)
 
 
 class SourceSession:
@@ -40,7 +42,10 @@ class SourceSession:
     async def run(self, step: Step) -> Any:  # noqa: ANN401 - it depends on the step
         """Calls a method of ``SyncSender``, and returns its result."""
         self._rounds_left -= step in ("copy", "resume")
-        await self._helper.send_line(step=step)
+        return await self._call(step=step)
+
+    async def _call(self, **request: object) -> Any:  # noqa: ANN401 - it depends on the step
+        await self._helper.send_line(**request)
         while "result" not in (line := await self._helper.next_line()) and self._tracked:
             if "missed_write" in line:
                 await self._tracked.tracker.turn_off(line["missed_write"])
@@ -57,6 +62,13 @@ class SourceSession:
 
         return await catch_up(copy, clock, SHORT_TRACKED_SECONDS if self._tracked else 0.0)
 
+    async def compare(self, digests: Mapping[str, str]) -> list[str]:
+        """Runs ``SyncSender.compare`` instead of a sync."""
+        changed, cursor = await self._call(step="compare", digests=digests)
+        if self._tracked and not changed:
+            await self._tracked.tracker.advance(self._tracked, cursor)
+        return list(changed)
+
     async def commit(self) -> Committed:
         """Ends the sync."""
         result = Committed(*await self.run("commit"))
@@ -67,14 +79,21 @@ class SourceSession:
 
 @asynccontextmanager
 async def send_sync(
-    stream: Stream, paths: Mapping[str, str], indexes: Path, tracked: TrackedSource | None = None
+    stream: Stream | None,
+    paths: Mapping[str, str],
+    indexes: Path,
+    tracked: TrackedSource | None = None,
 ) -> AsyncIterator[SourceSession]:
-    """Starts a sync over the volumes at ``paths``. The target discards it unless the step "commit" runs."""
+    """Starts a sync over the volumes at ``paths``. The target discards it unless the step "commit" runs.
+
+    Without a stream, the session can only compare.
+    """
     async with _connected("send", indexes, stream) as helper:
         tracking = {"cursor": tracked.cursor, "slices": tracked.slices} if tracked else {}
         await helper.send_line(paths=paths, **tracking)
         session = SourceSession(helper, tracked)
-        await session.run("begin")
+        if stream is not None:
+            await session.run("begin")
         yield session
 
 
@@ -94,9 +113,11 @@ async def receive_sync(
             is_move=bool(on_caught_up),
             slices=slices,
         )
-        while not (await helper.next_line())["is_done"]:
+        while not (line := await helper.next_line())["is_done"]:
             if on_caught_up is not None:
                 on_caught_up()
+    if error := line["undo_error"]:
+        _log.warning("cannot save the undo data of standby %s: %s", directory.path.name, error)
 
 
 async def replay_journal(directory: StandbyDirectory, indexes: Path) -> None:
@@ -106,16 +127,31 @@ async def replay_journal(directory: StandbyDirectory, indexes: Path) -> None:
         await helper.next_line()
 
 
+async def run_job(
+    name: Literal["merge", "scrub", "stage", "receive", "apply"],
+    directory: StandbyDirectory,
+    stream: Stream | None = None,
+    **arguments: object,
+) -> None:
+    """Runs a function of ``points.jobs``, and raises its errors as ``SwarmdError``."""
+    async with _connected("points", directory.path.parent, stream) as helper:
+        await helper.send_line(name=name, directory=str(directory.path), **arguments)
+        await helper.next_line()
+
+
 @asynccontextmanager
-async def _connected(role: str, indexes: Path, stream: Stream) -> AsyncIterator[Helper]:
+async def _connected(role: str, indexes: Path, stream: Stream | None) -> AsyncIterator[Helper]:
     """Only the helper decides whether a lost connection matters: after the commit it does not."""
 
-    async def relay_output(helper: Helper) -> None:
+    async def relay_output(helper: Helper, stream: Stream) -> None:
         await helper.relay_output(stream)
 
-    async with (
-        _fork_helper(role, str(indexes), scratch=indexes.parent) as helper,
-        run_alongside(helper.relay_input(stream)),
-        run_alongside(relay_output(helper)),
-    ):
-        yield helper
+    async with _fork_helper(role, str(indexes), scratch=indexes.parent) as helper:
+        if stream is None:
+            yield helper
+            return
+        async with (
+            run_alongside(helper.relay_input(stream)),
+            run_alongside(relay_output(helper, stream)),
+        ):
+            yield helper

@@ -5,10 +5,14 @@ import logging
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import Never
 
-from common.aio.isolated_task import run_whole
+from common.aio.gather import run_alongside
+from common.aio.isolated_task import run_isolated, run_whole
 from common.errors import ConflictError, SwarmdError, UnavailableError
+from common.model.rewind import RewindOrder
 from common.model.standby import StandbyProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedStandby
@@ -18,8 +22,10 @@ from worker.volumes.attempt import log_failure
 from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, records_of, send
 from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, why_nothing_to_send
+from worker.volumes.points.rewind_source import RewindSource
 from worker.volumes.records import on_disk
-from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
+from worker.volumes.standby_store import rewind_key
+from worker.volumes.standbys.attempt import RETRY_SECONDS, StandbyAttempt, SyncCancelledError
 from worker.volumes.standbys.instant import InstantReader
 from worker.volumes.standbys.pair_source import PairSource
 from worker.volumes.standbys.session import send_sync
@@ -54,7 +60,8 @@ class StandbySource(StandbyAttempt):
     async def run(self) -> None:
         """Waits until it is cancelled; then ends the sync and removes the indexes."""
         try:
-            await self.tracking.tracker.keep_draining()
+            async with run_alongside(self._follow_rewinds()):
+                await self.tracking.tracker.keep_draining()
         finally:
             self._is_withdrawn = True
             if self._idle:
@@ -95,9 +102,14 @@ class StandbySource(StandbyAttempt):
                 lambda: self.tracking.tracker.missed_id,
             )
             return False
+        if request.rewinds:
+            await self._serve_rewind(stream, request)
+            return False
         sync_id, volumes = request.sync_id, self.assigned.volumes
 
         def is_requested() -> bool:
+            if self._is_rewinding:
+                return False
             if request.is_routine:
                 return (
                     bool(self._interval)
@@ -210,6 +222,79 @@ class StandbySource(StandbyAttempt):
         if is_unchanged and cursor:  # the writes of other volumes would fill the log
             await tracking.tracker.advance(tracking, cursor)
         return found, is_unchanged
+
+    # --------------------------------------------------------------------------------- rewinds
+
+    @property
+    def _is_rewinding(self) -> bool:
+        """After a restart, only the disk knows of an order until a manager answers."""
+        store, prefix = self._volumes.standbys, rewind_key(self.assigned.id, "")
+        is_stored = any(key.startswith(prefix) for key in store.rewinds)
+        is_held = any(map(store.is_rewinding, self.assigned.volumes))
+        return self.assigned.rewind is not None or is_stored or is_held
+
+    def _rewind(self, order: RewindOrder) -> RewindSource:
+        return RewindSource(rewind_key(self.assigned.id, order.id), self._volumes)
+
+    async def _serve_rewind(self, stream: ByteStream, request: Request) -> None:
+        def is_ordered() -> bool:
+            order = None if self._is_withdrawn else self.assigned.rewind
+            return order is not None and order.id == request.sync_id and not order.is_committed
+
+        async def stage(order: RewindOrder) -> None:
+            async with self._serving:
+                if not is_ordered():
+                    raise SyncCancelledError("the rewind was cancelled")
+                created = self.assigned.volumes
+                if request.rewinds.keys() != created.keys():
+                    raise ConflictError("the standby is a copy of other volumes")
+                check_sources(self._volumes, created)
+                await self._rewind(order).stage(stream, created, request.rewinds, self._compare)
+
+        await self._volumes.changed.until(is_ordered, ASSIGNMENT_SECONDS_MAX)
+        if (order := self.assigned.rewind) is None or not is_ordered():
+            await send(stream, SourceStatus(error="the leader has not ordered this rewind"))
+            return
+        failure: Exception | None = None
+        try:
+            await self._while_requested(stage(order), is_ordered)
+        except Exception as error:  # noqa: BLE001 - reported below
+            failure = error
+        if is_ordered():
+            self._report_end(order.step_id, failure, frozen_seconds=0.0)
+            await send(stream, SourceStatus(error=self.progress.error, is_unchanged=True))
+
+    async def _follow_rewinds(self) -> Never:
+        def differs_from(order: RewindOrder | None) -> bool:
+            return self.assigned.rewind != order
+
+        while True:
+            order, seconds = self.assigned.rewind, None
+            if order is not None and self._is_pending(order):
+                try:
+                    await run_isolated(self._follow_rewind(order))
+                except Exception as error:  # noqa: BLE001 - one standby must not end the agent
+                    self._report_end(order.step_id, error, frozen_seconds=0.0)
+                    seconds = RETRY_SECONDS
+            await self._volumes.changed.until(partial(differs_from, order), seconds)
+
+    async def _follow_rewind(self, order: RewindOrder) -> None:
+        async with self._serving:
+            if order.is_committed:
+                # Without indexes, the tasks would wait for a read of all data.
+                has_indexes = await on_disk(self._indexes.exists)
+                await self._rewind(order).apply(self._compare if has_indexes else None)
+            elif not await self._rewind(order).is_staged():
+                return
+            self._report_end(order.step_id, None, frozen_seconds=0.0)
+
+    async def _compare(self, digests: Mapping[str, str]) -> list[str]:
+        self._baseline = Baseline()
+        self._volumes.standbys.at_rest.pop(self.assigned.id, None)
+        paths = {name: self._volumes.path(name) for name in digests}
+        tracked = self.tracking if await self.tracking.begin(paths.values(), Slices()) else None
+        async with send_sync(None, paths, self._indexes, tracked) as session:
+            return await session.compare(digests)
 
 
 def check_sources(volumes: LocalVolumes, created: Mapping[str, float]) -> None:

@@ -4,11 +4,12 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, ExitStack, closing
 from functools import partial
-from typing import Final, Never
+from typing import Final, Literal, Never
 
 from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_isolated
 from common.errors import ConflictError, SwarmdError, UnavailableError
+from common.model.rewind import RewindOrder
 from common.model.standby import StandbyProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedActivation, AssignedStandby, MoveImage
@@ -16,7 +17,9 @@ from worker.kernel.fs.reserve import Reserve
 from worker.volumes.attempt import log_failure
 from worker.volumes.peers.dialing import Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
-from worker.volumes.standbys.attempt import StandbyAttempt, SyncCancelledError
+from worker.volumes.points.maintenance import RestorePoints
+from worker.volumes.points.rewind_target import RewindTarget
+from worker.volumes.standbys.attempt import RETRY_SECONDS, StandbyAttempt, SyncCancelledError
 from worker.volumes.standbys.copy import StandbyCopy
 from worker.volumes.standbys.pair_target import PairTarget
 from worker.volumes.standbys.removal import keep_other_trees
@@ -29,8 +32,6 @@ BUSY_SECONDS: Final = 1.0
 """Until a busy source is asked again. No stream is held meanwhile."""
 REUSE_SECONDS_MAX: Final = 3.0
 """For the answer on a stream that was idle. A new one may find another path."""
-RETRY_SECONDS: Final = 10.0
-"""After the disk has failed."""
 IMAGE_SECONDS_MIN: Final = 2.0
 IMAGE_SECONDS_MAX: Final = 300.0
 """The time between two checks of the images doubles up to this."""
@@ -52,6 +53,13 @@ class StandbyTarget(StandbyAttempt):
         super().__init__(assigned, StandbyProgress(), deps.volumes, deps.clock)
         self._deps, self._slots, self._pair, self._is_current = deps, slots, pair, is_current
         self._copy = StandbyCopy(assigned.id, deps.volumes, deps.clock)
+        self._rewind = RewindTarget(self._copy, deps)
+        directory = deps.volumes.standbys.directory(assigned.id)
+        self._points = RestorePoints(
+            directory, lambda: self.assigned, pair, self._report, deps.clock
+        )
+        self._settled_order: RewindOrder | Literal["unknown"] | None = "unknown"
+        """No journal of another order is staged."""
         self._baseline, self._was_unchanged = Baseline(), False
         self._idle: dict[str, ByteStream] = {}
         """By its source, the stream of a sync without changes. A handshake would cost more than the next one."""
@@ -60,7 +68,11 @@ class StandbyTarget(StandbyAttempt):
 
     async def run(self) -> Never:
         """Follows the assignment until it is cancelled, which leaves the copy on disk."""
-        async with AsyncExitStack[None]() as cleanup, run_alongside(self._keep_images()):
+        async with (
+            AsyncExitStack[None]() as cleanup,
+            run_alongside(self._keep_images()),
+            run_alongside(self._points.run()),
+        ):
             cleanup.callback(self._close_idle)
             while True:
                 seen, due, seconds = self._inputs(), self._due_sync(), None
@@ -82,8 +94,9 @@ class StandbyTarget(StandbyAttempt):
         moves = [self._volumes.assigned.move_of(name) is None for name in assigned.volumes]
         installed = list(map(self._copy.is_installed, assigned.volumes))
         pair = self._pair()
-        of_pair = pair and (pair, pair.is_fenced, self._is_current())
-        return assigned.sync_id, assigned.activation, assigned.source_id, moves, installed, of_pair
+        of_pair = pair and (pair, pair.is_fenced)
+        orders = assigned.sync_id, assigned.activation, assigned.rewind, assigned.point_terms
+        return orders, self._is_current(), assigned.source_id, moves, installed, of_pair
 
     def _due_sync(self) -> str:
         return pair.due_sync if (pair := self._pair()) else ""
@@ -93,14 +106,22 @@ class StandbyTarget(StandbyAttempt):
 
     async def _step(self) -> bool:
         """Returns whether it has ended a routine sync, after which no step needs to read the disk again."""
+        order = self.assigned.rewind
+        if self._is_current() and order != self._settled_order:
+            await self._rewind.discard_other(order)
+            self._settled_order = order
         self._report(**await self._disk_state())
         self.is_loaded = True
+        if order != self.assigned.rewind:
+            return False
         sync_id, activation = self.assigned.sync_id, self.assigned.activation
         pair, is_routine, self._was_unchanged = self._pair(), False, False
         try:
             if activation is not None:
                 if self.assigned.pair is None or (pair and pair.is_fenced):
                     await self._once(activation.id, partial(self._activate, activation))
+            elif order is not None:
+                await self._follow_rewind(order)
             elif sync_id not in ("", self.progress.ended_id):
                 await self._once(sync_id, partial(self._run_sync, self.assigned))
             elif pair and (is_routine := bool(pair.due_sync and self.progress.has_data)):
@@ -133,12 +154,15 @@ class StandbyTarget(StandbyAttempt):
             pair.note_disk(
                 found, is_activated=any(copy.restore_id == self._copy.id for copy in copies)
             )
+        await self._points.note(found, is_current=self._is_current())
         return {"has_data": found is not None, "size_bytes": size_bytes, "is_damaged": is_damaged}
 
     async def _once(self, work_id: str, work: Callable[[], Awaitable[None]]) -> None:
         """Runs a sync or an activation that has not ended yet, and reports its outcome."""
-        if work_id == self.progress.ended_id:
-            return
+        if work_id != self.progress.ended_id:
+            await self._attempt(work_id, work)
+
+    async def _attempt(self, work_id: str, work: Callable[[], Awaitable[None]]) -> None:
         failure: Exception | None = None
         try:
             await self._deps.settle()  # a failed move returns the trees
@@ -149,8 +173,27 @@ class StandbyTarget(StandbyAttempt):
             failure = error
         self._report_end(work_id, failure, **await self._disk_state())
 
+    async def _follow_rewind(self, order: RewindOrder) -> None:
+        def is_ordered() -> bool:
+            return (self.assigned.rewind, self.assigned.activation) == (order, None)
+
+        async def stage() -> None:
+            try:
+                await self._while_requested(self._rewind.stage(self.assigned, order), is_ordered)
+            finally:
+                self._points.recheck()  # it may have deleted steps
+
+        if not order.is_committed:
+            await self._once(order.step_id, stage)
+        elif self._is_pending(order):
+            await self._attempt(order.step_id, partial(self._rewind.apply, order))
+            if self.progress.error:
+                raise ConflictError("the rewind is incomplete, and will be retried")
+
     async def _activate(self, activation: AssignedActivation) -> None:
         async with Reserve(self._volumes.standbys.root.parent).room():
+            if (order := self.assigned.rewind) and order.is_committed:
+                await self._rewind.apply(order)
             await self._copy.activate(activation.keeps_as)
         _log.info("activated the standby of %s", ", ".join(activation.keeps_as))
 
@@ -159,7 +202,7 @@ class StandbyTarget(StandbyAttempt):
     async def _run_sync(self, requested: AssignedStandby) -> None:
         def is_requested() -> bool:
             now = self.assigned
-            return (now.sync_id, now.source_id, now.activation) == (
+            return not now.rewind and (now.sync_id, now.source_id, now.activation) == (
                 requested.sync_id,
                 requested.source_id,
                 None,
@@ -183,7 +226,7 @@ class StandbyTarget(StandbyAttempt):
         def is_wanted() -> bool:
             now = self.assigned
             is_same = (now.volumes, now.source_id) == (began.volumes, began.source_id)
-            return is_same and now.pair is not None and pair.may_sync
+            return is_same and now.pair is not None and pair.may_sync and not now.rewind
 
         async def sync() -> None:
             trees = map(self._volumes.standbys.directory(began.id).tree, sorted(began.volumes))
@@ -253,6 +296,7 @@ class StandbyTarget(StandbyAttempt):
                 if not (pair and began and request.intact_id):
                     raise ConflictError("the source node has skipped a sync that is needed")
                 await pair.note_unchanged(began)
+                self._points.seen_at = began.at
                 pair.end_sync(status)
                 self._was_unchanged = True
                 if not dialer.is_relayed:

@@ -28,6 +28,11 @@ def disk_full_error() -> DiskFullError:
     return DiskFullError("not enough space: the disk is full", hint=_HINT)
 
 
+def reserve_bytes(disk: os.statvfs_result) -> int:
+    """What every copy leaves free on a file system."""
+    return min(int(disk.f_blocks * disk.f_frsize * RESERVE_SHARE), RESERVE_BYTES_MAX)
+
+
 class SpaceGuard:
     """Checks the free space and inodes of a directory's file system."""
 
@@ -44,8 +49,7 @@ class SpaceGuard:
         """
         found = os.fstatvfs(self._directory)
         free = found.f_bavail * found.f_frsize
-        reserve = min(int(found.f_blocks * found.f_frsize * RESERVE_SHARE), RESERVE_BYTES_MAX)
-        reserve += self._headroom_bytes
+        reserve = reserve_bytes(found) + self._headroom_bytes
         if found.f_blocks and data_bytes + reserve > free:
             needed = f"{-(-data_bytes // _MIB)} MiB more are needed," if data_bytes else "only"
             raise DiskFullError(

@@ -6,25 +6,27 @@ its own, so the replay makes each one durable and deletes its file before it sta
 
 import errno
 import os
-from collections.abc import Callable, Container, Iterator, Mapping
-from contextlib import closing
-from itertools import chain
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from itertools import chain, takewhile
 from pathlib import Path
 from typing import Final
 
 from common.encoding.codec import encode
 from common.errors import SwarmdError, SystemFailureError, brief_os_errors
+from common.system.descriptors import closing_fd
 from common.system.files import replace_durably, sync_directory
 from common.system.stopwatch import Stopwatch
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.kernel.fs.file_ranges import start_writeback
-from worker.volumes.standby_directory import RECORD, Generation, StandbyDirectory
+from worker.volumes.standby_directory import RECORD, ROUND, Generation, StandbyDirectory, rounds_of
 from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.messages import CompressedWrite, Message, Round
 from worker.volumes.standbys.helper.read_back import Written
-from worker.volumes.standbys.helper.trees import Trees, open_tree
+from worker.volumes.standbys.helper.trees import Trees
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker
+from worker.volumes.transfer.inodes import DIRECTORY
 from worker.volumes.transfer.space import FILE_BYTES, SpaceGuard
 from worker.volumes.transfer.writer import WRITEBACK_BYTES, TreeWriter
 
@@ -33,7 +35,6 @@ UNSYNCED_FILES_MAX: Final = 256
 RELEASE_BYTES: Final = 16 * 1024 * 1024
 """The replay releases its reserved space in such steps."""
 _RESERVE: Final = "reserve"
-_ROUND: Final = "round-"
 _TRANSIENT: Final = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.ENOMEM, errno.EMFILE, errno.ENFILE}
 )
@@ -54,7 +55,7 @@ class JournalWriter:
         if (first := next(changes, None)) is None:
             return
         self._rounds += 1
-        with (self._directory.incoming / f"{_ROUND}{self._rounds:06}").open("xb") as file:
+        with (self._directory.incoming / f"{ROUND}{self._rounds:06}").open("xb") as file:
 
             def write(data: bytes) -> None:
                 self._space.spend(len(data))
@@ -102,8 +103,15 @@ class JournalWriter:
         probe.rmdir()
         self._probed_xattrs = xattrs
 
-    def commit(self, generation: Generation) -> None:
-        """Reserves the space for the replay, and makes the journal the standby's state."""
+    def changes(self, volume: str) -> Iterator[wire.Change]:
+        """Yields the changes of all rounds of a volume."""
+        for path in rounds_of(self._directory.incoming):
+            with _open_round(path) as (name, changes):
+                if name == volume:
+                    yield from changes
+
+    def seal(self, generation: Generation) -> None:
+        """Reserves the space for the replay, and stores its result."""
         incoming = self._directory.incoming
         if self._rounds:
             self._space.require(self._replay_bytes, self._replay_files)
@@ -111,7 +119,10 @@ class JournalWriter:
                 os.posix_fallocate(file.fileno(), 0, self._replay_bytes)
                 os.fsync(file.fileno())
         replace_durably(incoming / RECORD, encode(generation))
-        incoming.rename(self._directory.journal)
+
+    def commit(self, path: Path) -> None:
+        """Gives the sealed journal its name: ``journal`` makes it the standby's state."""
+        self._directory.incoming.rename(path)
         sync_directory(self._directory.path)
 
 
@@ -143,7 +154,8 @@ def apply_journal(
         directory.invalidate()
     if generation is None or not directory.journal.exists():
         return None
-    if damage := _apply_rounds(directory, generation.trees, paced_seconds, written or Written()):
+    roots = {name: str(directory.tree(name)) for name in generation.trees}
+    if damage := apply_rounds(directory.journal, roots, paced_seconds, written):
         raise invalidated(directory, damage)
     return generation
 
@@ -157,18 +169,20 @@ def invalidated(directory: StandbyDirectory, damage: str) -> SystemFailureError:
     )
 
 
-def _apply_rounds(
-    directory: StandbyDirectory, names: Container[str], paced_seconds: float, written: Written
+def apply_rounds(
+    journal: Path,
+    roots: Mapping[str, str | None],
+    paced_seconds: float = 0,
+    written: Written | None = None,
 ) -> str:
-    """Returns why the journal can never be applied; "" after it was."""
-    journal = directory.journal
+    """Returns why the journal can never be applied; "" after it was. A volume whose root is None is skipped."""
     reserve, watch = _Reserve(journal / _RESERVE), Stopwatch()
     paced_until = watch.read() + paced_seconds
     try:
-        for path in sorted(journal.glob(f"{_ROUND}*")):
+        for path in rounds_of(journal):
             sync_directory(journal)
             _apply_round(
-                path, directory, names, reserve, lambda: watch.read() < paced_until, written
+                path, roots, reserve, lambda: watch.read() < paced_until, written or Written()
             )
             path.unlink()
     except (SwarmdError, OSError) as error:
@@ -184,13 +198,31 @@ def _apply_rounds(
 
 def _apply_round(
     path: Path,
-    directory: StandbyDirectory,
-    names: Container[str],
+    roots: Mapping[str, str | None],
     reserve: "_Reserve",
     is_paced: Callable[[], bool],
     written: Written,
 ) -> None:
-    with path.open("rb") as file, closing(_SyncBatch()) as batch:
+    with _open_round(path) as (volume, changes), closing(_SyncBatch()) as batch:
+        if volume not in roots:
+            raise SystemFailureError(f"{path.name} has no valid header")
+        if (tree := roots[volume]) is None:
+            return
+        with (
+            closing_fd(os.open(tree, DIRECTORY | os.O_NOFOLLOW)) as root,
+            closing(
+                TreeWriter(root, reserve.release, batch.add, is_replay=True, is_paced=is_paced)
+            ) as writer,
+        ):
+            for change in changes:
+                written.apply(writer, change)
+        batch.sync()
+
+
+@contextmanager
+def _open_round(path: Path) -> Iterator[tuple[str, Iterator[wire.Change]]]:
+    """The volume of a round, which is "" without a valid header, and its checked changes."""
+    with path.open("rb") as file:
 
         def read(size: int) -> bytes:
             if len(data := file.read(size)) < size:
@@ -199,18 +231,9 @@ def _apply_round(
 
         messages = wire.read_frames(read, list[Message])
         header = next(messages)
-        if not isinstance(header, Round) or header.volume not in names:
-            raise SystemFailureError(f"{path.name} has no valid header")
-        with (
-            open_tree(directory, header.volume) as root,
-            closing(
-                TreeWriter(root, reserve.release, batch.add, is_replay=True, is_paced=is_paced)
-            ) as writer,
-        ):
-            checker, decompressor = ChangeChecker(), Decompressor()
-            while not isinstance(message := next(messages), wire.Confirm):
-                written.apply(writer, checker.check(decompressor.expand(message)))
-        batch.sync()
+        body = takewhile(lambda message: not isinstance(message, wire.Confirm), messages)
+        changes = map(ChangeChecker().check, map(Decompressor().expand, body))
+        yield header.volume if isinstance(header, Round) else "", changes
 
 
 class _Reserve:

@@ -1,4 +1,4 @@
-"""The helper process of one sync: ``main.py send|receive|replay INDEX_DIRECTORY``. ``main.py serve`` forks them.
+"""The helper process of one sync: ``main.py send|receive|replay|points INDEX_DIRECTORY``. ``main.py serve`` forks them.
 
 The daemon sends the job as a line of JSON. It then sends the source one line for each step, which that answers. The
 other roles answer once they are done. See ``transfer.process`` for the sockets and errors.
@@ -18,9 +18,12 @@ sys.path.append(str(Path(__file__).resolve().parents[4]))
 
 from common.encoding.codec import decode
 from common.system.files import make_directory
+from worker.volumes.points import jobs
+from worker.volumes.points.store import EvictingGuard, node_stores
 from worker.volumes.standby_directory import Generation, StandbyDirectory
 from worker.volumes.standbys.helper.journal import apply_journal, replay
 from worker.volumes.standbys.helper.messages import Peer
+from worker.volumes.standbys.helper.read_back import Written
 from worker.volumes.standbys.helper.receiving import SyncReceiver
 from worker.volumes.standbys.helper.sending import SyncSender
 from worker.volumes.standbys.helper.tracked import MissedWriteError, Tracking
@@ -30,7 +33,6 @@ from worker.volumes.tracking.write_log import Excerpt
 from worker.volumes.transfer.fork_server import serve_forks
 from worker.volumes.transfer.inodes import DIRECTORY
 from worker.volumes.transfer.process import CONTROL, run_helper, say
-from worker.volumes.transfer.space import SpaceGuard
 
 Lines = Iterator[dict[str, Any]]
 
@@ -46,7 +48,7 @@ def _send(lines: Lines, scratch: Path, connection: socket.socket) -> None:
         sender = SyncSender(Peer(connection, "target"), job["paths"], scratch, cleanup, tracking)
         try:
             for line in lines:
-                say(result=getattr(sender, line["step"])())
+                say(result=getattr(sender, line.pop("step"))(**line))
         except MissedWriteError as error:
             say(missed_write=error.message)
             raise
@@ -61,27 +63,40 @@ def _receive(lines: Lines, scratch: Path, connection: socket.socket) -> None:
     with open_indexes(scratch, draft.trees) as indexes:
         trees = Trees(directory, indexes)
         trees.slices = Slices(*job["slices"])
-        SyncReceiver(
+        receiver = SyncReceiver(
             Peer(connection, "source"),
             trees,
-            SpaceGuard(os.open(directory.path, DIRECTORY)),
+            EvictingGuard(os.open(directory.path, DIRECTORY), node_stores(directory)),
             partial(say, is_done=False) if job["is_move"] else None,
-        ).run(draft)
-    say(is_done=True)
+        )
+        receiver.run(draft)
+    say(is_done=True, undo_error=receiver.undo_error)
 
 
 def _replay(lines: Lines, scratch: Path, _connection: socket.socket) -> None:
     directory = StandbyDirectory(Path(next(lines)["directory"]))
-    generation = apply_journal(directory)  # on a full disk, this frees the space for the indexes
+    written = Written()
+    # On a full disk, this frees the space for the indexes.
+    generation = apply_journal(directory, written=written)
     with open_indexes(scratch, generation.trees if generation else ()) as indexes:
-        replay(Trees(directory, indexes))
+        trees = Trees(directory, indexes)
+        trees.written = written
+        replay(trees)
+    say(is_done=True)
+
+
+def _points(lines: Lines, _scratch: Path, connection: socket.socket) -> None:
+    job = next(lines)
+    if job["name"] == "receive":
+        job["target"] = Peer(connection, "target")
+    getattr(jobs, job.pop("name"))(StandbyDirectory(Path(job.pop("directory"))), **job)
     say(is_done=True)
 
 
 def main() -> int:
     """Runs one role; returns the exit code."""
     role, scratch = sys.argv[1:]
-    work = {"send": _send, "receive": _receive, "replay": _replay}[role]
+    work = {"send": _send, "receive": _receive, "replay": _replay, "points": _points}[role]
     with os.fdopen(CONTROL, "rb", closefd=False) as control:
         return run_helper(
             partial(work, map(json.loads, control), Path(scratch)), is_source=role == "send"

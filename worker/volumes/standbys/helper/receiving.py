@@ -1,13 +1,17 @@
 """The file work of the target: receives one sync from an untrusted source."""
 
+import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
-from common.errors import SystemFailureError
+from common.errors import SwarmdError, SystemFailureError, UnavailableError
+from common.system.descriptors import closing_fd
 from common.system.files import sync_directory
+from worker.volumes.points.jobs import save_undo
+from worker.volumes.points.store import EvictingGuard, PointStore
 from worker.volumes.standby_directory import Generation
 from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.index_exchange import offer_index
@@ -17,7 +21,8 @@ from worker.volumes.standbys.helper.results import ROUNDS_MAX
 from worker.volumes.standbys.helper.trees import Trees, open_tree
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker, check_counts
-from worker.volumes.transfer.inodes import DIGEST_BYTES
+from worker.volumes.transfer.inodes import DIGEST_BYTES, DIRECTORY
+from worker.volumes.transfer.process import as_swarmd_errors
 from worker.volumes.transfer.space import SpaceGuard
 from worker.volumes.transfer.tree_sync import sync_tree
 from worker.volumes.transfer.writer import TreeWriter
@@ -39,6 +44,8 @@ class SyncReceiver:
         self._source, self._trees, self._space = source, trees, space
         self._directory, self._on_caught_up = trees.directory, on_caught_up
         self._digests: dict[str, bytes] = {}
+        self.undo_error = ""
+        """Why the undo data of this sync could not be saved."""
         # The service is down until a move has ended.
         self._paced_seconds = 0.0 if on_caught_up else PACED_SECONDS_MAX
 
@@ -59,7 +66,7 @@ class SyncReceiver:
             if damage := self._trees.mismatch(replace(previous, trees=kept), self._heartbeat):
                 raise invalidated(self._directory, damage)
             self._add_trees(sorted(draft.trees.keys() - kept.keys()))
-            self._update(draft)
+            self._update(draft, previous)
         elif self._directory.was_complete():
             # Not in place: if the source is lost meanwhile, what is intact must still be of one instant.
             self._scan(draft)
@@ -82,13 +89,27 @@ class SyncReceiver:
             sync_directory(self._directory.trees)
             self._trees.scan(name, self._heartbeat)
 
-    def _update(self, draft: Generation) -> None:
+    def _update(self, draft: Generation, previous: Generation | None = None) -> None:
         journal = JournalWriter(self._directory, self._space)
         for name in self._rounds():
             journal.add_round(name, self._changes(name))
-        journal.commit(self._completed(draft))
+        journal.seal(generation := self._completed(draft))
+        if previous and self._directory.points.exists():
+            self._save_undo(journal, previous, generation)
+        journal.commit(self._directory.journal)
         self._source.send(wire.Confirm())
         replay(self._trees, self._paced_seconds)
+
+    def _save_undo(self, journal: JournalWriter, older: Generation, newer: Generation) -> None:
+        """A step that may never fit must not displace the points of other standbys."""
+        try:
+            with as_swarmd_errors(), closing_fd(os.open(self._directory.path, DIRECTORY)) as disk:
+                space = EvictingGuard(disk, [PointStore(self._directory)])
+                save_undo(self._trees, journal, older, newer, space, self._heartbeat)
+        except UnavailableError:
+            raise  # the source is gone, so the points need not be given up
+        except SwarmdError as error:
+            self.undo_error = str(error)
 
     def _build(self, draft: Generation) -> None:
         """There is no generation to protect, so it writes in place, and continues where an earlier sync ended."""

@@ -119,12 +119,27 @@ class SyncSender(Rounds):
             self._run_thawed_round()
         self._target.send(CommitRounds())
         self._target.expect(wire.Confirm)
+        return Committed(self._commit_indexes(), is_settled)
+
+    def compare(self, digests: Mapping[str, str]) -> tuple[list[str], int]:
+        """Reads the changes of idle volumes without a target; returns the volumes with other digests, and a cursor.
+
+        If there are none, it stores the indexes: the target has these digests too.
+        """
+        self._output.write = len
+        self._run_round(is_final=False)
+        self._run_frozen_round()
+        self._run_thawed_round()
+        changed = [name for name, found in self._digests.items() if found.hex() != digests[name]]
+        return changed, 0 if changed else self._commit_indexes()
+
+    def _commit_indexes(self) -> int:
         for name, index in self._indexes.items():
             index.commit(self._digests[name])
         cursors = (
             sender.cursor for sender in self._senders.values() if isinstance(sender, TrackedSender)
         )
-        return Committed(min(cursors, default=0), is_settled)
+        return min(cursors, default=0)
 
     @override
     def _round(self) -> Iterator[tuple[str, FreezeSender]]:

@@ -1,0 +1,83 @@
+"""The retention rules of restore points."""
+
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+
+from common.model.rewind import POINTS_MAX, PointTerms, RestorePoint
+from worker.volumes.points.catalog import (
+    Catalog,
+    Entry,
+    advanced,
+    merge_runs,
+    retained,
+    without_inner,
+)
+
+HOUR, DAY = 3600, 86400
+TERMS = PointTerms(keep_seconds=1000 * DAY)
+
+
+def synced(catalog, at, terms=TERMS, **digests):
+    point = RestorePoint(id=str(at), began_at=at, read_at=at + 1)
+    entry = Entry(point=point, digests=digests or {"db": at})
+    entries = retained(advanced(catalog.entries, entry, at - 2, terms.pinned), terms, at + 1)
+    catalog = Catalog(entries=entries)
+    for run in merge_runs(entries):
+        catalog = without_inner(run, catalog)
+    return catalog
+
+
+def times(catalog):
+    return [point.began_at for point in catalog.points(())]
+
+
+@pytest.mark.parametrize("interval", [5, 10, 45, 70])
+def test_busy_data_has_a_point_a_minute_and_at_most_two_reports(interval):
+    catalog, reports = Catalog(), set()
+    for at in range(0, 2 * HOUR, interval):
+        reports.add((catalog := synced(catalog, at)).points(()))
+    recent = [at for at in times(catalog) if at >= HOUR]
+    assert all(45 <= later - at <= 70 for at, later in pairwise(recent))
+    assert len(reports) <= 2 * 120
+    assert len(catalog.entries) < 125
+
+
+def test_older_points_are_hourly_and_then_daily_unless_they_are_pinned():
+    catalog, terms = Catalog(), replace(TERMS, pinned=("1200",))
+    for at in range(0, 4 * DAY + 1, 1200):
+        catalog = synced(catalog, at, terms)
+    daily, hourly = range(DAY, 3 * DAY, DAY), range(3 * DAY, 4 * DAY, HOUR)
+    assert times(catalog)[:-3] == [0, 1200, *(at - 1200 for at in (*daily, *hourly))]
+
+
+def test_the_number_of_points_is_limited():
+    catalog, terms = Catalog(), replace(TERMS, pinned=("0",))
+    for day in range(200):
+        catalog = synced(catalog, day * DAY, terms)
+    assert (len(times(catalog)), times(catalog)[0]) == (POINTS_MAX, 0)
+
+
+def test_unchanged_data_has_one_point_that_does_not_expire():
+    terms = PointTerms(keep_seconds=HOUR)
+    catalog = synced(synced(Catalog(), 0), 10, db="same")
+    assert times(catalog) == [0]
+    catalog = synced(catalog, 70, terms, db="same")
+    assert [point.unchanged_until for point in catalog.points(())] == [8, None]
+    assert synced(catalog, HOUR, terms, db="same") == catalog
+    assert times(synced(catalog, DAY, terms, db="same")) == [10]
+
+
+def test_pinned_syncs_are_points_without_a_change():
+    catalog, terms = Catalog(), replace(TERMS, pinned=("5", "10"))
+    for at in (0, 5, 10, 10, 15):
+        catalog = synced(catalog, at, terms, db="same")
+    assert times(catalog) == [0, 5, 10]
+    assert {point.unchanged_until for point in synced(catalog, 20, terms).points(())} == {18}
+
+
+def test_a_point_lacks_a_volume_that_has_joined_or_returned_later():
+    catalog = synced(synced(Catalog(), 0, db=1, wal=1), 10, db=1)
+    (point,) = synced(catalog, 20, db=1, wal=1, new=1).points(("db", "wal", "new"))
+    assert point.lacks == ("new", "wal")

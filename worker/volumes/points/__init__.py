@@ -1,0 +1,1 @@
+"""Restore points of a standby, and the rewind of its volumes to one."""
