@@ -243,7 +243,11 @@ class Stacks:
         return self._release_response(request, release_id)
 
     def _failed(self, state: State, release: Release, reason: str) -> list[Change]:
-        if release.is_rollback:
+        if release.has_rewound:
+            raise ConflictError(
+                "the rewind can no longer be cancelled", hint="undo it once it has ended"
+            )
+        if release.is_rollback and not release.rewind:
             raise InvalidInputError("a rollback cannot be cancelled", hint="deploy the stack again")
         if release.outcome is not Outcome.PENDING:
             return []

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any, Final
 
 from cli.swarmctl.client import Client, current_client, on_unknown_endpoint
-from cli.swarmctl.compose.release import Release
+from cli.swarmctl.compose.release import Release, stack_record
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.watch import follow_rollback
 from cli.swarmctl.errors import failure, wrong_usage
@@ -22,6 +22,7 @@ from common.text.wording import named
 
 Json = dict[str, Any]
 _UNSUPPORTED: Final = "this manager does not support stack rewind: upgrade swarmd"
+_UNCHANGED: Final = "The data is unchanged, and the services start again."
 _COLUMNS: Final = {"Time": "TIME", "Age": "AGE", "Release": "RELEASE", "Note": "NOTE"}
 _UNCHANGED_SECONDS_MIN: Final = 60
 
@@ -33,7 +34,7 @@ _UNCHANGED_SECONDS_MIN: Final = 60
         'Return to the last restore point before this time, or this long ago (e.g. "10m")',
     ),
     option("--before-release RELEASE", "Return to just before this release", read=integer(1)),
-    switch("--undo", "Take the last rewind back"),
+    switch("--undo", "Take the last rewind back, or cancel one that has not changed the data yet"),
     switch("-y --yes", "Do not prompt for confirmation"),
     option("--format", 'Format the list with a Go template, or as "json"', to="format_"),
     *WAITING,
@@ -64,6 +65,9 @@ def rewind(  # noqa: PLR0913 - one for each flag
     if len(query) > 1 or (not query and (yes or detach)):
         raise wrong_usage("use one of --at, --before-release and --undo")
     client, failover, screen = current_client(), Failover(Stopwatch()), Screen(is_quiet=quiet)
+    if undo and _cancel(client, failover, stack):
+        screen.say(f"The rewind of stack {stack} was cancelled. {_UNCHANGED}")
+        return
     with on_unknown_endpoint(_UNSUPPORTED):
         if not query:
             found = failover.call(partial(client.get, f"/swarmd/stacks/{stack}/restore-points"))
@@ -84,6 +88,19 @@ def rewind(  # noqa: PLR0913 - one for each flag
     screen.say(f"Rewinding stack {stack} (release {release.state['Release']})")
     if not detach:
         _follow(client, release, screen, wait_seconds, is_undo=undo)
+
+
+def _cancel(client: Client, failover: Failover, stack: str) -> bool:
+    """Cancels a rewind that has not changed anything yet; False if there is none."""
+    for latest in (stack_record(client, stack, failover) or {}).get("Releases", ())[-1:]:
+        if (
+            latest["Outcome"] == "pending"
+            and latest.get("Rewind")
+            and not latest["Rewind"]["Committed"]
+        ):
+            failover.call(partial(client.post, f"/swarmd/releases/{latest['ID']}/fail"))
+            return True
+    return False
 
 
 def _row(point: Json) -> Json:
@@ -118,7 +135,10 @@ def _follow(
         reason = follow_rollback(client, release, screen, Stopwatch(), seconds)
     except KeyboardInterrupt:
         screen.close()
-        echo("\nThe rewind continues in the background.", err=True)
+        echo(
+            f"\nThe rewind continues in the background. `swarmctl stack rewind --undo {stack}` takes it back.",
+            err=True,
+        )
         raise
     finally:
         screen.close()
@@ -133,6 +153,4 @@ def _follow(
         )
     if release.state["Rewind"]["Committed"]:
         raise failure(f"the stack {stack} was rewound, but did not converge: {reason}\n{way_back}")
-    raise failure(
-        f"the rewind failed: {reason}\nThe data is unchanged, and the services start again."
-    )
+    raise failure(f"the rewind failed: {reason}\n{_UNCHANGED}")

@@ -73,6 +73,9 @@ def admit(state: State, caller: Caller, changes: Sequence[Change]) -> Admitted:
             admitted.append(change)
             continue
         old, new = _effect(ownership, change)
+        is_rewind = any(isinstance(item, Release) and item.holds_stack for item in (old, new))
+        if is_rewind and not ownership.has(Grant.PRIVILEGE, Privilege.REWIND):
+            raise needs_grant(caller, "stack rewind", Grant.PRIVILEGE, Privilege.REWIND)
         if isinstance(new, Release) and old is None:
             _check_rollback(ownership, new, changes)
         if not (admitted and _is_requested_restart(old, new, changes[0])):
@@ -342,10 +345,8 @@ def _guarded(ownership: Ownership, old: StoredObject | None, new: Service) -> Se
 
 
 def _rewound(ownership: Ownership, rewind: Rewind) -> Sequence[Member]:
-    """The services that a rewind writes, if the caller may give up the writes to its volumes."""
+    """The services that a rewind writes, if the caller owns its volumes."""
     state, caller = ownership.state, ownership.caller
-    if not ownership.has(Grant.PRIVILEGE, Privilege.REWIND):
-        raise needs_grant(caller, "a rewind", Grant.PRIVILEGE, Privilege.REWIND)
     for group in rewind.groups:
         if not all(map(ownership.owns, source_copies(state, state.standbys[group.standby_id]))):
             raise needs_admin(caller, "a rewind of volumes that are not the stack's own")

@@ -75,3 +75,12 @@ def test_a_failure_says_whether_the_data_has_changed(api, run, is_committed, tex
     )
     code, _, err = run("stack", "rewind", "--at", "10m", "--yes", "shop")
     assert (code, text in err) == (1, True)
+
+
+def test_undo_cancels_a_rewind_that_is_not_committed(api, run):
+    api.answer(
+        "GET /swarmd/stacks/shop", {"Releases": [RELEASE | {"Rewind": {"Committed": False}}]}
+    )
+    api.answer("POST /swarmd/releases/r1/fail", RELEASE)
+    code, out, _ = run("stack", "rewind", "--undo", "shop")
+    assert (code, "was cancelled" in out, len(api.requests)) == (0, True, 2)
