@@ -196,13 +196,9 @@ def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
             one.has_last_writes,
             one.volumes,
             one.joining,
-<<<<<<< HEAD
-            one.pair and one.pair.terms,
-=======
             one.point_terms,
             one.rewind,
             one.pair and (one.pair.terms, one.pair.status.is_linked),
->>>>>>> cf49fde2f (Send a standby's nodes its rewind order and point terms when they change)
         )
         for one in versions
     ]
