@@ -253,7 +253,7 @@ async def sweep_rewinds(
     """Ends each rewind that is no longer ordered. Returns False, and logs why, if any is left."""
     if not (keys := list(volumes.standbys.rewinds)):
         return True
-    from worker.volumes.points.rewind_source import RewindSource  # noqa: PLC0415 - rarely needed
+    from worker.volumes.standbys.rewind_source import RewindSource  # noqa: PLC0415 - rarely needed
 
     removed = [await RewindSource(key, volumes).remove() for key in keys if not is_ordered(key)]
     return all(removed)

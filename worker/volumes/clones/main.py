@@ -19,10 +19,10 @@ from common.errors import ConflictError, SystemFailureError
 from common.system.descriptors import closing_fd
 from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.file_ranges import has_reflinks, reflink, write_back
-from worker.volumes.points.jobs import restore_copy
 from worker.volumes.points.store import PointStore
 from worker.volumes.rounds import Rounds
 from worker.volumes.standby_directory import StandbyDirectory
+from worker.volumes.standbys.helper.point_jobs import restore_copy
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, segments

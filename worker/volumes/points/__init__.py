@@ -1,1 +1,1 @@
-"""Restore points of a standby, and the rewind of its volumes to one."""
+"""The catalog and the files of restore points, which the daemon and its helper processes share."""

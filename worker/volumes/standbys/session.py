@@ -133,7 +133,7 @@ async def run_job(
     stream: Stream | None = None,
     **arguments: object,
 ) -> None:
-    """Runs a function of ``points.jobs``, and raises its errors as ``SwarmdError``."""
+    """Runs a function of ``point_jobs``, and raises its errors as ``SwarmdError``."""
     async with _connected("points", directory.path.parent, stream) as helper:
         await helper.send_line(name=name, directory=str(directory.path), **arguments)
         await helper.next_line()

@@ -22,12 +22,12 @@ from worker.volumes.attempt import log_failure
 from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, records_of, send
 from worker.volumes.peers.serving import ASSIGNMENT_SECONDS_MAX, why_nothing_to_send
-from worker.volumes.points.rewind_source import RewindSource
 from worker.volumes.records import on_disk
 from worker.volumes.standby_store import rewind_key
 from worker.volumes.standbys.attempt import RETRY_SECONDS, StandbyAttempt, SyncCancelledError
 from worker.volumes.standbys.instant import InstantReader
 from worker.volumes.standbys.pair_source import PairSource
+from worker.volumes.standbys.rewind_source import RewindSource
 from worker.volumes.standbys.session import send_sync
 from worker.volumes.standbys.slots import SyncSlots
 from worker.volumes.standbys.unchanged import Baseline, Fingerprint, fingerprint

@@ -17,12 +17,12 @@ from worker.kernel.fs.reserve import Reserve
 from worker.volumes.attempt import log_failure
 from worker.volumes.peers.dialing import Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
-from worker.volumes.points.maintenance import RestorePoints
-from worker.volumes.points.rewind_target import RewindTarget
 from worker.volumes.standbys.attempt import RETRY_SECONDS, StandbyAttempt, SyncCancelledError
 from worker.volumes.standbys.copy import StandbyCopy
 from worker.volumes.standbys.pair_target import PairTarget
 from worker.volumes.standbys.removal import keep_other_trees
+from worker.volumes.standbys.restore_points import RestorePoints
+from worker.volumes.standbys.rewind_target import RewindTarget
 from worker.volumes.standbys.slots import SyncSlots
 from worker.volumes.standbys.unchanged import Baseline, fingerprint
 

@@ -17,8 +17,8 @@ from tests.worker.volumes.standbys.test_pairs import Tasks
 from tests.worker.volumes.standbys.test_standbys import NAMES, swarm
 from worker.volumes import local
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
-from worker.volumes.points import maintenance, rewind_source
 from worker.volumes.standby_directory import StandbyDirectory
+from worker.volumes.standbys import restore_points, rewind_source
 from worker.volumes.standbys.helper.trees import open_indexes
 
 PAIR = PairTerms(id="p", interval_seconds=0)
@@ -36,7 +36,7 @@ class Time(Tasks):
 
 @pytest.fixture(autouse=True)
 def _short_waits(monkeypatch):
-    monkeypatch.setattr(maintenance, "CHECK_SECONDS", 0.05)
+    monkeypatch.setattr(restore_points, "CHECK_SECONDS", 0.05)
     monkeypatch.setattr(rewind_source, "IDLE_SECONDS_MAX", 0.2)
 
 
@@ -182,7 +182,7 @@ async def test_points_are_merged_and_expire_without_a_sync_and_go_with_their_ter
 
 async def test_points_give_way_when_an_application_fills_the_disk(tmp_path, monkeypatch):
     async with with_points(tmp_path) as leader:
-        monkeypatch.setattr(maintenance, "lacking_bytes", lambda _: 1)
+        monkeypatch.setattr(restore_points, "lacking_bytes", lambda _: 1)
         await eventually(lambda: (points(leader), steps(leader)) == (["p2"], []))
 
 

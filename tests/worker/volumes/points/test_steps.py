@@ -8,6 +8,7 @@ import subprocess
 from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
+from pathlib import Path
 
 import pytest
 
@@ -26,11 +27,12 @@ from tests.worker.volumes.standbys.test_helper import (
     playing,
     scripted,
 )
-from worker.volumes.points import jobs, store
+from worker.volumes.points import store
 from worker.volumes.points.catalog import Catalog, Entry, without_inner
-from worker.volumes.points.steps import Node, check_step, write_step
 from worker.volumes.standby_directory import StandbyDirectory
+from worker.volumes.standbys.helper import point_jobs
 from worker.volumes.standbys.helper.messages import CommitRounds, CompressedWrite, Peer, Round
+from worker.volumes.standbys.helper.steps import Node, check_step, write_step
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.space import DiskFullError, SpaceGuard
 
@@ -65,19 +67,19 @@ class History:
 
     def merge(self, start, end):
         run = self.store.load().entries[start:end]
-        jobs.merge(self.pair.directory, self.store.merges(run))
+        point_jobs.merge(self.pair.directory, self.store.merges(run))
         self.store.save(without_inner(run, self.store.load()))
 
     def stage(self, point_id):
         directory = self.pair.directory
-        jobs.stage(directory, self.pair.target / "index", "order", point_id, self.ids()[-1])
+        point_jobs.stage(directory, self.pair.target / "index", "order", point_id, self.ids()[-1])
         shutil.rmtree(self.source.path)
         shutil.copytree(directory.staged, self.source.journal)
 
     def apply(self):
         self.pair.directory.commit_staged()
         assert self.pair.recover() == "order"
-        jobs.apply(self.source, self.pair.volumes)
+        point_jobs.apply(self.source, self.pair.volumes)
 
     def rewind(self, point_id):
         self.stage(point_id)
@@ -92,7 +94,7 @@ class History:
             cleanup.callback(shutil.rmtree, copy)
             entries, steps = self.store.open_steps(point_id, cleanup)
             digest = entries[0].digests["db"]
-            jobs.restore_copy("db", copy, steps["db"], digest, self.pair.path / "scratch")
+            point_jobs.restore_copy("db", copy, steps["db"], digest, self.pair.path / "scratch")
             return describe(copy)
 
 
@@ -107,7 +109,7 @@ def change(pair, rng):
         mutate(pair.volumes[rng.choice(("db", *NAMES))], rng)
     for _ in range(rng.randrange(4)):
         with suppress(OSError):
-            os.rename(*(pair.db / os.fsdecode(rng.choice(FILE_NAMES)) for _ in range(2)))
+            Path.rename(*(pair.db / os.fsdecode(rng.choice(FILE_NAMES)) for _ in range(2)))
 
 
 @pytest.mark.parametrize("seed", range(200 if IS_EXHAUSTIVE else 4))
@@ -164,7 +166,9 @@ def two_states(history, pair):
 
 
 FAILURES = pytest.mark.parametrize(
-    "error", [CrashedError(), OSError(errno.ENOSPC, "full")], ids=["crash", "full"]
+    "error",
+    [CrashedError(), pytest.param(OSError(errno.ENOSPC, "full"), marks=pytest.mark.exhaustive)],
+    ids=["crash", "full"],
 )
 
 
@@ -227,7 +231,7 @@ def test_a_damaged_step_drops_its_points_and_stages_nothing(history, pair, damag
     (step,) = history.store.steps(history.store.load().entries)
     step.write_bytes(damage(step.read_bytes()))
     with pytest.raises(SwarmdError, match="is damaged"):
-        jobs.scrub(pair.directory) if is_scrub else history.stage("p0")
+        point_jobs.scrub(pair.directory) if is_scrub else history.stage("p0")
     assert (history.ids(), pair.directory.staged.exists()) == (["p1"], False)
 
 
@@ -301,7 +305,7 @@ def test_a_rewind_fails_if_the_present_exceeds_the_budget(history, pair, monkeyp
 def test_the_source_refuses_an_invalid_journal(history, sent):
     target = Peer(scripted(*sent, wire.Confirm(), CommitRounds()), "target")
     with pytest.raises(SwarmdError, match="invalid data"):
-        jobs.receive(history.source, target, {"db": ("00", "01")})
+        point_jobs.receive(history.source, target, {"db": ("00", "01")})
     assert not history.source.staged.exists()
 
 
@@ -311,8 +315,8 @@ def test_the_replay_follows_no_symbolic_link_in_the_volume(history, pair):
     leave = wire.Leave(wire.Metadata(0o40755, os.getuid(), os.getgid(), 0, 0, 0, {}))
     sent = [wire.Enter(b"."), wire.Enter(b"link"), wire.Remove(b"file"), leave, leave]
     target = Peer(scripted(Round("db"), *sent, wire.Confirm(), CommitRounds()), "target")
-    jobs.receive(history.source, target, {"db": ("00", "01")})
+    point_jobs.receive(history.source, target, {"db": ("00", "01")})
     history.source.commit_staged()
     with pytest.raises(SwarmdError, match="the rewind has failed"):
-        jobs.apply(history.source, pair.volumes)
+        point_jobs.apply(history.source, pair.volumes)
     assert victim.read_text() == "kept"

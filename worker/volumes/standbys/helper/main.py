@@ -18,9 +18,9 @@ sys.path.append(str(Path(__file__).resolve().parents[4]))
 
 from common.encoding.codec import decode
 from common.system.files import make_directory
-from worker.volumes.points import jobs
 from worker.volumes.points.store import EvictingGuard, node_stores
 from worker.volumes.standby_directory import Generation, StandbyDirectory
+from worker.volumes.standbys.helper import point_jobs
 from worker.volumes.standbys.helper.journal import apply_journal, replay
 from worker.volumes.standbys.helper.messages import Peer
 from worker.volumes.standbys.helper.read_back import Written
@@ -89,7 +89,7 @@ def _points(lines: Lines, _scratch: Path, connection: socket.socket) -> None:
     job = next(lines)
     if job["name"] == "receive":
         job["target"] = Peer(connection, "target")
-    getattr(jobs, job.pop("name"))(StandbyDirectory(Path(job.pop("directory"))), **job)
+    getattr(point_jobs, job.pop("name"))(StandbyDirectory(Path(job.pop("directory"))), **job)
     say(is_done=True)
 
 

@@ -10,13 +10,13 @@ from typing import Final
 from common.errors import SwarmdError, SystemFailureError, UnavailableError
 from common.system.descriptors import closing_fd
 from common.system.files import sync_directory
-from worker.volumes.points.jobs import save_undo
 from worker.volumes.points.store import EvictingGuard, PointStore
 from worker.volumes.standby_directory import Generation
 from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.index_exchange import offer_index
 from worker.volumes.standbys.helper.journal import JournalWriter, invalidated, replay
 from worker.volumes.standbys.helper.messages import CaughtUp, CommitRounds, Message, Peer, Round
+from worker.volumes.standbys.helper.point_jobs import save_undo
 from worker.volumes.standbys.helper.results import ROUNDS_MAX
 from worker.volumes.standbys.helper.trees import Trees, open_tree
 from worker.volumes.transfer import messages as wire

@@ -12,10 +12,10 @@ from xxhash import xxh3_128, xxh3_128_digest
 
 from common.errors import SystemFailureError
 from common.system.descriptors import closing_fd
-from worker.volumes.points.steps import Node, Overlay
-from worker.volumes.points.undo import LEVEL, data_blocks, open_path, read_blocks
 from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.messages import Message
+from worker.volumes.standbys.helper.steps import Node, Overlay
+from worker.volumes.standbys.helper.undo import LEVEL, data_blocks, open_path, read_blocks
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker

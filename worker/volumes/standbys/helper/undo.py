@@ -14,8 +14,8 @@ from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import GONE, open_beneath, walk
 from worker.kernel.fs.page_cache import read_ranges
 from worker.kernel.fs.ranges import merged
-from worker.volumes.points.steps import Node, Record, scratch_database
 from worker.volumes.standbys.helper.messages import CompressedWrite
+from worker.volumes.standbys.helper.steps import Node, Record, scratch_database
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import COUNT_MAX

@@ -11,16 +11,16 @@ from common.errors import ConflictError, SystemFailureError
 from common.system.descriptors import closing_fd
 from common.system.files import make_directory
 from worker.kernel.fs.directory_trees import remove_tree
-from worker.volumes.points.redo import Redo, digest_of
-from worker.volumes.points.steps import Overlay, check_step, write_step
 from worker.volumes.points.store import EvictingGuard, PointStore
-from worker.volumes.points.undo import undo_records
 from worker.volumes.standby_directory import Generation, StandbyDirectory, TreeRecord
 from worker.volumes.standbys.helper.compression import Decompressor
 from worker.volumes.standbys.helper.journal import JournalWriter, apply_rounds, invalidated
 from worker.volumes.standbys.helper.messages import CommitRounds, Message, Peer, Round
 from worker.volumes.standbys.helper.read_back import ReadBack, Written
+from worker.volumes.standbys.helper.redo import Redo, digest_of
+from worker.volumes.standbys.helper.steps import Overlay, check_step, write_step
 from worker.volumes.standbys.helper.trees import Trees, open_indexes, open_tree
+from worker.volumes.standbys.helper.undo import undo_records
 from worker.volumes.tracking.comparison import Slices
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.checks import ChangeChecker
