@@ -58,6 +58,8 @@ class RestorePoints:
         self._lock, self._changed = asyncio.Lock(), Broadcast(clock)
         self._catalog, self._size_bytes = Catalog(), 0
         self._reported: tuple[RestorePoint, ...] = ()
+        self._newest: RestorePoint | None = None
+        """The newest point that it has reported."""
         self._noted: object = None
         """The inputs of the last successful ``note``; None while the catalog may not end with the trees."""
         self._merging: Sequence[Path] = ()
@@ -146,10 +148,11 @@ class RestorePoints:
             evict(oldest_steps(node_stores(self._directory)), lacking)
         stored = store.load()
         catalog = store.restorable(edited := edit(stored))
-        if lost := len(edited.points(())) - len(catalog.points(())):
+        dropped = edited.entries[: len(edited.entries) - len(catalog.entries)]
+        if lost := {entry.point.id for entry in dropped} & {point.id for point in self._reported}:
             _log.warning(
                 "dropped %d restore points of standby %s: their undo data is missing, or has no room",
-                lost,
+                len(lost),
                 self._assigned().id,
             )
         catalog = replace(catalog, entries=rules.retained(catalog.entries, terms, now))
@@ -168,6 +171,12 @@ class RestorePoints:
         pair = self._pair()
         is_valid = self._noted is not None and pair and not pair.needs_repair
         points = self._catalog.points(self._assigned().volumes) if is_valid else ()
+        newest = self._newest
+        is_lost = newest and not self._catalog.since(newest.id)
+        if newest and is_lost and self._now() < newest.read_at + POINT_SECONDS:
+            # On a full disk each sync starts a new chain, and each report costs a Raft entry.
+            points = tuple(point for point in points if point.id in self._terms.pinned)
+        self._newest = points[-1] if points else newest
         if points != self._reported:
             self._reported = points
             self._report(points=points, points_bytes=self._size_bytes if points else 0)

@@ -184,6 +184,13 @@ async def test_points_give_way_when_an_application_fills_the_disk(tmp_path, monk
     async with with_points(tmp_path) as leader:
         monkeypatch.setattr(restore_points, "lacking_bytes", lambda _: 1)
         await eventually(lambda: (points(leader), steps(leader)) == (["p2"], []))
+        for text in ("three", "four", "five"):
+            leader.write(text)
+            await leader.run_sync()
+            await eventually(lambda: not steps(leader))
+        assert points(leader) == [], "a point that the next sync drops is not worth a report"
+        leader.time.at += 60
+        await eventually(lambda: points(leader) == ["p5"])
 
 
 async def test_a_damaged_standby_has_no_points_and_its_repair_starts_a_new_chain(tmp_path):
@@ -191,6 +198,7 @@ async def test_a_damaged_standby_has_no_points_and_its_repair_starts_a_new_chain
         (leader.directory.tree("db") / "file").write_text("damaged")
         assert not (await leader.run_sync()).points
         leader.write("new")
+        leader.time.at += 60
         await leader.run_sync()
         assert (points(leader), steps(leader)) == (["p4"], [])
 
