@@ -15,7 +15,7 @@ from worker.volumes.disk import REWINDS, STANDBYS
 if TYPE_CHECKING:
     from worker.volumes.standby_directory import StandbyDirectory
 
-HOLD: Final = "hold"
+VOLUME_LOCK: Final = "lock"
 
 
 class StandbyStore:
@@ -28,23 +28,25 @@ class StandbyStore:
         self.was_interrupted = False
         """Whether the previous swarmd has ended abruptly as a source, and so has left its indexes."""
         self.rewinds: dict[str, Mapping[str, float]] = {}
-        """The rewinds of this node's volumes by ``rewind_key``, with the creation time of each held volume."""
+        """The rewinds of this node's volumes by ``rewind_key``, with the creation time of each locked volume."""
 
     def load_rewinds(self) -> None:
         """Reads ``rewinds``. Blocks."""
         for path in (self.root / REWINDS).glob("*"):
             self.rewinds[path.name] = {}
-            # With a damaged hold, the rewind fails and reports it.
+            # With a damaged volume lock, the rewind fails and reports it.
             with suppress(FileNotFoundError, CodecError):
-                self.rewinds[path.name] = decode(dict[str, float], (path / HOLD).read_bytes())
+                self.rewinds[path.name] = decode(
+                    dict[str, float], (path / VOLUME_LOCK).read_bytes()
+                )
 
     def rewind_path(self, key: str) -> Path:
         """The directory of a rewind on its source."""
         return self.root / REWINDS / _checked(key)
 
     def is_rewinding(self, name: str) -> bool:
-        """Whether a rewind holds a volume."""
-        return any(name in held for held in self.rewinds.values())
+        """Whether a rewind has locked a volume."""
+        return any(name in locked for locked in self.rewinds.values())
 
     def lock(self, standby_id: str) -> AbstractAsyncContextManager[None]:
         """Held by a sync, a move, an activation or a removal."""

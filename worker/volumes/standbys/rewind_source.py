@@ -1,8 +1,8 @@
-"""The source's part of a rewind: holds the volumes, stages the target's journal, and replays it in place.
+"""The source's part of a rewind: locks the volumes, stages the target's journal, and replays it in place.
 
-1. The hold is durable before the volumes are compared with the present, so they stay as the journal expects them.
+1. The volume lock is durable before the volumes are compared with the present, so they stay as the journal expects them.
 2. Renaming ``staged`` to ``journal`` begins the replay. From then on it is finished, with or without an order.
-3. Deleting the hold ends it. The empty journal stays while the order does, and shows that it was applied.
+3. Deleting the volume lock ends it. The empty journal stays while the order does, and shows that it was applied.
 """
 
 import logging
@@ -19,7 +19,7 @@ from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import SourceStatus, send
 from worker.volumes.records import on_disk
 from worker.volumes.standby_directory import RECORD, StandbyDirectory, read_generation, rounds_of
-from worker.volumes.standby_store import HOLD
+from worker.volumes.standby_store import VOLUME_LOCK
 from worker.volumes.standbys.session import run_job
 
 IDLE_SECONDS_MAX: Final = 5.0
@@ -36,11 +36,15 @@ class RewindSource:
     def __init__(self, key: str, volumes: LocalVolumes) -> None:
         self._key, self._volumes, self._store = key, volumes, volumes.standbys
         self._directory = StandbyDirectory(self._store.rewind_path(key))
-        self._hold = self._directory.path / HOLD
+        self._volume_lock = self._directory.path / VOLUME_LOCK
 
     async def is_staged(self) -> bool:
         """Whether the journal is complete, and its replay has not begun."""
         return await on_disk(self._directory.staged.exists)
+
+    async def is_damaged(self) -> bool:
+        """Whether a volume has differed from the point after the replay."""
+        return await on_disk(self._directory.damaged.exists)
 
     async def stage(
         self,
@@ -49,7 +53,7 @@ class RewindSource:
         digests: Mapping[str, tuple[str, str]],
         compare: Compare,
     ) -> None:
-        """Receives the journal for the volumes with these creation times. The hold outlasts a failure."""
+        """Receives the journal for the volumes with these creation times. The volume lock outlasts a failure."""
         self._store.rewinds.setdefault(self._key, {})
         async with self._store.lock(self._key):
             if await self.is_staged():
@@ -79,17 +83,17 @@ class RewindSource:
                 f"volume {name} is in use", hint="stop the containers that use it, then try again"
             )
         self._store.rewinds[self._key] = created
-        await run_whole(on_disk(replace_durably, self._hold, encode(created)))
+        await run_whole(on_disk(replace_durably, self._volume_lock, encode(created)))
 
     async def apply(self, compare: Compare | None) -> None:
         """Replays the journal once, and releases the volumes. ``compare`` brings the indexes up to date."""
         async with self._store.lock(self._key):
             await run_whole(on_disk(self._directory.commit_staged))
-            journal, is_held = self._directory.journal, bool(self._store.rewinds.get(self._key))
+            journal, is_locked = self._directory.journal, bool(self._store.rewinds.get(self._key))
             is_begun, rounds = await on_disk(journal.exists), await on_disk(rounds_of, journal)
-            if not is_begun or (rounds and not is_held):
+            if not is_begun or (rounds and not is_locked):
                 raise ConflictError("the staged changes of the rewind are missing or damaged")
-            if is_held:
+            if is_locked:
                 await self._replay()
                 if compare:
                     await self._verify(compare)
@@ -102,30 +106,34 @@ class RewindSource:
                 raise ConflictError(f"volume {name} is missing")
             return self._volumes.path(name) if volume and volume.created_at == created_at else None
 
-        held = self._store.rewinds[self._key]
-        await self._volumes.contents(held)
+        locked = self._store.rewinds[self._key]
+        await self._volumes.contents(locked)
         await run_job(
-            "apply", self._directory, paths={name: path_of(name, held[name]) for name in held}
+            "apply", self._directory, paths={name: path_of(name, locked[name]) for name in locked}
         )
-        _log.info("rewound the volumes %s", ", ".join(held))
+        _log.info("rewound the volumes %s", ", ".join(locked))
 
     async def _verify(self, compare: Compare) -> None:
-        """A retry would change nothing, so a failure only makes the next sync read all data."""
+        """A retry would change nothing, so the rewind ends all the same."""
         try:
             rewound = await on_disk(read_generation, self._directory.journal / RECORD)
             digests = rewound.digests if rewound else {}
-            for name in await compare({name: digest.hex() for name, digest in digests.items()}):
-                _log.error("volume %s differs from its restore point after the rewind", name)
+            changed = await compare({name: digest.hex() for name, digest in digests.items()})
         except SwarmdError as error:
             _log.warning("cannot verify the rewound volumes: %s", error)
+            return
+        for name in changed:
+            _log.error("volume %s differs from its restore point after the rewind", name)
+        if changed:
+            await run_whole(on_disk(self._directory.damaged.touch))
 
     async def _release(self) -> None:
-        def delete_hold() -> None:
+        def delete_volume_lock() -> None:
             if self._directory.path.exists():
-                self._hold.unlink(missing_ok=True)
+                self._volume_lock.unlink(missing_ok=True)
                 sync_directory(self._directory.path)
 
-        await run_whole(on_disk(delete_hold))
+        await run_whole(on_disk(delete_volume_lock))
         self._store.rewinds[self._key] = {}
         self._volumes.changed.notify()
 

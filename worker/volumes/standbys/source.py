@@ -142,7 +142,9 @@ class StandbySource(StandbyAttempt):
         """If a routine sync fails, the leader requests one, and learns the cause from that."""
         if not request.is_routine:
             frozen_seconds = sum(self._instant.freezes, 0.0)
-            self._report_end(request.sync_id, failure, frozen_seconds=frozen_seconds)
+            self._report_end(
+                request.sync_id, failure, frozen_seconds=frozen_seconds, is_damaged=False
+            )
         elif failure:
             log_failure(f"standby {self.assigned.id}", failure)
 
@@ -230,8 +232,8 @@ class StandbySource(StandbyAttempt):
         """After a restart, only the disk knows of an order until a manager answers."""
         store, prefix = self._volumes.standbys, rewind_key(self.assigned.id, "")
         is_stored = any(key.startswith(prefix) for key in store.rewinds)
-        is_held = any(map(store.is_rewinding, self.assigned.volumes))
-        return self.assigned.rewind is not None or is_stored or is_held
+        is_locked = any(map(store.is_rewinding, self.assigned.volumes))
+        return self.assigned.rewind is not None or is_stored or is_locked
 
     def _rewind(self, order: RewindOrder) -> RewindSource:
         return RewindSource(rewind_key(self.assigned.id, order.id), self._volumes)
@@ -286,7 +288,8 @@ class StandbySource(StandbyAttempt):
                 await self._rewind(order).apply(self._compare if has_indexes else None)
             elif not await self._rewind(order).is_staged():
                 return
-            self._report_end(order.step_id, None, frozen_seconds=0.0)
+            is_damaged = await self._rewind(order).is_damaged()
+            self._report_end(order.step_id, None, frozen_seconds=0.0, is_damaged=is_damaged)
 
     async def _compare(self, digests: Mapping[str, str]) -> list[str]:
         self._baseline = Baseline()

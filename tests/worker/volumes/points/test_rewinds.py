@@ -69,7 +69,7 @@ async def errors(leader, order):
     return {(await leader.ended(order.step_id, node)).error for node in (leader.b, leader.a)} - {""}
 
 
-async def test_a_rewind_holds_the_volumes_keeps_the_indexes_and_can_be_undone(tmp_path):
+async def test_a_rewind_locks_the_volumes_keeps_the_indexes_and_can_be_undone(tmp_path):
     async with with_points(tmp_path) as leader, asyncio.TaskGroup() as group:
         file = Path(leader.a.volumes.path("db"), "file")
         assert not await errors(leader, ORDER)
@@ -79,6 +79,7 @@ async def test_a_rewind_holds_the_volumes_keeps_the_indexes_and_can_be_undone(tm
         seen = [*data(leader)]
         assert not await errors(leader, COMMITTED)
         await start
+        assert not leader.a.standby("s1").is_damaged
         assert (seen, data(leader)) == (["two", "one"], {"one"})
         assert file.stat().st_ctime_ns > changed_ns, "backups rely on it"
         with open_indexes(leader.a.volumes.standbys.indexes("s1", is_source=True), NAMES) as found:
@@ -105,6 +106,16 @@ async def test_each_step_is_reported_again_after_restarts_and_applied_once(tmp_p
         leader.write("later")
         assert not await errors(leader, COMMITTED)
         assert (data(leader), points(leader)) == ({"later", "one"}, ["p1", "p2"])
+
+
+async def test_a_volume_that_differs_after_the_replay_is_reported(tmp_path):
+    async with with_points(tmp_path) as leader:
+        assert not await errors(leader, ORDER)
+        Path(leader.a.volumes.path("db"), "from-the-host").touch()
+        for _ in range(2):
+            assert not await errors(leader, COMMITTED)
+            assert leader.a.standby("s1").is_damaged
+            await leader.a.restart()
 
 
 async def test_a_withdrawn_order_changes_nothing(tmp_path):
