@@ -16,7 +16,7 @@ from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
 from manager.data.rewinds.loop import RewindLoop
-from manager.data.standbys.loops import FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
+from manager.data.standbys.loops import ArchiveLoop, FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
 from manager.orchestrator.loops import (
     AttachmentTaskLoop,
     ConstraintLoop,
@@ -71,6 +71,7 @@ def control_loops(
         StandbyPlacementLoop(),
         StandbySyncLoop(),
         FailoverLoop(),
+        ArchiveLoop(),
         ReleaseLoop(),
         RewindLoop(),
         CloneLoop(),

@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from typing import Final
 
+from collections.abc import Mapping
+from common.model.meta import Stored
 from common.model.fields import Seconds, Timestamp
 
 POINTS_MAX: Final = 160
@@ -61,3 +63,25 @@ class PointRequest:
     release_id: str
     sync_id: str = ""
     """The latest sync that was requested for it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PointArchive(Stored):
+    """Records where the restore points of a standby are, until a later standby has them."""
+
+    standby_id: str
+    node_id: str
+    stack: str
+    histories: Mapping[str, tuple[str, ...]]
+    """For each volume, the ids of its history and of those that have continued it."""
+    ended_at: Timestamp = 0.0
+    """When the standby ended."""
+    successor_id: str = ""
+    """The standby that may read the points now."""
+    error: str = ""
+    """Why they were lost."""
+
+
+def archive_id(standby_id: str) -> str:
+    """The id of a standby's archive."""
+    return f"{standby_id}.archive"

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from common.model.rewind import archive_id
 from common.encoding.codec import tagged
 from common.model.backup import PartDump, PartPhase, PartProgress
 from common.model.fields import Seconds, Timestamp
@@ -187,6 +188,26 @@ class AssignedStandby:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedArchive:
+    """A ``PointArchive`` that the node keeps as its source, or receives. One that is not listed is deleted."""
+
+    standby_id: str
+    source_id: str
+    source_address: str = ""
+    needs_copy: bool = False
+    """The standby's trees may soon become volumes."""
+    ended_at: Timestamp = 0.0
+    successor_id: str = ""
+    target_id: str = ""
+    """The node of the successor."""
+
+    @property
+    def id(self) -> str:
+        """The id of the archive."""
+        return archive_id(self.standby_id)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class AssignedReadCheck:
     """Asks the node to read volumes now, because an older copy of them is to be deleted."""
 
@@ -235,6 +256,7 @@ class VolumeAssignments:
     sleeping_services: tuple[SleepingService, ...] = ()
     read_checks: tuple[AssignedReadCheck, ...] = ()
     comparisons: Mapping[str, AssignedComparison] = field(default_factory=dict)
+    archives: tuple[AssignedArchive, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

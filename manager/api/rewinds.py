@@ -6,6 +6,7 @@ from typing import Any
 
 from aiohttp import web
 
+from manager.data.standbys.archives import missing_points
 from common.engine_api.http import flag, integer, json_response, moment_of
 from common.errors import InvalidInputError, NotFoundError
 from common.features import REWINDS
@@ -58,7 +59,7 @@ class Rewinds:
         found = [] if unavailable else points.instants(state, name)
         periods = {instant.period.id: instant.period for instant in found if instant.period}
         obstacles = {key: why_not_restorable(state, period) for key, period in periods.items()}
-        notes = [unavailable] + [
+        notes = [unavailable, *(missing.text for missing in missing_points(state, name))] + [
             f"restore points of release {periods[key].release} are left out: {why}"
             for key, why in obstacles.items()
             if why

@@ -10,6 +10,8 @@ from dataclasses import fields, is_dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from common.model.rewind import PointArchive
+from manager.store.changes import Delete
 from common.features import PAIRS, is_enabled
 from common.model.backup import BackupPart
 from common.model.copy import changed
@@ -104,6 +106,8 @@ def standby_updates(
     local = local_sources or {}
 
     def change(key: str, current: State) -> Change | None:
+        if (archive := current.archives.get(key)) and key in reports:
+            return _after_transfer(current, archive, node_id, reports[key])
         if (standby := current.standbys.get(key)) is None:
             return None
         after, sources = standby, local if standby.is_local else reports
@@ -114,6 +118,17 @@ def standby_updates(
         return None if after == standby else Update(object=after)
 
     return effective_updates(state, {key: partial(change, key) for key in (*reports, *local)})
+
+
+def _after_transfer(
+    state: State, archive: PointArchive, node_id: str, report: StandbyProgress
+) -> Change | None:
+    successor = state.standbys.get(archive.successor_id)
+    if successor is None or (successor.target_id, successor.id) != (node_id, report.ended_id):
+        return None
+    if error := "".join(filter(str.isprintable, bounded(report.error))):
+        return Update(object=changed(archive, successor_id="", error=error))
+    return Delete(table="point_archive", id=archive.id, basis=archive.version)
 
 
 def _with_target(standby: Standby, report: StandbyProgress) -> Standby:

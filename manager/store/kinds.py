@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import Final, get_args
 
+from common.model.rewind import PointArchive
 from common.encoding.codec import tagged
 from common.features import (
     ACCESS,
@@ -90,6 +91,7 @@ StoredObject = (
     | Clone
     | SwarmTime
     | StackPeriod
+    | PointArchive
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -240,6 +242,12 @@ class SwarmTables(Tables):
 
         self.periods = declare(StackPeriod, "stack_period", REWINDS, DROP, KEEP)
         self.periods_by_stack = by_keys(StackPeriod, lambda period: (period.stack,))
+
+        self.archives = declare(PointArchive, "point_archive", REWINDS, DROP, KEEP)
+        self.archives_by_stack = by_key(PointArchive, lambda archive: archive.stack)
+        self.archives_by_party = by_keys(
+            PointArchive, lambda archive: (archive.node_id, archive.successor_id)
+        )
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

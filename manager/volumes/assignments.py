@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable, Iterator
 
+from common.model.rewind import PointArchive
+from common.model.node import Node
 from common.features import PROTECTION, is_enabled
 from common.model.backup import BackupPart
 from common.model.cluster import Cluster
@@ -168,6 +170,10 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:  # noqa: PL
                 isinstance(old, VolumeMove) and new is not None and old.phase is move.phase
             )
             return () if is_progress and move.is_active else (move.source_id, move.target_id)
+        case PointArchive(node_id=node_id, stack=stack):
+            return node_id, *(standby.target_id for standby in state.standbys_by_stack.of(stack))
+        case Node() as node if isinstance(old, Node) and old.status.state is not node.status.state:
+            return [standby.target_id for standby in state.standbys_by_source.of(node.id)]
         case ReadCheck() as check:
             return check.node_id, check.subject_node_id
         case Service() | Release():
@@ -196,7 +202,7 @@ def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
             one.has_last_writes,
             one.volumes,
             one.joining,
-            one.pair and one.pair.terms,
+            one.pair and (one.pair.terms, one.pair.status.is_linked),
         )
         for one in versions
     ]

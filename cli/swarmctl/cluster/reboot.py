@@ -109,6 +109,7 @@ class _Reboot:
         self._restarts = Restarts(fleet, found)
         self._pending = {node.id for node in swarm.nodes.values() if is_unfinished(node)}
         self._handed_over: set[str] = set()
+        self._warned: set[str] = set()
         self.boot_ids: dict[str, str] = {}
         """Of the hosts to reboot."""
 
@@ -209,8 +210,17 @@ class _Reboot:
             self._await_return(name, boot_id, unlock_key)
         restore()
         self._fleet.left_behind = ""
-        self._await(name, Operation("reboot", node.id))
+        self._await_ready(name)
         self._fleet.show(name, "rebooted" if boot_id else "ready")
+
+    def _await_ready(self, name: str) -> None:
+        """Restore points survive a reboot during their transfer, so its timeout is no failure."""
+        node_id = self._node(name).id
+        self._await(name, Operation("reboot", node_id))
+        status = self._follow(name, Operation("reboot", node_id, {"points": "1"}), self._timeout)
+        for warning in sorted(set(status.warnings) - self._warned):
+            self._fleet.say(f"WARNING: {warning}")
+        self._warned.update(status.warnings)
 
     def _preview(self, node: Node, volumes: Json) -> tuple[dict[str, str], list[str]]:
         """The handovers that are possible, and the managers' warnings."""
@@ -253,7 +263,7 @@ class _Reboot:
         }
         if targets:
             self._hand_over(name, targets)
-            self._await(name, Operation("reboot", node.id))
+            self._await_ready(name)
             self._fleet.show(name, "ready")
 
     def _drain_and_reboot(self, name: str, boot_id: str) -> str:

@@ -70,4 +70,8 @@ def _source_for(state: State, node_id: str, key: str) -> str:
         return move.source_id
     if standby is not None and (standby.sync_id or standby.pair) and standby.target_id == node_id:
         return standby.source_id
+    if archive := state.archives.get(key):
+        successor = state.standbys.get(archive.successor_id)
+        if successor is not None and successor.target_id == node_id:
+            return archive.node_id
     raise ForbiddenError(f"node {node_id} is not the target of an active move or sync {key}")

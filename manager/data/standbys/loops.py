@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from common.model.rewind import PointArchive
 from common.features import STANDBY, is_enabled
 from common.model.cluster import Cluster
 from common.model.node import Node
@@ -108,6 +109,30 @@ class FailoverLoop:
         from manager.data.standbys.failover import decide  # noqa: PLC0415 - only with standbys
 
         return decide(state, key, now, new_id)
+
+
+class ArchiveLoop:
+    """Passes restore points from one standby to the next; its key is the name of a stack."""
+
+    name = "restore point archives"
+    kinds = (Standby, PointArchive)
+    settle_seconds = 0.0
+
+    def keys(self, state: State) -> Iterable[str]:
+        """The stacks with restore points."""
+        archived = (archive.stack for archive in state.archives.values())
+        return sorted({*archived, *state.standbys_by_stack.keys()})
+
+    def touched(self, _state: State, changed: Changed) -> Iterable[str]:
+        """The stack of the object, before and after the change."""
+        versions = (changed.old, changed.new)
+        return [item.stack for item in versions if isinstance(item, self.kinds) and item.stack]
+
+    def reconcile(self, state: State, key: str, now: float, _new_id: NewId) -> Decision:
+        """Decides about the archives of one stack."""
+        from manager.data.standbys.archives import decide  # noqa: PLC0415 - only with protection
+
+        return decide(state, key, now)
 
 
 def _sources(state: State) -> set[str]:

@@ -47,9 +47,12 @@ class _Assigner:
             restore_assignments(state, node_id),
             standby_assignments(state, node_id),
         )
-        return replace(
-            volume_assignments(state, node_id), parts=parts, restores=restores, standbys=standbys
-        )
+        found = volume_assignments(state, node_id)
+        if state.archives:
+            from manager.data.standbys.archives import archive_assignments  # noqa: PLC0415 - only with protection
+
+            found = replace(found, archives=tuple(archive_assignments(state, node_id)))
+        return replace(found, parts=parts, restores=restores, standbys=standbys)
 
     async def _parts(self, state: State, node_id: str) -> tuple[AssignedPart, ...]:
         from manager.dispatcher.assignments.backup_parts import PartAssigner  # noqa: PLC0415 - rarely needed

@@ -5,6 +5,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
+from common.model.rewind import PointArchive
 from common.access.caller import Caller
 from common.access.grants import Grant, is_granted
 from common.access.ownership import is_own_repository, own_stack_of
@@ -90,7 +91,7 @@ class Ownership:
                 stack = owner_of(item)
             case Stack():
                 stack = item.id
-            case Release() | StackPeriod():
+            case Release() | StackPeriod() | PointArchive():
                 stack = item.stack
             case VolumeCopy():
                 return self._owns_copy(item.name, item.node_id)

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
 
+from manager.data.standbys.archives import missing_points
 from common.errors import InvalidInputError
 from common.model.node import Node, node_name
 from common.model.policies import RestartCondition
@@ -50,6 +51,13 @@ def reboot_status(state: State, query: Query, now: float) -> Status:
             )
         case "drain":
             waits = chain(_movable_tasks(state, node))
+        case "ready" if "points" in query.parameters:  # earlier releases refuse another step
+            stacks = sorted({archive.stack for archive in state.archives.values()})
+            missing = [points for stack in stacks for points in missing_points(state, stack)]
+            warnings = first_warnings([points.text for points in missing], EXPLAINED_MAX)
+            done = done._replace(warnings=tuple(warnings))
+            is_busy = any(points.kind == "transferring" for points in missing)
+            waits = chain(["the transfer of restore points"] * is_busy)
         case "ready":
             waits = chain(_services(state, now, may_be_pending=False), _standbys(state, now))
         case step:
@@ -143,7 +151,7 @@ def _new_standbys(state: State, node: Node) -> Iterator[str]:
 
 
 def _checked_services(state: State, query: Query) -> tuple[str, ...]:
-    is_ready_step = query.parameters.get("step", "ready") == "ready"
+    is_ready_step = query.parameters.get("step", "ready") == "ready" and "points" not in query.parameters
     return tuple(service.id for service in _long_running(state)) if is_ready_step else ()
 
 

@@ -7,7 +7,7 @@ from typing import Any, Protocol
 
 from common.errors import SwarmdError, UnavailableError
 from common.protocol.byte_stream import ByteStream
-from common.protocol.volume_messages import AssignedMove, AssignedStandby, MoveImage
+from common.protocol.volume_messages import AssignedArchive, AssignedMove, AssignedStandby, MoveImage
 from common.system.clock import Clock
 from common.text.connection_errors import reason_of
 from worker.volumes.local import LocalVolumes
@@ -53,7 +53,7 @@ class Dialer:
     def __init__(self, links: SourceLinks) -> None:
         self._links, self.is_relayed = links, False
 
-    async def dial(self, work: AssignedMove | AssignedStandby) -> ByteStream:
+    async def dial(self, work: AssignedMove | AssignedStandby | AssignedArchive) -> ByteStream:
         """A stream to the source.
 
         Raises:

@@ -1,0 +1,181 @@
+"""The node that keeps an archive: creates it before the standby's trees are given away, and serves the successor."""
+
+import asyncio
+import math
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Final, Never
+
+from common.aio.isolated_task import run_whole
+from common.errors import ConflictError, SwarmdError, UnavailableError
+from common.model.rewind import archive_id
+from common.protocol.byte_stream import ByteStream
+from common.protocol.volume_messages import AssignedArchive
+from common.system.clock import Clock
+from common.system.files import make_directory
+from worker.kernel.fs.directory_trees import remove_tree
+from worker.volumes.archives.directory import ArchiveDirectory, whole_generation
+from worker.volumes.attempt import log_failure
+from worker.volumes.local import LocalVolumes
+from worker.volumes.peers.messages import Request, SourceStatus, VolumeRecord, send
+from worker.volumes.points.maintenance import CHECK_SECONDS
+from worker.volumes.points.store import PointStore, lacking_bytes
+from worker.volumes.records import on_disk
+from worker.volumes.standby_directory import Generation
+from worker.volumes.standby_store import StandbyStore
+from worker.volumes.standbys.attempt import SyncCancelledError, run_while
+from worker.volumes.standbys.session import run_job
+from worker.volumes.transfer.helper import Helper, start_helper
+
+ROUNDS_MAX: Final = 10
+"""A copy takes no lock, so it needs another round if a sync has changed the trees meanwhile."""
+REPLAY_SECONDS: Final = 0.1
+"""Between two checks whether a journal has been replayed."""
+
+
+class ArchiveHolder:
+    """Every standby with restore points has one, which does nothing until the standby is about to end."""
+
+    def __init__(self, assigned: AssignedArchive, volumes: LocalVolumes, clock: Clock) -> None:
+        self.assigned = assigned
+        self._volumes, self._store, self._clock = volumes, volumes.standbys, clock
+        self._standby = self._store.directory(assigned.standby_id)
+        self._archive = self._store.directory(assigned.id)
+        self._has_read = self._is_late = False
+        self._error = ""
+
+    async def run(self) -> Never:
+        """Follows the assignment until it is cancelled. The removal of standbys deletes an unassigned archive."""
+        while True:
+            seen, exists = self.assigned, True
+            try:
+                async with self._store.lock(seen.id):
+                    exists = await self._step()
+            except SyncCancelledError:
+                self._error = "the volumes were needed before a copy of them was complete"
+            except Exception as error:  # noqa: BLE001 - it costs only restore points
+                self._error = log_failure(f"archiving standby {seen.standby_id}", error)
+            if seen.needs_copy and not self._has_read:
+                self._note_read()
+            await self._volumes.changed.until(
+                lambda seen=seen: self.assigned != seen,  # type: ignore[misc]
+                CHECK_SECONDS if exists or seen.ended_at else None,
+            )
+
+    async def _step(self) -> bool:
+        """Returns whether the archive may exist."""
+        assigned, exists = self.assigned, await on_disk(self._archive.path.exists)
+        if exists and await on_disk(lacking_bytes, self._archive.path):
+            await run_whole(on_disk(self._store.remove, assigned.id))
+            raise ConflictError("the disk space was needed")
+        if assigned.needs_copy and not (exists or self._has_read):
+            await run_while(self._copy(), self._is_wanted, self._volumes)
+            return True
+        is_off = not (assigned.needs_copy or assigned.ended_at)
+        if is_off and await on_disk(whole_generation, self._standby):  # the standby continues
+            self._has_read, self._is_late, self._error = False, False, ""
+            await run_whole(on_disk(self._store.remove, assigned.id))
+        return exists or self._has_read
+
+    def _is_wanted(self) -> bool:
+        return self._has_read or (self.assigned.needs_copy and not self._is_late)
+
+    def _note_read(self) -> None:
+        self._has_read = True
+        self._volumes.changed.notify()
+
+    async def wait_for_copy(self, seconds: float) -> None:
+        """Precedes the installation of the standby's trees. A copy that has not read them in time is given up."""
+        changed = self._volumes.changed
+        if not await changed.until(lambda: self._has_read or not self._is_wanted(), seconds):
+            self._is_late = True
+            changed.notify()
+
+    async def _copy(self) -> None:
+        from worker.volumes.clones.copier import PROGRAM, headroom_bytes  # noqa: PLC0415 - rarely needed
+
+        async with (
+            scratch_directory(self._store, self.assigned.id) as path,
+            start_helper(PROGRAM, scratch=self._store.root) as helper,
+        ):
+            draft, names = ArchiveDirectory(path), (await self._settled()).trees
+            for name in names:
+                await on_disk(make_directory, draft.tree(name))
+            await helper.send_line(
+                paths={name: str(self._standby.tree(name)) for name in names},
+                staged={name: str(draft.tree(name)) for name in names},
+                headroom_bytes=await on_disk(headroom_bytes, self._store),
+            )
+            await _run_step(helper, step="begin")
+            for _ in range(ROUNDS_MAX):
+                generation = await self._settled()
+                await _run_step(helper, step="copy")
+                await run_whole(on_disk(draft.link_points, self._standby, generation))
+                if generation.trees == (await self._settled()).trees:
+                    break
+            else:
+                raise ConflictError("the standby has kept changing")
+            self._note_read()
+            await _run_step(helper, step="commit", digests={})
+            await run_whole(on_disk(draft.commit, self._archive.path))
+
+    async def _settled(self) -> Generation:
+        while generation := await on_disk(whole_generation, self._standby):
+            if not await on_disk(self._standby.journal.exists):
+                return generation
+            await self._clock.sleep(REPLAY_SECONDS)
+        raise ConflictError("the standby has no complete copy of the volumes")
+
+    def permits(self, request: Request, node_id: str | None) -> bool:
+        """Only the node of the successor may read it; None: the leader has verified that."""
+        return bool(request.sync_id) and node_id in (None, self.assigned.target_id)
+
+    async def serve(self, stream: ByteStream, request: Request) -> None:
+        """Sends the archive for as long as the managers name this successor."""
+        await run_while(
+            self._send(stream), lambda: self.assigned.successor_id == request.sync_id, self._volumes
+        )
+
+    async def _send(self, stream: ByteStream) -> None:
+        key = self.assigned.id
+        async with self._store.lock(key), scratch_directory(self._store, key) as scratch:
+            if not (entries := (await on_disk(PointStore(self._archive).load)).entries):
+                is_due = await on_disk(whole_generation, self._standby) is not None
+                error = self._error or "no copy of the standby was kept"
+                await send(stream, SourceStatus(is_busy=is_due, error="" if is_due else error))
+                return
+            records = dict.fromkeys(entries[-1].digests, VolumeRecord(created_at=0.0))
+            await send(stream, SourceStatus(records=records))
+            await run_job("send", self._archive, stream, scratch=str(scratch), names=list(records))
+
+
+async def _run_step(helper: Helper, **step: object) -> None:
+    await helper.send_line(**step)
+    while "result" not in await helper.next_line():
+        pass
+
+
+async def archive_trees(store: StandbyStore, standby_id: str) -> None:
+    """Moves the trees of a standby that is about to be deleted into its archive. The caller holds its lock."""
+    standby, key = store.directory(standby_id), archive_id(standby_id)
+
+    def move(draft: ArchiveDirectory, generation: Generation) -> None:
+        draft.link_points(standby, generation)
+        store.remove(key)
+        standby.trees.rename(draft.trees)
+        draft.commit(store.directory(key).path)
+
+    if generation := await on_disk(whole_generation, standby):
+        async with store.lock(key), scratch_directory(store, key) as path:
+            await run_whole(on_disk(move, ArchiveDirectory(path), generation))
+
+
+@asynccontextmanager
+async def scratch_directory(store: StandbyStore, key: str) -> AsyncIterator[Path]:
+    """A path that is removed afterwards, or at startup like all hidden directories."""
+    path = store.root / f".draft-{store.directory(key).path.name}"
+    try:
+        yield path
+    finally:
+        await run_whole(on_disk(remove_tree, str(path)))
