@@ -16,7 +16,12 @@ from manager.data.protection.loop import ProtectionLoop
 from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
 from manager.data.rewinds.loop import RewindLoop
-from manager.data.standbys.loops import ArchiveLoop, FailoverLoop, StandbyPlacementLoop, StandbySyncLoop
+from manager.data.standbys.loops import (
+    ArchiveLoop,
+    FailoverLoop,
+    StandbyPlacementLoop,
+    StandbySyncLoop,
+)
 from manager.orchestrator.loops import (
     AttachmentTaskLoop,
     ConstraintLoop,

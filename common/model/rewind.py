@@ -1,11 +1,11 @@
 """Restore points, and what rewinds a standby and its source to one. They need the feature ``rewinds``."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from collections.abc import Mapping
-from common.model.meta import Stored
 from common.model.fields import Seconds, Timestamp
+from common.model.meta import Stored
 
 POINTS_MAX: Final = 160
 """Of one standby."""

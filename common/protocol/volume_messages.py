@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
-from common.model.rewind import archive_id
 from common.encoding.codec import tagged
 from common.model.backup import PartDump, PartPhase, PartProgress
 from common.model.fields import Seconds, Timestamp
@@ -17,7 +16,7 @@ from common.model.history import HistoryNote
 from common.model.pair import PairReport, PairTerms
 from common.model.read_check import ReadResult
 from common.model.restore import AssignedRestore, RestoreProgress
-from common.model.rewind import PointTerms, RewindOrder
+from common.model.rewind import PointTerms, RewindOrder, archive_id
 from common.model.standby import StandbyProgress
 from common.model.volume import Comparison, MovePhase, MoveProgress, VolumeFacts
 from common.restic.repository import Repository

@@ -6,7 +6,6 @@ from typing import Any
 
 from aiohttp import web
 
-from manager.data.standbys.archives import missing_points
 from common.engine_api.http import flag, integer, json_response, moment_of
 from common.errors import InvalidInputError, NotFoundError
 from common.features import REWINDS
@@ -21,6 +20,7 @@ from manager.api.stacks import check_id, is_started, release_json, write
 from manager.cluster.clock.display import shown_date_seconds
 from manager.data.rewinds import points, requests
 from manager.data.rewinds.points import Instant, Selector
+from manager.data.standbys.archives import missing_points
 from manager.services.stacks import releases
 from manager.services.stacks.history import services_of
 from manager.services.stacks.rewound import why_not_restorable

@@ -10,21 +10,20 @@ from dataclasses import fields, is_dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from common.model.rewind import PointArchive
-from manager.store.changes import Delete
 from common.features import PAIRS, is_enabled
 from common.model.backup import BackupPart
 from common.model.copy import changed
 from common.model.fields import Timestamp
 from common.model.node import node_name
 from common.model.restore import RestoreProgress, VolumeRestore
-from common.model.rewind import POINTS_MAX, RestorePoint
+from common.model.rewind import POINTS_MAX, PointArchive, RestorePoint
 from common.model.standby import FREEZES_KEPT, ChangeTracking, Standby, StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeMove
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.store.changes import Change, Update
+from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
+from manager.volumes.claims import name_of_node
 
 _ID_CHARS_MAX: Final = 64
 _COUNT_MAX: Final = 2**52
@@ -123,12 +122,15 @@ def standby_updates(
 def _after_transfer(
     state: State, archive: PointArchive, node_id: str, report: StandbyProgress
 ) -> Change | None:
+    """Both nodes can report that the points are lost, and only the successor that they have arrived."""
     successor = state.standbys.get(archive.successor_id)
-    if successor is None or (successor.target_id, successor.id) != (node_id, report.ended_id):
-        return None
-    if error := "".join(filter(str.isprintable, bounded(report.error))):
+    is_successor = successor and (successor.target_id, successor.id) == (node_id, report.ended_id)
+    is_holder = archive.ended_at and (archive.node_id, "") == (node_id, report.ended_id)
+    if report.error and (is_successor or is_holder) and not archive.error:
+        why = "".join(filter(str.isprintable, bounded(report.error)))
+        error = f"on node {name_of_node(state, node_id)}, {why}"
         return Update(object=changed(archive, successor_id="", error=error))
-    return Delete(table="point_archive", id=archive.id, basis=archive.version)
+    return Delete(table="point_archive", id=archive.id) if is_successor else None
 
 
 def _with_target(standby: Standby, report: StandbyProgress) -> Standby:

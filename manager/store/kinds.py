@@ -3,7 +3,6 @@
 from collections.abc import Collection, Mapping
 from typing import Final, get_args
 
-from common.model.rewind import PointArchive
 from common.encoding.codec import tagged
 from common.features import (
     ACCESS,
@@ -33,6 +32,7 @@ from common.model.node import Node
 from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.restore import Restore, VolumeRestore
+from common.model.rewind import PointArchive
 from common.model.routes import AcmeOrder, RouteFailure, RouteHost, Routing, UserCertificate
 from common.model.secret import Secret
 from common.model.service import Service

@@ -2,15 +2,14 @@
 
 from collections.abc import Iterable, Iterator
 
-from common.model.rewind import PointArchive
-from common.model.node import Node
 from common.features import PROTECTION, is_enabled
 from common.model.backup import BackupPart
 from common.model.cluster import Cluster
-from common.model.node import share_address
+from common.model.node import Node, share_address
 from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.restore import VolumeRestore
+from common.model.rewind import PointArchive
 from common.model.service import Service
 from common.model.stack import Release
 from common.model.standby import Standby

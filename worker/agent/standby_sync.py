@@ -11,8 +11,14 @@ from typing import TYPE_CHECKING, Final, Never
 
 from common.errors import SwarmdError
 from common.model.pair import RENEW_SECONDS, PairReport
+from common.model.rewind import archive_id
 from common.model.standby import ChangeTracking, StandbyProgress
-from common.protocol.volume_messages import MOVE_REPORTS_MAX, AssignedStandby, PairReports
+from common.protocol.volume_messages import (
+    MOVE_REPORTS_MAX,
+    AssignedArchive,
+    AssignedStandby,
+    PairReports,
+)
 from common.system.clock import BootClock, Clock, SystemBootClock
 from worker.agent.attempts import Attempts
 from worker.volumes.local import LocalVolumes
@@ -21,6 +27,8 @@ from worker.volumes.standby_store import rewind_key
 from worker.volumes.standbys.slots import SyncSlots
 
 if TYPE_CHECKING:
+    from worker.volumes.archives.holder import ArchiveHolder
+    from worker.volumes.archives.successor import ArchiveReceiver
     from worker.volumes.freezer import VolumeFreezer
     from worker.volumes.peers.dialing import TargetDependencies
     from worker.volumes.standbys.pair_file import PairFile
@@ -60,6 +68,9 @@ class StandbySync:
         """The keys of the rewinds that are ordered for this node's volumes."""
         self._needs_sweep = True
         self._pairs: Attempts[AssignedStandby, PairTarget] = Attempts(self._new_pair)
+        self.archives: Attempts[AssignedArchive, ArchiveHolder] = Attempts(self._new_holder)
+        self._receivers: Attempts[AssignedArchive, ArchiveReceiver] = Attempts(self._new_receiver)
+        self._archived: set[str] = set()
         self._file: PairFile | None = None
         self.is_assigned = False
         """Whether a manager has sent volume assignments to this agent."""
@@ -91,6 +102,21 @@ class StandbySync:
             self._pair_file().assign(standbys)
         self._follow(node_id, standbys)
 
+    def assign_archives(self, node_id: str, archives: Sequence[AssignedArchive]) -> None:
+        """Accompanies ``assign``."""
+        own = {archive.id: archive for archive in archives if archive.source_id == node_id}
+        self._needs_sweep |= not self._archived.issubset(own)
+        self._archived = set(own)
+        self.archives.assign(own)
+        self._receivers.assign(
+            {item.id + item.successor_id: item for item in archives if item.target_id == node_id}
+        )
+
+    async def await_archive(self, standby_id: str, seconds: float) -> None:
+        """Implements ``TargetDependencies.await_archive``."""
+        if holder := self.archives.by_id.get(archive_id(standby_id)):
+            await holder.wait_for_copy(seconds)
+
     def _follow(self, node_id: str, standbys: Sequence[AssignedStandby]) -> None:
         own = [one for one in standbys if one.target_id == node_id]
         self._pairs.assign({standby.id: standby for standby in own if standby.pair})
@@ -117,6 +143,9 @@ class StandbySync:
         found = {key: one.progress for key, one in self._targets.active().items() if one.is_loaded}
         found |= self.source_reports(is_local=False)
         found |= {key: StandbyProgress(ended_id=key) for key in sorted(self._deleted)}
+        for side in (*self.archives.active().values(), *self._receivers.active().values()):
+            if side.progress != StandbyProgress():
+                found[side.assigned.id] = side.progress
         return dict(islice(found.items(), MOVE_REPORTS_MAX))
 
     def source_reports(self, *, is_local: bool) -> dict[str, StandbyProgress]:
@@ -170,6 +199,8 @@ class StandbySync:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self.sources.run(changed))
                 group.create_task(self._pairs.run(changed))
+                group.create_task(self.archives.run(changed))
+                group.create_task(self._receivers.run(changed))
                 group.create_task(self._targets.run(changed))
                 group.create_task(self._store_pairs())
                 await changed.until(lambda: self.is_assigned)
@@ -194,7 +225,11 @@ class StandbySync:
 
         def is_assigned(key: str) -> bool:
             """One whose deletion is ordered during a sweep is left to the next."""
-            return key in self._kept or (key in self._deleting and key not in deleting)
+            return (
+                key in self._kept
+                or key in self._archived
+                or (key in self._deleting and key not in deleting)
+            )
 
         self._needs_sweep = False
         are_released = await sweep_rewinds(self._volumes, lambda key: key in self._rewinds)
@@ -229,6 +264,16 @@ class StandbySync:
         instant = InstantReader(self._freezer(), self.tracker, self._clock)
         source = StandbySource(assigned, self._volumes, instant, self._sending, self._clock, pair)
         return source
+
+    def _new_holder(self, assigned: AssignedArchive) -> "ArchiveHolder":
+        from worker.volumes.archives.holder import ArchiveHolder  # noqa: PLC0415 - only with protection
+
+        return ArchiveHolder(assigned, self._volumes, self._clock)
+
+    def _new_receiver(self, assigned: AssignedArchive) -> "ArchiveReceiver":
+        from worker.volumes.archives.successor import ArchiveReceiver  # noqa: PLC0415 - rarely needed
+
+        return ArchiveReceiver(assigned, self._target_dependencies(), self._targets.by_id.get)
 
     def _new_pair(self, assigned: AssignedStandby) -> "PairTarget":
         from worker.volumes.standbys.pair_target import PairTarget  # noqa: PLC0415 - rarely needed
@@ -276,7 +321,14 @@ async def sweep_standbys(
     from worker.volumes.standbys.removal import remove_standby  # noqa: PLC0415 - rarely needed
 
     removed = [
-        await remove_standby(key, volumes, clock, partial(is_assigned, key), partial(order, key))
+        await remove_standby(
+            key,
+            volumes,
+            clock,
+            partial(is_assigned, key),
+            partial(order, key),
+            partial(is_assigned, archive_id(key)),
+        )
         for key in ids
     ]
     return all(removed)

@@ -104,6 +104,7 @@ class VolumeSync:
         self._parts.assign({part.id: part for part in message.parts})
         self._restores.assign({restore.id: restore for restore in message.restores})
         self.standbys.assign(self._node_id, message.standbys)
+        self.standbys.assign_archives(self._node_id, message.archives)
         self._read_checks.assign(message.read_checks)
         self._old_copies.assign(message.comparisons)
         self._is_reporting = True
@@ -228,6 +229,7 @@ class VolumeSync:
             pull=self._pull,
             has_image=self._images.has,
             settle=self._settle,
+            await_archive=self.standbys.await_archive,
             clock=self._clock,
             copying=self._copying,
         )
@@ -292,7 +294,11 @@ class VolumeSync:
 
         await serve_stream(
             stream,
-            lambda key: self._sources.by_id.get(key) or self.standbys.sources.by_id.get(key),
+            lambda key: (
+                self._sources.by_id.get(key)
+                or self.standbys.sources.by_id.get(key)
+                or self.standbys.archives.by_id.get(key)
+            ),
             self._volumes,
             node_id=node_id,
             move_id=move_id,

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable
 
-from common.model.rewind import PointArchive
 from common.features import STANDBY, is_enabled
 from common.model.cluster import Cluster
 from common.model.node import Node
 from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
+from common.model.rewind import PointArchive
 from common.model.service import Service
 from common.model.stack import Release, Stack
 from common.model.standby import Standby

@@ -5,7 +5,6 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
-from common.model.rewind import PointArchive
 from common.access.caller import Caller
 from common.access.grants import Grant, is_granted
 from common.access.ownership import is_own_repository, own_stack_of
@@ -18,6 +17,7 @@ from common.model.failure import FailureHistory
 from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node
+from common.model.rewind import PointArchive
 from common.model.routes import RouteFailure
 from common.model.secret import Secret
 from common.model.service import Service

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
 
-from manager.data.standbys.archives import missing_points
 from common.errors import InvalidInputError
 from common.model.node import Node, node_name
 from common.model.policies import RestartCondition
@@ -13,6 +12,7 @@ from common.model.task import is_serving, keeps_running, may_run
 from common.operation import OperationState, Row, Status
 from common.text.warning_lists import first_warnings
 from common.text.wording import named
+from manager.data.standbys.archives import missing_points
 from manager.data.standbys.targets import why_no_target
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import is_wanted
@@ -151,7 +151,9 @@ def _new_standbys(state: State, node: Node) -> Iterator[str]:
 
 
 def _checked_services(state: State, query: Query) -> tuple[str, ...]:
-    is_ready_step = query.parameters.get("step", "ready") == "ready" and "points" not in query.parameters
+    is_ready_step = (
+        query.parameters.get("step", "ready") == "ready" and "points" not in query.parameters
+    )
     return tuple(service.id for service in _long_running(state)) if is_ready_step else ()
 
 

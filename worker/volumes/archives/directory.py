@@ -51,7 +51,9 @@ def _closed(entries: tuple[Entry, ...], generation: Generation) -> tuple[Entry, 
         return ()
     last, seen_at = entries[-1], 0.0
     if not last.digests.items() <= generation.digests.items():
-        point = replace(last.point, id=generation.sync_id, unchanged_until=last.point.began_at)
+        point = replace(
+            last.point, id=f"after-{last.point.id}", unchanged_until=last.point.began_at
+        )
         return advanced(entries, Entry(point=point, digests=generation.digests), 0.0, ())
     if generation.pair_record:
         seen_at = (generation.unchanged_at or decode(LatestSync, generation.pair_record).began).at

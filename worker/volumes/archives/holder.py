@@ -1,22 +1,24 @@
 """The node that keeps an archive: creates it before the standby's trees are given away, and serves the successor."""
 
-import asyncio
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, Never
 
 from common.aio.isolated_task import run_whole
-from common.errors import ConflictError, SwarmdError, UnavailableError
+from common.errors import ConflictError
 from common.model.rewind import archive_id
+from common.model.standby import StandbyProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedArchive
 from common.system.clock import Clock
 from common.system.files import make_directory
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.volumes.archives.directory import ArchiveDirectory, whole_generation
-from worker.volumes.attempt import log_failure
+from worker.volumes.attempt import VolumeAttempt, log_failure
 from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, VolumeRecord, send
 from worker.volumes.points.maintenance import CHECK_SECONDS
@@ -34,49 +36,64 @@ REPLAY_SECONDS: Final = 0.1
 """Between two checks whether a journal has been replayed."""
 
 
-class ArchiveHolder:
+class ArchiveHolder(VolumeAttempt[AssignedArchive, StandbyProgress]):
     """Every standby with restore points has one, which does nothing until the standby is about to end."""
 
     def __init__(self, assigned: AssignedArchive, volumes: LocalVolumes, clock: Clock) -> None:
-        self.assigned = assigned
-        self._volumes, self._store, self._clock = volumes, volumes.standbys, clock
+        super().__init__(assigned, StandbyProgress(), volumes, clock)
+        self._store = volumes.standbys
         self._standby = self._store.directory(assigned.standby_id)
         self._archive = self._store.directory(assigned.id)
         self._has_read = self._is_late = False
-        self._error = ""
+        self._error, self._copy_began_at = "", math.inf
 
     async def run(self) -> Never:
         """Follows the assignment until it is cancelled. The removal of standbys deletes an unassigned archive."""
-        while True:
-            seen, exists = self.assigned, True
-            try:
-                async with self._store.lock(seen.id):
-                    exists = await self._step()
-            except SyncCancelledError:
-                self._error = "the volumes were needed before a copy of them was complete"
-            except Exception as error:  # noqa: BLE001 - it costs only restore points
-                self._error = log_failure(f"archiving standby {seen.standby_id}", error)
-            if seen.needs_copy and not self._has_read:
-                self._note_read()
-            await self._volumes.changed.until(
-                lambda seen=seen: self.assigned != seen,  # type: ignore[misc]
-                CHECK_SECONDS if exists or seen.ended_at else None,
-            )
+        try:
+            while True:
+                seen = self.assigned
+                is_idle = await self._logged_step(seen)
+                await self._volumes.changed.until(
+                    partial(self._differs_from, seen), None if is_idle else CHECK_SECONDS
+                )
+        finally:
+            self.assigned = replace(self.assigned, successor_id="")
+            self._note_read()
 
-    async def _step(self) -> bool:
-        """Returns whether the archive may exist."""
-        assigned, exists = self.assigned, await on_disk(self._archive.path.exists)
-        if exists and await on_disk(lacking_bytes, self._archive.path):
+    def _differs_from(self, assigned: AssignedArchive) -> bool:
+        return self.assigned != assigned
+
+    async def _logged_step(self, assigned: AssignedArchive) -> bool:
+        try:
+            async with self._store.lock(assigned.id):
+                return await self._step(assigned)
+        except SyncCancelledError:
+            self._error = "the volumes were needed before their copy was complete"
+        except Exception as error:  # noqa: BLE001 - it costs only restore points
+            self._error = log_failure(f"archiving standby {assigned.standby_id}", error)
+        self._note_read()
+        return False
+
+    async def _step(self, assigned: AssignedArchive) -> bool:
+        """Returns whether the standby continues, and has no archive on the disk."""
+        exists = await on_disk(self._archive.path.exists)
+        has_trees = await on_disk(whole_generation, self._standby) is not None
+        if has_trees and not (assigned.needs_copy or assigned.ended_at):
+            self._has_read = self._is_late = False
+            self._error, self._copy_began_at = "", math.inf
             await run_whole(on_disk(self._store.remove, assigned.id))
-            raise ConflictError("the disk space was needed")
-        if assigned.needs_copy and not (exists or self._has_read):
-            await run_while(self._copy(), self._is_wanted, self._volumes)
             return True
-        is_off = not (assigned.needs_copy or assigned.ended_at)
-        if is_off and await on_disk(whole_generation, self._standby):  # the standby continues
-            self._has_read, self._is_late, self._error = False, False, ""
-            await run_whole(on_disk(self._store.remove, assigned.id))
-        return exists or self._has_read
+        if exists:
+            self._note_read()
+            if await on_disk(lacking_bytes, self._archive.path):
+                await run_whole(on_disk(self._store.remove, assigned.id))
+                raise ConflictError("their disk space was needed")
+        elif assigned.ended_at and not has_trees:
+            self._report(error=self._error or "no copy of the standby was kept")
+        elif assigned.needs_copy and not self._has_read:
+            self._copy_began_at = self._clock.monotonic()
+            await run_while(self._copy(), self._is_wanted, self._volumes)
+        return False
 
     def _is_wanted(self) -> bool:
         return self._has_read or (self.assigned.needs_copy and not self._is_late)
@@ -86,8 +103,9 @@ class ArchiveHolder:
         self._volumes.changed.notify()
 
     async def wait_for_copy(self, seconds: float) -> None:
-        """Precedes the installation of the standby's trees. A copy that has not read them in time is given up."""
+        """Precedes the installation of the standby's trees. A copy that takes longer than this in all is given up."""
         changed = self._volumes.changed
+        seconds = max(0.0, seconds - max(0.0, self._clock.monotonic() - self._copy_began_at))
         if not await changed.until(lambda: self._has_read or not self._is_wanted(), seconds):
             self._is_late = True
             changed.notify()
@@ -141,9 +159,7 @@ class ArchiveHolder:
         key = self.assigned.id
         async with self._store.lock(key), scratch_directory(self._store, key) as scratch:
             if not (entries := (await on_disk(PointStore(self._archive).load)).entries):
-                is_due = await on_disk(whole_generation, self._standby) is not None
-                error = self._error or "no copy of the standby was kept"
-                await send(stream, SourceStatus(is_busy=is_due, error="" if is_due else error))
+                await send(stream, SourceStatus(is_busy=True))
                 return
             records = dict.fromkeys(entries[-1].digests, VolumeRecord(created_at=0.0))
             await send(stream, SourceStatus(records=records))
@@ -173,9 +189,10 @@ async def archive_trees(store: StandbyStore, standby_id: str) -> None:
 
 @asynccontextmanager
 async def scratch_directory(store: StandbyStore, key: str) -> AsyncIterator[Path]:
-    """A path that is removed afterwards, or at startup like all hidden directories."""
+    """An empty directory that is removed afterwards, or at startup like all hidden directories."""
     path = store.root / f".draft-{store.directory(key).path.name}"
     try:
+        await run_whole(on_disk(make_directory, path))
         yield path
     finally:
         await run_whole(on_disk(remove_tree, str(path)))

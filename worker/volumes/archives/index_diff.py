@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from itertools import chain
+from typing import Final
 
 from worker.kernel.fs.directory_trees import DEPTH_MAX
 from worker.volumes.transfer import messages as wire
@@ -10,7 +11,7 @@ from worker.volumes.transfer.index import TOP, Entry, Index
 from worker.volumes.transfer.inodes import DIGEST_BYTES, size_of
 from worker.volumes.transfer.sender import DIRECTORY_STAMP, LINK_STAMP
 
-_METADATA = wire.Metadata(METADATA_ARGS)
+_METADATA: Final = wire.Metadata(0, 0, 0, 0, 0, 0, {})
 
 
 def outline_changes(older: Index, newer: Index) -> Iterator[wire.Change]:

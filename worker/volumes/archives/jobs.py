@@ -67,7 +67,6 @@ def send(directory: StandbyDirectory, peer: Peer, scratch: str, names: Sequence[
     """Sends the archive's points of these volumes, with steps that lead from the successor's trees to its own."""
     archive = ArchiveDirectory(directory.path)
     store, draft = PointStore(archive), PointStore(StandbyDirectory(Path(scratch)))
-    make_directory(Path(scratch))
     with (
         open_indexes(Path(scratch, "own"), names) as own,
         open_indexes(Path(scratch, "received"), names) as received,

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from common.aio.backoff import backoff_seconds
 from common.aio.isolated_task import run_isolated
 from common.errors import ConflictError, UnavailableError
 from common.model.standby import StandbyProgress
@@ -22,7 +23,6 @@ from worker.volumes.standby_directory import StandbyDirectory
 from worker.volumes.standbys.copy import StandbyCopy
 from worker.volumes.standbys.session import run_job
 from worker.volumes.standbys.target import StandbyTarget
-from common.aio.backoff import backoff_seconds
 
 FAILURES_MAX: Final = 5
 """Then the points are reported as lost. A holder that does not answer is waited for until they expire."""
@@ -67,9 +67,9 @@ class ArchiveReceiver(VolumeAttempt[AssignedArchive, StandbyProgress]):
             await send(stream, Request(move_id=assigned.id, sync_id=key))
             if (status := await receive(stream, SourceStatus)).is_busy:
                 return False
+            if status.error:  # it may not have its assignment yet
+                raise UnavailableError(status.error)
             self._has_answered = True
-            if status.error:
-                raise ConflictError(f"on their node, {status.error}")
             directory, names = store.directory(key), list(status.records)
             async with scratch_directory(store, key) as path:
                 async with store.lock(key):

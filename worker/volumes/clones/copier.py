@@ -40,7 +40,7 @@ MARGIN_BYTES_MAX: Final = 5 * 1024**3
 """This much of the file system is left for production to grow into."""
 JOURNAL_SHARE: Final = 0.2
 """Of each standby's size: a sync that changes a tenth needs room for its journal, and for the replay."""
-_PROGRAM: Final = Path(__file__).with_name("main.py")
+PROGRAM: Final = Path(__file__).with_name("main.py")
 _log = logging.getLogger(__name__)
 
 
@@ -155,7 +155,7 @@ class Copier:
             run_alongside(self._watch(local, group)),
             self._turn,
             self._scratch() as scratch,
-            start_helper(_PROGRAM, scratch=volumes.root) as helper,
+            start_helper(PROGRAM, scratch=volumes.root) as helper,
         ):
             roots = await on_disk(identities, paths.values())
             headroom = await on_disk(headroom_bytes, volumes.standbys)

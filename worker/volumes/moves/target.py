@@ -15,7 +15,7 @@ from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedMove, MoveImage
 from worker.volumes.attempt import VolumeAttempt
 from worker.volumes.local import Volume
-from worker.volumes.peers.dialing import Dialer, TargetDependencies
+from worker.volumes.peers.dialing import ARCHIVE_SECONDS_MAX, Dialer, TargetDependencies
 from worker.volumes.peers.messages import (
     ACKNOWLEDGEMENT,
     Request,
@@ -43,6 +43,8 @@ STOPPED_OUTAGE_SECONDS_MAX: Final = 12.0
 """The same while the users are stopped."""
 STANDBY_ATTEMPTS_MAX: Final = 2
 """After this many failures to update a standby, the volumes are copied in full."""
+RUNNING_ARCHIVE_SECONDS_MAX: Final = 1800.0
+"""How long the copy for an archive may take while the users run."""
 PULLS_MAX: Final = 6
 PULL_RETRY_SECONDS: Final = 2.0
 _log = logging.getLogger(__name__)
@@ -330,6 +332,9 @@ class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
             began = self._clock.monotonic()
             await caught_up.wait()
             self._copy_seconds = max(self._copy_seconds, self._clock.monotonic() - began)
+            is_running = self.assigned.phase is MovePhase.COPYING
+            seconds = RUNNING_ARCHIVE_SECONDS_MAX if is_running else ARCHIVE_SECONDS_MAX
+            await self._deps.await_archive(copy.id, seconds)
             await self._await_freeze()
 
         await copy.check_updatable(records)

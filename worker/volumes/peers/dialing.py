@@ -3,15 +3,22 @@
 import logging
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from common.errors import SwarmdError, UnavailableError
 from common.protocol.byte_stream import ByteStream
-from common.protocol.volume_messages import AssignedArchive, AssignedMove, AssignedStandby, MoveImage
+from common.protocol.volume_messages import (
+    AssignedArchive,
+    AssignedMove,
+    AssignedStandby,
+    MoveImage,
+)
 from common.system.clock import Clock
 from common.text.connection_errors import reason_of
 from worker.volumes.local import LocalVolumes
 
+ARCHIVE_SECONDS_MAX: Final = 2.0
+"""How long the copy for an archive may take while services wait for the standby's trees."""
 _log = logging.getLogger(__name__)
 
 
@@ -42,6 +49,8 @@ class TargetDependencies:
     has_image: Callable[[str], bool]
     settle: Callable[[], Coroutine[Any, Any, object]]
     """Stores the assignments, and frees the names of the volumes that failed moves have installed."""
+    await_archive: Callable[[str, float], Coroutine[Any, Any, None]]
+    """Calls ``ArchiveHolder.wait_for_copy`` for a standby, if that has restore points."""
     clock: Clock
     copying: set[str] = field(default_factory=set)
     """The moves that count towards ``COPYING_MAX``."""

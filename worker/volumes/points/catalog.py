@@ -54,11 +54,11 @@ def advanced(
     entries: Sequence[Entry], new: Entry, seen_at: float, pinned: Collection[str]
 ) -> tuple[Entry, ...]:
     """Adds a generation. At ``seen_at`` the source still had the previous one."""
-    kept = [_restricted(entry, new.digests) for entry in entries]
+    kept = [restricted(entry, new.digests) for entry in entries]
     if not kept or not kept[-1].digests:
         return (replace(new, is_listed=True),)
     if kept[-1].digests != new.digests:
-        kept = [_ended(entry, seen_at) for entry in kept]
+        kept = [ended(entry, seen_at) for entry in kept]
         listed_at = max((entry.point.read_at for entry in kept if entry.is_listed), default=0.0)
         if new.point.began_at >= listed_at + POINT_SECONDS:
             kept[-1] = replace(kept[-1], is_listed=True)
@@ -70,12 +70,14 @@ def advanced(
     return (*kept, new)
 
 
-def _restricted(entry: Entry, names: Collection[str]) -> Entry:
+def restricted(entry: Entry, names: Collection[str]) -> Entry:
+    """The entry without other volumes than these."""
     digests = {name: digest for name, digest in entry.digests.items() if name in names}
     return entry if digests == entry.digests else replace(entry, digests=digests)
 
 
-def _ended(entry: Entry, seen_at: float) -> Entry:
+def ended(entry: Entry, seen_at: float) -> Entry:
+    """The entry once its data is no longer current. The source still had that at ``seen_at``."""
     if entry.point.unchanged_until is not None:
         return entry
     until = max(seen_at, entry.point.began_at)

@@ -60,7 +60,8 @@ def save_undo(
 
 
 @contextmanager
-def _guard(path: Path) -> Iterator[SpaceGuard]:
+def space_guard(path: Path) -> Iterator[SpaceGuard]:
+    """Guards the file system of a directory."""
     with closing_fd(os.open(path, DIRECTORY)) as disk:
         yield SpaceGuard(disk)
 
@@ -68,7 +69,7 @@ def _guard(path: Path) -> Iterator[SpaceGuard]:
 def merge(directory: StandbyDirectory, steps: Mapping[str, Sequence[str]]) -> None:
     """Creates each of these steps from the consecutive ones that it replaces."""
     for merged, parts in steps.items():
-        with ExitStack() as cleanup, _guard(directory.path) as space:
+        with ExitStack() as cleanup, space_guard(directory.path) as space:
             files = [cleanup.enter_context(Path(part).open("rb")) for part in parts]
             with closing(Overlay(files)) as overlay:
                 write_step(Path(merged), overlay.records(), space)
@@ -103,7 +104,7 @@ def stage(
         for name, digest in sorted(entries[0].digests.items()):
             if digest != present.digests[name]:
                 with closing(Overlay(steps[name])) as overlay, open_tree(directory, name) as root:
-                    _check_digest(name, digest_of(trees.indexes[name], overlay), digest)
+                    check_digest(name, digest_of(trees.indexes[name], overlay), digest)
                     journal.add_round(name, Redo(root, overlay).changes())
                 records[name] = replace(records[name], digest=digest)
         rewound = replace(present, sync_id=order_id, trees=records)
@@ -118,7 +119,8 @@ def stage(
         journal.commit(directory.staged)
 
 
-def _check_digest(volume: str, found: bytes, expected: bytes) -> None:
+def check_digest(volume: str, found: bytes, expected: bytes) -> None:
+    """Raises ``SystemFailureError`` unless the digests are equal."""
     if found != expected:
         raise SystemFailureError(f"the restore point of volume {volume} has a checksum mismatch")
 
@@ -127,7 +129,7 @@ def receive(
     directory: StandbyDirectory, target: Peer, digests: Mapping[str, Sequence[str]]
 ) -> None:
     """Stages the journal of a rewind on the source. Each volume has its present digest, and that of the point."""
-    with _guard(directory.path) as space:
+    with space_guard(directory.path) as space:
         journal = JournalWriter(directory, space)
         for name in sorted(name for name, (present, point) in digests.items() if present != point):
             if target.expect(Round).volume != name:
@@ -171,4 +173,4 @@ def restore_copy(
         apply(directory, {volume: path})
         remove_tree(str(scratch))
         found, _ = ReadBack(root, index, lambda: None, Written(), Slices()).walk()
-        _check_digest(volume, found, digest)
+        check_digest(volume, found, digest)

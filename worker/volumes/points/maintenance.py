@@ -138,6 +138,11 @@ class RestorePoints:
             self._catalog, self._size_bytes = await run_whole(on_disk(work))
         self._changed.notify()
 
+    async def add(self, edit: Callable[[Catalog], Catalog]) -> None:
+        """Adds and reports the points of an archive, under the standby's lock."""
+        await self.update(edit, is_locked=True)
+        self._publish()
+
     def _update(
         self, edit: Callable[[Catalog], Catalog], terms: PointTerms, now: float, *, is_locked: bool
     ) -> tuple[Catalog, int]:

@@ -11,6 +11,7 @@ from common.model.standby import StandbyProgress
 from common.protocol.volume_messages import AssignedStandby
 from common.system.disk_space import is_disk_full
 from worker.volumes.attempt import VolumeAttempt, log_failure
+from worker.volumes.local import LocalVolumes
 from worker.volumes.transfer.space import DiskFullError
 
 SYNC_HOURS_MAX: Final = 24
@@ -30,20 +31,7 @@ class StandbyAttempt(VolumeAttempt[AssignedStandby, StandbyProgress]):
         self, work: Coroutine[Any, Any, object], is_requested: Callable[[], bool]
     ) -> None:
         """Runs a sync, and raises its error or ``SyncCancelledError``."""
-
-        async def watch() -> None:
-            if await self._volumes.changed.until(lambda: not is_requested(), SYNC_HOURS_MAX * 3600):
-                raise SyncCancelledError("the sync was cancelled")
-            raise ConflictError(f"the sync did not end within {SYNC_HOURS_MAX} hours")
-
-        async def run() -> None:
-            async with run_alongside(watch()):
-                await work
-
-        try:
-            await run_isolated(run())
-        finally:
-            work.close()  # it may have been cancelled before its start
+        await run_while(work, is_requested, self._volumes)
 
     def _is_pending(self, order: RewindOrder) -> bool:
         """Whether this node has not completed the step of a rewind."""
@@ -56,6 +44,26 @@ class StandbyAttempt(VolumeAttempt[AssignedStandby, StandbyProgress]):
             is_full=_is_full(error),
             **fields,
         )
+
+
+async def run_while(
+    work: Coroutine[Any, Any, object], is_requested: Callable[[], bool], volumes: LocalVolumes
+) -> None:
+    """Cancels the work, and raises ``SyncCancelledError``, once it is no longer requested."""
+
+    async def watch() -> None:
+        if await volumes.changed.until(lambda: not is_requested(), SYNC_HOURS_MAX * 3600):
+            raise SyncCancelledError("the sync was cancelled")
+        raise ConflictError(f"the sync did not end within {SYNC_HOURS_MAX} hours")
+
+    async def run() -> None:
+        async with run_alongside(watch()):
+            await work
+
+    try:
+        await run_isolated(run())
+    finally:
+        work.close()  # it may have been cancelled before its start
 
 
 def _is_full(error: Exception | None) -> bool:

@@ -8,6 +8,7 @@ from common.errors import SwarmdError
 from common.model.stack import STACK_LABEL
 from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
+from worker.volumes.archives.holder import archive_trees
 from worker.volumes.assigned import KEPT
 from worker.volumes.deletion import delete_copy, kept_labels, kept_name
 from worker.volumes.local import LocalVolumes, Volume
@@ -24,6 +25,7 @@ async def remove_standby(
     clock: Clock,
     is_assigned: Callable[[], bool],
     order: Callable[[], AssignedStandby | None],
+    has_archive: Callable[[], bool] = bool,
 ) -> bool:
     """Returns False, and logs why, if it is still there. ``order`` gives the present order to delete it.
 
@@ -32,6 +34,12 @@ async def remove_standby(
     copy = StandbyCopy(standby_id, volumes, clock)
 
     async def remove() -> None:
+        try:
+            if has_archive():
+                await copy.recover()
+                await archive_trees(volumes.standbys, standby_id)
+        except SwarmdError as error:  # a full disk must not prevent the removal
+            _log.warning("cannot keep the restore points of standby %s: %s", standby_id, error)
         await run_whole(on_disk(volumes.standbys.remove, standby_id))
 
     try:

@@ -128,12 +128,12 @@ async def replay_journal(directory: StandbyDirectory, indexes: Path) -> None:
 
 
 async def run_job(
-    name: Literal["merge", "scrub", "stage", "receive", "apply"],
+    name: Literal["merge", "scrub", "stage", "receive", "apply", "prepare", "send", "fetch"],
     directory: StandbyDirectory,
     stream: Stream | None = None,
     **arguments: object,
 ) -> None:
-    """Runs a function of ``points.jobs``, and raises its errors as ``SwarmdError``."""
+    """Runs a function of ``points.jobs`` or ``archives.jobs``, and raises its errors as ``SwarmdError``."""
     async with _connected("points", directory.path.parent, stream) as helper:
         await helper.send_line(name=name, directory=str(directory.path), **arguments)
         await helper.next_line()

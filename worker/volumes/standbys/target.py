@@ -15,7 +15,7 @@ from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedActivation, AssignedStandby, MoveImage
 from worker.kernel.fs.reserve import Reserve
 from worker.volumes.attempt import log_failure
-from worker.volumes.peers.dialing import Dialer, TargetDependencies
+from worker.volumes.peers.dialing import ARCHIVE_SECONDS_MAX, Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 from worker.volumes.points.maintenance import RestorePoints
 from worker.volumes.points.rewind_target import RewindTarget
@@ -55,7 +55,7 @@ class StandbyTarget(StandbyAttempt):
         self._copy = StandbyCopy(assigned.id, deps.volumes, deps.clock)
         self._rewind = RewindTarget(self._copy, deps)
         directory = deps.volumes.standbys.directory(assigned.id)
-        self._points = RestorePoints(
+        self.points = RestorePoints(
             directory, lambda: self.assigned, pair, self._report, deps.clock
         )
         self._settled_order: RewindOrder | Literal["unknown"] | None = "unknown"
@@ -71,7 +71,7 @@ class StandbyTarget(StandbyAttempt):
         async with (
             AsyncExitStack[None]() as cleanup,
             run_alongside(self._keep_images()),
-            run_alongside(self._points.run()),
+            run_alongside(self.points.run()),
         ):
             cleanup.callback(self._close_idle)
             while True:
@@ -154,7 +154,7 @@ class StandbyTarget(StandbyAttempt):
             pair.note_disk(
                 found, is_activated=any(copy.restore_id == self._copy.id for copy in copies)
             )
-        await self._points.note(found, is_current=self._is_current())
+        await self.points.note(found, is_current=self._is_current())
         return {"has_data": found is not None, "size_bytes": size_bytes, "is_damaged": is_damaged}
 
     async def _once(self, work_id: str, work: Callable[[], Awaitable[None]]) -> None:
@@ -181,7 +181,7 @@ class StandbyTarget(StandbyAttempt):
             try:
                 await self._while_requested(self._rewind.stage(self.assigned, order), is_ordered)
             finally:
-                self._points.recheck()  # it may have deleted steps
+                self.points.recheck()  # it may have deleted steps
 
         if not order.is_committed:
             await self._once(order.step_id, stage)
@@ -191,6 +191,7 @@ class StandbyTarget(StandbyAttempt):
                 raise ConflictError("the rewind is incomplete, and will be retried")
 
     async def _activate(self, activation: AssignedActivation) -> None:
+        await self._deps.await_archive(self._copy.id, ARCHIVE_SECONDS_MAX)
         async with Reserve(self._volumes.standbys.root.parent).room():
             if (order := self.assigned.rewind) and order.is_committed:
                 await self._rewind.apply(order)
@@ -296,7 +297,7 @@ class StandbyTarget(StandbyAttempt):
                 if not (pair and began and request.intact_id):
                     raise ConflictError("the source node has skipped a sync that is needed")
                 await pair.note_unchanged(began)
-                self._points.seen_at = began.at
+                self.points.seen_at = began.at
                 pair.end_sync(status)
                 self._was_unchanged = True
                 if not dialer.is_relayed:

@@ -49,7 +49,7 @@ FUTURE_SECONDS: Final = 600.0
 REPORT_SECONDS: Final = 0.2
 _STEPS_PER_CLOCK_READ: Final = 64
 DIRECTORY_STAMP: Final = b"d"
-_LINK_STAMP: Final = b"l"
+LINK_STAMP: Final = b"l"
 """Of a further name of a file; its entry has the id of the first name."""
 _STAMP: Final = re.compile(rb"l|d?\d{1,20}( -?\d{1,30}){4}")
 
@@ -369,7 +369,7 @@ class Sender:
         self, parent: Directory, name: bytes, old: Entry | None, first_id: int, path: bytes
     ) -> Entry:
         summary = inodes.summarize_link(path)
-        entry = Entry(name, first_id, _LINK_STAMP, is_settled=False, summary=summary)
+        entry = Entry(name, first_id, LINK_STAMP, is_settled=False, summary=summary)
         if entry == old:
             return old
         self._remove(parent, old)
@@ -386,7 +386,7 @@ class Sender:
             if stat.S_ISDIR(status.st_mode):  # it was replaced just now: the next pass copies it
                 return None
             stamp, is_settled = inodes.stamp_of(status), self._note_settled(status)
-            if old is not None and old.stamp.startswith((DIRECTORY_STAMP, _LINK_STAMP)):
+            if old is not None and old.stamp.startswith((DIRECTORY_STAMP, LINK_STAMP)):
                 self._remove(parent, old)
                 old = None
             if not stat.S_ISREG(status.st_mode):
@@ -557,7 +557,7 @@ class Sender:
     def _is_unchanged(self, entry: Entry | None, status: os.stat_result | None) -> bool:
         if entry is None or status is None:
             return False
-        if entry.stamp == _LINK_STAMP:
+        if entry.stamp == LINK_STAMP:
             first = self._index.first_name(status)
             return first is not None and first[0] == entry.id
         stamp = inodes.stamp_of(status)

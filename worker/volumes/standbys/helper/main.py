@@ -18,6 +18,7 @@ sys.path.append(str(Path(__file__).resolve().parents[4]))
 
 from common.encoding.codec import decode
 from common.system.files import make_directory
+from worker.volumes.archives import jobs as archive_jobs
 from worker.volumes.points import jobs
 from worker.volumes.points.store import EvictingGuard, node_stores
 from worker.volumes.standby_directory import Generation, StandbyDirectory
@@ -89,7 +90,10 @@ def _points(lines: Lines, _scratch: Path, connection: socket.socket) -> None:
     job = next(lines)
     if job["name"] == "receive":
         job["target"] = Peer(connection, "target")
-    getattr(jobs, job.pop("name"))(StandbyDirectory(Path(job.pop("directory"))), **job)
+    if role := {"send": "target", "fetch": "source"}.get(job["name"]):
+        job["peer"] = Peer(connection, role)
+    module = jobs if hasattr(jobs, job["name"]) else archive_jobs
+    getattr(module, job.pop("name"))(StandbyDirectory(Path(job.pop("directory"))), **job)
     say(is_done=True)
 
 
