@@ -17,6 +17,7 @@ from common.model.volume import MoveProgress, VolumeFacts
 from common.protocol.byte_stream import BOUNDS, ByteStream
 from common.protocol.messages import Message
 from common.protocol.volume_messages import (
+    AssignedArchive,
     AssignedMove,
     AssignedStandby,
     AssignedVolume,
@@ -128,8 +129,10 @@ class VolumeNode:
         self._tasks.add(self._session)
 
     def assign(
-        self, *items: AssignedVolume | AssignedMove | AssignedStandby | AssignedRestore
+        self,
+        *items: AssignedVolume | AssignedMove | AssignedStandby | AssignedRestore | AssignedArchive,
     ) -> None:
+        archives = tuple(item for item in items if isinstance(item, AssignedArchive))
         restores = tuple(item for item in items if isinstance(item, AssignedRestore))
         volumes = tuple(item for item in items if isinstance(item, AssignedVolume))
         moves = tuple(item for item in items if isinstance(item, AssignedMove))
@@ -137,7 +140,13 @@ class VolumeNode:
             item for item in items if isinstance(item, AssignedStandby)
         )
         self.sync.handle(
-            VolumeAssignments(volumes=volumes, moves=moves, standbys=standbys, restores=restores)
+            VolumeAssignments(
+                volumes=volumes,
+                moves=moves,
+                standbys=standbys,
+                restores=restores,
+                archives=archives,
+            )
         )
 
     async def create_container(self, container_id: str, name: str, *, is_task: bool) -> None:
