@@ -71,6 +71,7 @@ class StandbySync:
         self.archives: Attempts[AssignedArchive, ArchiveHolder] = Attempts(self._new_holder)
         self._receivers: Attempts[AssignedArchive, ArchiveReceiver] = Attempts(self._new_receiver)
         self._archived: set[str] = set()
+        self._withdrawn: set[str] = set()
         self._file: PairFile | None = None
         self.is_assigned = False
         """Whether a manager has sent volume assignments to this agent."""
@@ -105,7 +106,8 @@ class StandbySync:
     def assign_archives(self, node_id: str, archives: Sequence[AssignedArchive]) -> None:
         """Accompanies ``assign``."""
         own = {archive.id: archive for archive in archives if archive.source_id == node_id}
-        self._needs_sweep |= not self._archived.issubset(own)
+        self._withdrawn |= self._archived.difference(own)
+        self._needs_sweep |= bool(self._withdrawn)
         self._archived = set(own)
         self.archives.assign(own)
         self._receivers.assign(
@@ -232,6 +234,9 @@ class StandbySync:
             )
 
         self._needs_sweep = False
+        while self._withdrawn:
+            async with self._volumes.standbys.lock(self._withdrawn.pop()):
+                pass  # its holder may be about to commit a copy
         are_released = await sweep_rewinds(self._volumes, lambda key: key in self._rewinds)
         is_done = await sweep_standbys(self._volumes, self._clock, is_assigned, self._order)
         # An order that was withdrawn meanwhile has left its standby in place, even if it is back.
@@ -298,7 +303,7 @@ async def sweep_rewinds(
     """Ends each rewind that is no longer ordered. Returns False, and logs why, if any is left."""
     if not (keys := list(volumes.standbys.rewinds)):
         return True
-    from worker.volumes.points.rewind_source import RewindSource  # noqa: PLC0415 - rarely needed
+    from worker.volumes.standbys.rewind_source import RewindSource  # noqa: PLC0415 - rarely needed
 
     removed = [await RewindSource(key, volumes).remove() for key in keys if not is_ordered(key)]
     return all(removed)

@@ -13,7 +13,7 @@ from common.errors import ConflictError, UnavailableError
 from common.model.standby import StandbyProgress
 from common.protocol.volume_messages import AssignedArchive
 from common.system.files import make_directory, sync_directory
-from worker.volumes.archives.holder import scratch_directory
+from worker.volumes.standbys.archiving import scratch_directory
 from worker.volumes.attempt import VolumeAttempt, log_failure
 from worker.volumes.peers.dialing import Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send

@@ -8,7 +8,7 @@ from common.errors import SwarmdError
 from common.model.stack import STACK_LABEL
 from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
-from worker.volumes.archives.holder import archive_trees
+from worker.volumes.standbys.archiving import archive_trees
 from worker.volumes.assigned import KEPT
 from worker.volumes.deletion import delete_copy, kept_labels, kept_name
 from worker.volumes.local import LocalVolumes, Volume

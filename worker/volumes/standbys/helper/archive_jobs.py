@@ -18,14 +18,14 @@ from typing import IO, Final
 from common.encoding.codec import CodecError, decode, encode
 from common.errors import ConflictError, SystemFailureError
 from common.system.files import make_directory
-from worker.volumes.archives.directory import ArchiveDirectory
-from worker.volumes.archives.index_diff import outline_changes
+from worker.volumes.points.archive_directory import ArchiveDirectory
+from worker.volumes.standbys.helper.index_diff import outline_changes
 from worker.volumes.points.catalog import ENTRIES_MAX, Catalog, Entry, restricted
-from worker.volumes.points.jobs import check_digest, space_guard
-from worker.volumes.points.redo import Redo, digest_of
-from worker.volumes.points.steps import Overlay, check_step, write_step
+from worker.volumes.standbys.helper.point_jobs import check_digest, space_guard
+from worker.volumes.standbys.helper.redo import Redo, digest_of
+from worker.volumes.standbys.helper.steps import Overlay, check_step, write_step
 from worker.volumes.points.store import PointStore
-from worker.volumes.points.undo import undo_records
+from worker.volumes.standbys.helper.undo import undo_records
 from worker.volumes.standby_directory import StandbyDirectory
 from worker.volumes.standbys.helper.index_exchange import match_index, offer_index
 from worker.volumes.standbys.helper.messages import Peer, TreeDigest
@@ -56,6 +56,7 @@ def prepare(directory: StandbyDirectory, indexes: str, scratch: str, names: Sequ
         bridge = restricted(Entry(point=point, digests=present.digests), oldest.digests)
         for name in bridge.digests:
             for path in draft.steps((bridge, oldest), name):
+                make_directory(path.parent)
                 with closing(Overlay(steps[name])) as overlay, open_tree(directory, name) as root:
                     changes = (change for change, _ in Redo(root, overlay).changes())
                     write_step(path, undo_records(root, trees.indexes[name], changes), space)
@@ -82,6 +83,7 @@ def send(directory: StandbyDirectory, peer: Peer, scratch: str, names: Sequence[
         ends = entries[-1], replace(entries[-1], digests=digests)
         for name, digest in entries[-1].digests.items():
             for path in draft.steps(ends, name):
+                make_directory(path.parent)
                 found = Trees(archive, own).scan(name, partial(peer.send, wire.Scanned(0, 0)))
                 check_digest(name, found, digest)
                 with open_tree(archive, name) as root:
