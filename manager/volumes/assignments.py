@@ -201,6 +201,8 @@ def _nodes_of_standbys(state: State, changed: Changed) -> set[str]:
             one.has_last_writes,
             one.volumes,
             one.joining,
+            one.point_terms,
+            one.rewind,
             one.pair and (one.pair.terms, one.pair.status.is_linked),
         )
         for one in versions
