@@ -36,7 +36,6 @@ def rewound_afterwards(managers, workers, *protect, spare=()):
             yield site
             wait_for_points(site)
             present = site.files()
-            print(stack.start("rewind").expect_exit(0))
             stack.start("rewind", "--yes", "--before-release", "2").expect_exit(0)
             assert (site.files(), site.builds()) == (past, {"1"})
             stack.start("rewind", "--yes", "--undo").expect_exit(0)

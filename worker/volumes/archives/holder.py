@@ -1,33 +1,27 @@
 """The node that keeps an archive: creates it before the standby's trees are given away, and serves the successor."""
 
 import math
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Final, Never
 
-from worker.volumes.standbys.archiving import scratch_directory
 from common.aio.isolated_task import run_whole
 from common.errors import ConflictError
-from common.model.rewind import archive_id
 from common.model.standby import StandbyProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedArchive
 from common.system.clock import Clock
 from common.system.files import make_directory
-from worker.kernel.fs.directory_trees import remove_tree
-from worker.volumes.points.archive_directory import ArchiveDirectory, whole_generation
 from worker.volumes.attempt import VolumeAttempt, log_failure
 from worker.volumes.local import LocalVolumes
 from worker.volumes.peers.messages import Request, SourceStatus, VolumeRecord, send
-from worker.volumes.standbys.restore_points import CHECK_SECONDS
+from worker.volumes.points.archive_directory import ArchiveDirectory, whole_generation
 from worker.volumes.points.store import PointStore, lacking_bytes
 from worker.volumes.records import on_disk
 from worker.volumes.standby_directory import Generation
-from worker.volumes.standby_store import StandbyStore
+from worker.volumes.standbys.archiving import scratch_directory
 from worker.volumes.standbys.attempt import SyncCancelledError, run_while
+from worker.volumes.standbys.restore_points import CHECK_SECONDS
 from worker.volumes.standbys.session import run_job
 from worker.volumes.transfer.helper import Helper, start_helper
 
@@ -171,5 +165,3 @@ async def _run_step(helper: Helper, **step: object) -> None:
     await helper.send_line(**step)
     while "result" not in await helper.next_line():
         pass
-
-

@@ -13,13 +13,13 @@ from common.errors import ConflictError, UnavailableError
 from common.model.standby import StandbyProgress
 from common.protocol.volume_messages import AssignedArchive
 from common.system.files import make_directory, sync_directory
-from worker.volumes.standbys.archiving import scratch_directory
 from worker.volumes.attempt import VolumeAttempt, log_failure
 from worker.volumes.peers.dialing import Dialer, TargetDependencies
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 from worker.volumes.points.catalog import Catalog
 from worker.volumes.points.store import PointStore
 from worker.volumes.standby_directory import StandbyDirectory
+from worker.volumes.standbys.archiving import scratch_directory
 from worker.volumes.standbys.copy import StandbyCopy
 from worker.volumes.standbys.session import run_job
 from worker.volumes.standbys.target import StandbyTarget

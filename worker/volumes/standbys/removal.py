@@ -8,12 +8,12 @@ from common.errors import SwarmdError
 from common.model.stack import STACK_LABEL
 from common.protocol.volume_messages import AssignedStandby
 from common.system.clock import Clock
-from worker.volumes.standbys.archiving import archive_trees
 from worker.volumes.assigned import KEPT
 from worker.volumes.deletion import delete_copy, kept_labels, kept_name
 from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.read_check import has_files
 from worker.volumes.records import on_disk
+from worker.volumes.standbys.archiving import archive_trees
 from worker.volumes.standbys.copy import StandbyCopy
 
 _log = logging.getLogger(__name__)

@@ -18,12 +18,12 @@ from tests.support.file_trees import NAMES as FILE_NAMES
 from tests.worker.volumes.points import test_steps
 from tests.worker.volumes.standbys.test_helper import NAMES
 from worker.kernel.fs.directory_trees import remove_tree
-from worker.volumes.standbys.helper import archive_jobs as jobs
-from worker.volumes.points.archive_directory import ArchiveDirectory
-from worker.volumes.standbys.helper.index_diff import outline_changes
 from worker.volumes.archives.successor import attach
+from worker.volumes.points.archive_directory import ArchiveDirectory
 from worker.volumes.points.catalog import Catalog, Entry
 from worker.volumes.standby_directory import StandbyDirectory
+from worker.volumes.standbys.helper import archive_jobs as jobs
+from worker.volumes.standbys.helper.index_diff import outline_changes
 from worker.volumes.standbys.helper.messages import Peer
 from worker.volumes.transfer import index
 

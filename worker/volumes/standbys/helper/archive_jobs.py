@@ -19,17 +19,17 @@ from common.encoding.codec import CodecError, decode, encode
 from common.errors import ConflictError, SystemFailureError
 from common.system.files import make_directory
 from worker.volumes.points.archive_directory import ArchiveDirectory
-from worker.volumes.standbys.helper.index_diff import outline_changes
 from worker.volumes.points.catalog import ENTRIES_MAX, Catalog, Entry, restricted
+from worker.volumes.points.store import PointStore
+from worker.volumes.standby_directory import StandbyDirectory
+from worker.volumes.standbys.helper.index_diff import outline_changes
+from worker.volumes.standbys.helper.index_exchange import match_index, offer_index
+from worker.volumes.standbys.helper.messages import Peer, TreeDigest
 from worker.volumes.standbys.helper.point_jobs import check_digest, space_guard
 from worker.volumes.standbys.helper.redo import Redo, digest_of
 from worker.volumes.standbys.helper.steps import Overlay, check_step, write_step
-from worker.volumes.points.store import PointStore
-from worker.volumes.standbys.helper.undo import undo_records
-from worker.volumes.standby_directory import StandbyDirectory
-from worker.volumes.standbys.helper.index_exchange import match_index, offer_index
-from worker.volumes.standbys.helper.messages import Peer, TreeDigest
 from worker.volumes.standbys.helper.trees import Trees, open_indexes, open_tree
+from worker.volumes.standbys.helper.undo import undo_records
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.inodes import DIGEST_BYTES
 

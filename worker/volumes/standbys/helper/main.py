@@ -18,10 +18,9 @@ sys.path.append(str(Path(__file__).resolve().parents[4]))
 
 from common.encoding.codec import decode
 from common.system.files import make_directory
-from worker.volumes.standbys.helper import archive_jobs
 from worker.volumes.points.store import EvictingGuard, node_stores
 from worker.volumes.standby_directory import Generation, StandbyDirectory
-from worker.volumes.standbys.helper import point_jobs
+from worker.volumes.standbys.helper import archive_jobs, point_jobs
 from worker.volumes.standbys.helper.journal import apply_journal, replay
 from worker.volumes.standbys.helper.messages import Peer
 from worker.volumes.standbys.helper.read_back import Written
