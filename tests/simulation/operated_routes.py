@@ -128,16 +128,21 @@ class Router:
         )
 
 
+async def serve_routes(made):
+    """Makes every node a router, and the next leader issue certificates."""
+    for node in list(made.state.nodes.values()):
+        description = replace(node.description, router=SERVING)
+        await made.store.propose([Update(object=replace(node, description=description))])
+    made.also_leads = lambda: drive_certificates(
+        made.store, made.leader_clock, id_source(made.rng), FakeConfirmations()
+    )
+
+
 class OperatedRoutes(OperatedSwarm):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         made = self._world
-        for node in list(made.state.nodes.values()):
-            description = replace(node.description, router=SERVING)
-            self._run(made.store.propose([Update(object=replace(node, description=description))]))
-        made.also_leads = lambda: drive_certificates(
-            made.store, made.leader_clock, id_source(made.rng), FakeConfirmations()
-        )
+        self._run(serve_routes(made))
         self._router = Router(made.state, self.oracle)
         made.store._replica.watchers.add(self._router)
         self.change_leader(0)

@@ -77,7 +77,7 @@ class FakePair:
         (rows, sync), self._in_transit = self._in_transit, None
         self._is_failing = rows is None or not is_connected or assigned.target_id in agents.full
         if not self._is_failing and sync.volumes == assigned.volumes:
-            agents.stored[assigned.target_id][assigned.id] = rows
+            agents.store_sync(assigned, f"{assigned.id}-{now}", rows, now - self._began_at)
             self._synced_at = self._began_at
             self._report = PairReport(sync=sync, sync_seconds=now - self._began_at)
         return self._due_at(now)

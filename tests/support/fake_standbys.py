@@ -23,6 +23,7 @@ from manager.store.decision import Decision
 from manager.volumes.assignments import affected_nodes
 from tests.support.fake_disks import FakeVolume, digest_of
 from tests.support.fake_pairs import FakePair
+from tests.support.fake_points import FakePoints
 from tests.support.world import World
 from worker.volumes.deletion import kept_suffix
 
@@ -60,6 +61,9 @@ class StandbyAgents:
     kinds = (Node, Recovery, Standby, ReadCheck)
     settle_seconds = 0.0
 
+    def __post_init__(self):
+        self.points = FakePoints(self)
+
     def restart(self, node_id, *, has_rebooted=False):
         """The agent loses what it has in memory."""
         self._reports.pop(node_id, None)
@@ -94,6 +98,8 @@ class StandbyAgents:
                 report = StandbyProgress(ended_id=one.id)
             elif one.activation and one.activation.id != report.ended_id:
                 report = self._activate(one, now) or report
+            elif one.rewind and not one.activation:
+                report = self._rewind(one, key, now) or report
             elif one.sync_id not in ("", report.ended_id):
                 self._read_local(one, local, now)
                 step = self._receive if key == one.target_id else self._read
@@ -101,13 +107,18 @@ class StandbyAgents:
             is_stored = one.id in self.stored[key]
             is_damaged = is_stored and one.id in self.damaged
             has_data = is_stored and not is_damaged
-            reports[one.id] = replace(report, has_data=has_data, is_damaged=is_damaged)
+            points = self.points.listed(one) if has_data else ()
+            reports[one.id] = replace(
+                report, has_data=has_data, is_damaged=is_damaged, points=points
+            )
         changes = self._inventory_changes(state, key, now, new_id)
         changes += (update.change(state) for update in standby_updates(state, key, reports, local))
         if changes and self.pairs[key]:  # one entry cannot change a standby twice
             due = now
         changes = changes or self._pair_changes(state, key, now)
-        if any(standby.sync_id or standby.activation for standby in assigned.values()):
+        if any(
+            standby.sync_id or standby.activation or standby.rewind for standby in assigned.values()
+        ):
             due = min(due, now + STEP_SECONDS)
         return Decision(changes=tuple(changes), look_again_at=None if due == math.inf else due)
 
@@ -172,6 +183,16 @@ class StandbyAgents:
                 kind = "damaged-standby" if volume.is_damaged else "standby"
                 self._install(node_id, name + kept_suffix(kind, now), volume)
 
+    def store_sync(self, assigned, sync_id, rows, seconds):
+        self.stored[assigned.target_id][assigned.id] = rows
+        self.points.note_sync(assigned, sync_id, rows, seconds)
+
+    def _rewind(self, assigned, node_id, now):
+        is_local = assigned.source_id == assigned.target_id
+        if is_local and (report := self.points.follow(assigned, now, is_target=False)):
+            self._local_sources[node_id][assigned.id] = report
+        return self.points.follow(assigned, now, is_target=node_id == assigned.target_id)
+
     def _read_local(self, assigned, reports, now):
         known = reports.get(assigned.id, StandbyProgress())
         if assigned.source_id == assigned.target_id and known.ended_id != assigned.sync_id:
@@ -215,7 +236,7 @@ class StandbyAgents:
             return StandbyProgress(ended_id=key, error="no answer") if is_over else None
         if now < spool[0] + self.send_seconds:
             return None
-        self.stored[assigned.target_id][assigned.id] = spool[1]
+        self.store_sync(assigned, key, spool[1], now - spool[0] + STEP_SECONDS)
         self.damaged.discard(assigned.id)
         if pair := self.pair_of(assigned):
             pair.note_requested_sync(spool[0] - STEP_SECONDS)
@@ -230,6 +251,7 @@ class StandbyAgents:
             return None
         if self.activation_error:
             return StandbyProgress(ended_id=activation.id, error=self.activation_error)
+        self.points.apply(assigned, is_target=True)
         began = self._since.setdefault(activation.id, now)
         for number, (name, keeps_as) in enumerate(activation.keeps_as.items()):
             if now < began + number * STEP_SECONDS:

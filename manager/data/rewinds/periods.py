@@ -7,12 +7,19 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from common.model.service import Service
+from common.model.service import Outcome, Service
 from common.model.stack import StackPeriod
 from common.releases.latest import pending_release
 from common.services.jobs import last_run, pending_run
-from common.services.revisions import awaits_promotion, is_under_way, revisions_of
+from common.services.revisions import (
+    awaits_promotion,
+    current_revision,
+    is_under_way,
+    last_good_revision,
+    revisions_of,
+)
 from manager.data.rewinds.points import fits, periods_of
+from manager.orchestrator.dependencies import waits_for
 from manager.services.stacks.history import (
     best_revision,
     has_run_to_end,
@@ -26,7 +33,7 @@ from manager.store.changes import Create, Delete, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.histories import derived_id
-from manager.volumes.migrations import is_migration
+from manager.volumes.migrations import awaited_migrations, is_migration
 
 PERIODS_MAX: Final = 40
 """Per stack. Those without a restore point are dropped first."""
@@ -40,7 +47,8 @@ def open_period(state: State, stack: str) -> StackPeriod | None:
 def record(state: State, stack: str, now: float, new_id: NewId, *, is_needed: bool) -> Decision:
     """Ends, begins or drops a period. One begins only at rest, unless it ``is_needed`` for the point of a release."""
     seconds, current = points_seconds(state, stack), open_period(state, stack)
-    services = sorted(services_of(state, stack) if seconds else (), key=lambda item: item.id)
+    started = (item for item in services_of(state, stack) if not _awaits_first_start(state, item))
+    services = sorted(started if seconds else (), key=lambda item: item.id)
     digest = derived_id(*map(_mark, services))
     if current and current.digest != digest:
         # A new leader may see the change late.
@@ -50,6 +58,14 @@ def record(state: State, stack: str, now: float, new_id: NewId, *, is_needed: bo
         period = StackPeriod(id=new_id(), stack=stack, began_at=now, digest=digest)
         return Decision(changes=(Create(object=_with_services(state, period, services)),))
     return _trim(state, stack, seconds, now)
+
+
+def _awaits_first_start(state: State, service: Service) -> bool:
+    """A rewind would start such a service, on data that lacks its migration."""
+    awaited = filter(is_migration, awaited_migrations(state, service.spec.labels))
+    return last_good_revision(service) is None and any(
+        current_revision(migration).outcome is not Outcome.SUCCEEDED for migration in awaited
+    )
 
 
 def _mark(service: Service) -> str:
@@ -65,12 +81,13 @@ def _changed_at(service: Service) -> Iterator[float]:
 
 
 def _is_at_rest(state: State, stack: str) -> bool:
+    """An update may wait for days: for its promotion, or for a migration that has failed."""
     release = pending_release(state, stack)
     if release and (release.is_applying or release.holds_stack or not release.is_submitted):
         return False
     return not any(
         (is_migration(service) and pending_run(service))
-        or (is_under_way(service) and not awaits_promotion(service))
+        or (is_under_way(service) and not (awaits_promotion(service) or waits_for(service, state)))
         for service in services_of(state, stack)
     )
 

@@ -17,6 +17,7 @@ from common.model.task import Task, may_run
 from manager.data.restores.transitions import STALL_SECONDS, stop_deadline
 from manager.data.rewinds import release_points
 from manager.data.rewinds.checks import why_no_rewind
+from manager.data.rewinds.periods import open_period
 from manager.data.rewinds.points import standbys_with_points
 from manager.orchestrator.convergence import Convergence
 from manager.services.stacks import apply, releases
@@ -111,6 +112,11 @@ class _Step:
     def _commit(self) -> list[Change]:
         """One entry decides for all volumes and all services."""
         state, standbys = self._state, self._standbys.values()
+        period, present = open_period(state, self._release.stack), self._release.point
+        if not (period and present and period.id == present.period_id):
+            return self._fail(
+                "another client has changed the services"
+            )  # no undo would return that
         if error := next(filter(None, (step_error(state, standby) for standby in standbys)), ""):
             return self._fail(error)
         nodes = (key for standby in standbys for key in (standby.source_id, standby.target_id))
