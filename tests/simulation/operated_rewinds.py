@@ -1,7 +1,14 @@
 """The site of ``tests.support.rewind_operator``: a database, its migration, uploads and a web service."""
 
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+import pytest
+from aiohttp import web
+
+from common.access.permissions import CALLER
+from common.engine_api.application import engine_application
+from common.engine_api.endpoints import restricted
 from common.model.protection import Protection
 from common.model.service import Outcome
 from common.model.stack import Release
@@ -140,6 +147,25 @@ class OperatedRewinds(OperatedStack):
             points_seconds=86400.0, failover_after_seconds=None if is_local else 0.0
         )
         self.run(protect(self.world, STACK, wanted))
+
+    @contextmanager
+    def called_by(self, caller):
+        """Meanwhile swarmctl has this credential."""
+
+        @web.middleware
+        async def identify(request, handler):
+            request[CALLER] = caller
+            return await handler(request)
+
+        endpoints = restricted(self.hosts.endpoints)
+        runner = web.AppRunner(
+            engine_application(endpoints, server="swarmd/test", middlewares=[identify])
+        )
+        self.run(runner.setup())
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            monkeypatch.setattr(self.swarmctl, "_server", runner.server)
+            yield
+        self.run(runner.cleanup())
 
     def versions(self):
         """Of the running services."""

@@ -64,6 +64,7 @@ class Hosts:
 
     world: object = None
     agents: object = None
+    endpoints: object = None
     oracle: Oracle = None
     databases: dict[str, Task] = field(default_factory=dict)
     """By node."""
@@ -331,10 +332,10 @@ async def _serve(seed, hosts, started, ended):
         await made.lead()
         node = FakeNode(clock)
         node.node_id, node.state, node.manager = MANAGER, LocalState.ACTIVE, FakeManager(made.store)
-        endpoints = ApiSwarm(clocks.wall(MANAGER), node, FakeEngine(), EventLog(clock)).endpoints(
-            seed
-        )
-        application = engine_application(endpoints, server="swarmd/test")
+        hosts.endpoints = ApiSwarm(
+            clocks.wall(MANAGER), node, FakeEngine(), EventLog(clock)
+        ).endpoints(seed)
+        application = engine_application(hosts.endpoints, server="swarmd/test")
         runner = web.AppRunner(application, access_log=None, handler_cancellation=True)
         await runner.setup()
         running = [group.create_task(hosts.run()), group.create_task(hosts.report_requests())]

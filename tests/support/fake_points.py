@@ -28,6 +28,8 @@ class FakePoints:
         """By target and standby."""
         self.errors = {}
         """By node: the steps of a rewind fail there."""
+        self.differing = set()
+        """The standbys whose sources find other data than the point's after a rewind."""
         self._journals, self._applied, self._since = {}, set(), {}
 
     def note_sync(self, assigned, sync_id, rows, seconds):
@@ -65,7 +67,8 @@ class FakePoints:
             if not is_target:
                 return None
             error = self._stage(assigned)
-        return StandbyProgress(ended_id=order.step_id, error=error)
+        is_damaged = order.is_committed and assigned.id in self.differing
+        return StandbyProgress(ended_id=order.step_id, error=error, is_damaged=is_damaged)
 
     def _stage(self, assigned):
         agents, order = self._agents, assigned.rewind

@@ -98,19 +98,9 @@ class StandbyAgents:
                 report = StandbyProgress(ended_id=one.id)
             elif one.activation and one.activation.id != report.ended_id:
                 report = self._activate(one, now) or report
-            elif one.rewind and not one.activation:
-                report = self._rewind(one, key, now) or report
-            elif one.sync_id not in ("", report.ended_id):
-                self._read_local(one, local, now)
-                step = self._receive if key == one.target_id else self._read
-                report = step(one, now) or report
-            is_stored = one.id in self.stored[key]
-            is_damaged = is_stored and one.id in self.damaged
-            has_data = is_stored and not is_damaged
-            points = self.points.listed(one) if has_data else ()
-            reports[one.id] = replace(
-                report, has_data=has_data, is_damaged=is_damaged, points=points
-            )
+            else:
+                report = self._follow(one, key, report, now) or report
+            reports[one.id] = self._with_disk(one, report) if key == one.target_id else report
         changes = self._inventory_changes(state, key, now, new_id)
         changes += (update.change(state) for update in standby_updates(state, key, reports, local))
         if changes and self.pairs[key]:  # one entry cannot change a standby twice
@@ -182,6 +172,22 @@ class StandbyAgents:
                 volume.is_damaged = standby_id in self.damaged
                 kind = "damaged-standby" if volume.is_damaged else "standby"
                 self._install(node_id, name + kept_suffix(kind, now), volume)
+
+    def _with_disk(self, assigned, report):
+        is_stored = assigned.id in self.stored[assigned.target_id]
+        is_damaged = is_stored and assigned.id in self.damaged
+        has_data = is_stored and not is_damaged
+        points = self.points.listed(assigned) if has_data else ()
+        return replace(report, has_data=has_data, is_damaged=is_damaged, points=points)
+
+    def _follow(self, assigned, node_id, report, now):
+        """Continues a rewind or a requested sync."""
+        if assigned.rewind and not assigned.activation:
+            return self._rewind(assigned, node_id, now)
+        if assigned.sync_id in ("", report.ended_id):
+            return None
+        self._read_local(assigned, self._local_sources[node_id], now)
+        return (self._receive if node_id == assigned.target_id else self._read)(assigned, now)
 
     def store_sync(self, assigned, sync_id, rows, seconds):
         self.stored[assigned.target_id][assigned.id] = rows

@@ -16,6 +16,7 @@ LAYOUTS = {
 }
 """The constraints of the database and of the uploads."""
 PHASES = ("stopping", "staging", "applying", "starting")
+BEFORE_2, UNDO = ("--before-release", "2"), ("--undo",)
 POINT_SECONDS_MAX = 16
 
 
@@ -54,8 +55,21 @@ class RewindOperator(Terminal):
 
     def begin(self, file=None):
         self._site.protect(is_local=self._layout == "one host")
-        assert self.deploy(file or compose(1, self._layout), "--detach")[0] == 0
+        self.release(file or compose(1, self._layout))
+
+    def release(self, file):
+        assert self.deploy(file, "--detach")[0] == 0
         self.settle()
+
+    def command(self, line):
+        code, output = self._run(*line.split())
+        assert code == 0, output
+        return output
+
+    def refusal(self, line):
+        code, output = self._run(*line.split())
+        assert code != 0, output
+        return output
 
     def incident(self):
         rng = self._rng
@@ -63,7 +77,7 @@ class RewindOperator(Terminal):
         faults = [self.new_leader, self.full_disk, None]
         is_hasty = False
         if self._version == 1 or rng.random() < 0.4:
-            self._release(is_hasty=(is_hasty := rng.random() < 0.25))
+            self._draw_release(is_hasty=(is_hasty := rng.random() < 0.25))
         if not is_hasty:  # a failover may repeat a migration that it has lost
             faults += [self.power_cut, self.power_cut, self.partition, self.loss_for_good]
         self.rewind(
@@ -81,7 +95,7 @@ class RewindOperator(Terminal):
         flags = ("--prune", "--resolve-image=never", *flags)
         return self._run("stack", "deploy", *flags, "-c", str(path), STACK)
 
-    def _release(self, *, is_hasty):
+    def _draw_release(self, *, is_hasty):
         """A hasty operator rewinds while the release is in progress."""
         rng = self._rng
         self._version += 1
@@ -109,7 +123,7 @@ class RewindOperator(Terminal):
             points = self.points()
         known = {point["BeforeRelease"] for point in points} & self._before.keys()
         if self._undoable in known and self._rng.random() < 0.7:
-            return ("--undo",)
+            return UNDO
         if known and self._rng.random() < 0.7:
             return "--before-release", str(self._rng.choice(sorted(known)))
         return "--at", self._rng.choice(points)["Time"]

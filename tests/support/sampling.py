@@ -25,6 +25,7 @@ SLOW = (
     "tests/manager/data/protection/",
     "tests/manager/data/recovery/",
     "tests/manager/data/restores/",
+    "tests/manager/data/rewinds/",
     "tests/manager/data/standbys/",
     "tests/manager/orchestrator/test_gaps.py",
     "tests/manager/raft/test_full_disk.py",

@@ -10,12 +10,11 @@ from typing import Final
 from common.model.service import Outcome, Service
 from common.model.stack import StackPeriod
 from common.releases.latest import pending_release
-from common.services.jobs import last_run, pending_run
+from common.services.jobs import last_run, last_success_at, pending_run
 from common.services.revisions import (
     awaits_promotion,
     current_revision,
     is_under_way,
-    last_good_revision,
     revisions_of,
 )
 from manager.data.rewinds.points import fits, periods_of
@@ -63,8 +62,10 @@ def record(state: State, stack: str, now: float, new_id: NewId, *, is_needed: bo
 def _awaits_first_start(state: State, service: Service) -> bool:
     """A rewind would start such a service, on data that lacks its migration."""
     awaited = filter(is_migration, awaited_migrations(state, service.spec.labels))
-    return last_good_revision(service) is None and any(
-        current_revision(migration).outcome is not Outcome.SUCCEEDED for migration in awaited
+    return all(item.outcome is not Outcome.SUCCEEDED for item in revisions_of(service)) and any(
+        current_revision(migration).outcome is not Outcome.SUCCEEDED
+        and last_success_at(migration) < service.created_at
+        for migration in awaited
     )
 
 

@@ -14,6 +14,7 @@ from common.model.service import Outcome
 from common.model.stack import Release, Rewind, RewindPhase
 from common.model.standby import LAST_SYNC_SECONDS_MAX, Standby
 from common.model.task import Task, may_run
+from common.services.disconnect import stop_grace_seconds
 from manager.data.restores.transitions import STALL_SECONDS, stop_deadline
 from manager.data.rewinds import release_points
 from manager.data.rewinds.checks import why_no_rewind
@@ -88,7 +89,11 @@ class _Step:
         if any(standby.held_by != release.id for standby in self._standbys.values()):
             return []
         if tasks := running_tasks(state, release.stack):
-            late = [task for task in tasks if stop_deadline(task, release.created_at) <= self._now]
+            # Tasks without a route stop after those with one.
+            services = state.services_by_stack.of(release.stack)
+            specs = (service.spec.task_template.container_spec for service in services)
+            since = release.created_at + max(map(stop_grace_seconds, specs), default=0.0)
+            late = [task for task in tasks if stop_deadline(task, since) <= self._now]
             return (
                 self._fail(f"a task of service {late[0].service_name} has not stopped")
                 if late
@@ -148,7 +153,9 @@ class _Step:
             if standby and any(not copy.stale for copy in source_copies(state, standby)):
                 if self._is_awaited(standby):
                     return []
-                if not standby.target.has_data:
+                if standby.source.is_damaged:
+                    errors.append(f"volume {group.volumes[0]} differs from its restore point")
+                elif not standby.target.has_data:
                     errors.append(step_error(state, standby))
             elif not any(_is_activated(state, group.standby_id, name) for name in group.volumes):
                 errors.append(f"volume {group.volumes[0]} was lost or replaced meanwhile")

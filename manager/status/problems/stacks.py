@@ -32,7 +32,10 @@ def stack_problems(state: State, name: str) -> Iterator[Problem]:
                 command=swarmctl("stack history", name),
                 reasons=(f"waiting for {awaited}", *obstacles(state, rewind)),
             )
-        return  # it writes all services or none
+            return
+        history = [release for release in history if release.has_rewound or not release.rewind]
+        if not history or history[-1].rewind:
+            return  # it has written all services
     reasons = _half_updated(state, name, history) or _stopped_halfway(state, history)
     if reasons:
         yield Problem(
