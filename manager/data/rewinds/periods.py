@@ -64,7 +64,8 @@ def _awaits_first_start(state: State, service: Service) -> bool:
     awaited = filter(is_migration, awaited_migrations(state, service.spec.labels))
     return all(item.outcome is not Outcome.SUCCEEDED for item in revisions_of(service)) and any(
         current_revision(migration).outcome is not Outcome.SUCCEEDED
-        and last_success_at(migration) < service.created_at
+        and migration.job_status
+        and last_success_at(migration.job_status) < service.created_at
         for migration in awaited
     )
 

@@ -28,14 +28,14 @@ def drafted(state: State, draft: Release, instant: Instant, *, is_undo: bool) ->
         ConflictError: that is not possible now.
     """
     stack, period = draft.stack, instant.period
+    if not services_of(state, stack):
+        raise ConflictError(f"stack {stack} has no services", hint="deploy it first")
     why = why_not_restorable(state, period)
     if why or period is None:
         clone = f"swarmctl stack clone --at {shown_date_seconds(instant.at + 1)} {stack} NAME"
         raise ConflictError(
             f"cannot rewind stack {stack}: {why}", hint=f"`{clone}` copies the data of that time"
         )
-    if not services_of(state, stack):
-        raise ConflictError(f"stack {stack} has no services", hint="deploy it first")
     if why := why_no_rewind(state, stack):
         raise ConflictError(f"cannot rewind stack {stack}: {why}")
     rewind = Rewind(period_id=period.id, groups=groups_of(state, instant), is_undo=is_undo)
@@ -81,7 +81,9 @@ def effects(state: State, release: Release, period: StackPeriod) -> Iterator[str
             yield f"service {member.name} {text}"
     for name, spec in specs.items():
         service = state.service_named(name)
-        had = set(objects_of(service.spec)) if service else set()
+        # A service that returns may be one that was renamed.
+        users = [service] if service else [item for item in services if item.spec.name not in specs]
+        had = {found for user in users for found in objects_of(user.spec)}
         for kind, _, secret in sorted(set(objects_of(spec)) - had):
             if kind == "secret":
                 yield f"service {name} goes back to secret {secret}"

@@ -81,7 +81,7 @@ def test_the_protection_ends(shop, phase):
 @each_phase
 def test_the_swarm_returns_to_a_snapshot_of_this_moment(shop, phase):
     site, operator = shop
-    is_rewound = operator.rewind(BEFORE_2, lambda: roll_back(site, snapshot(site)), phase)
+    is_rewound = operator.rewind(BEFORE_2, lambda: roll_back(site, snapshot(site)), phase, 0.5)
     assert is_rewound == (phase in COMMITTED)
 
 
