@@ -17,6 +17,7 @@ from common.model.failure import FailureHistory
 from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node
+from common.model.rewind import PointArchive
 from common.model.routes import RouteFailure
 from common.model.secret import Secret
 from common.model.service import Service
@@ -90,7 +91,7 @@ class Ownership:
                 stack = owner_of(item)
             case Stack():
                 stack = item.id
-            case Release() | StackPeriod():
+            case Release() | StackPeriod() | PointArchive():
                 stack = item.stack
             case VolumeCopy():
                 return self._owns_copy(item.name, item.node_id)

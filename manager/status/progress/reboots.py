@@ -12,6 +12,7 @@ from common.model.task import is_serving, keeps_running, may_run
 from common.operation import OperationState, Row, Status
 from common.text.warning_lists import first_warnings
 from common.text.wording import named
+from manager.data.standbys.archives import missing_points
 from manager.data.standbys.targets import why_no_target
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import is_wanted
@@ -50,6 +51,13 @@ def reboot_status(state: State, query: Query, now: float) -> Status:
             )
         case "drain":
             waits = chain(_movable_tasks(state, node))
+        case "ready" if "points" in query.parameters:  # earlier releases refuse another step
+            stacks = sorted({archive.stack for archive in state.archives.values()})
+            missing = [points for stack in stacks for points in missing_points(state, stack)]
+            warnings = first_warnings([points.text for points in missing], EXPLAINED_MAX)
+            done = done._replace(warnings=tuple(warnings))
+            is_busy = any(points.kind == "transferring" for points in missing)
+            waits = chain(["the transfer of restore points"] * is_busy)
         case "ready":
             waits = chain(_services(state, now, may_be_pending=False), _standbys(state, now))
         case step:
@@ -143,7 +151,9 @@ def _new_standbys(state: State, node: Node) -> Iterator[str]:
 
 
 def _checked_services(state: State, query: Query) -> tuple[str, ...]:
-    is_ready_step = query.parameters.get("step", "ready") == "ready"
+    is_ready_step = (
+        query.parameters.get("step", "ready") == "ready" and "points" not in query.parameters
+    )
     return tuple(service.id for service in _long_running(state)) if is_ready_step else ()
 
 
