@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from common.features import BACKUPS, supports
+from common.features import BACKUPS, RECOVERY, is_enabled, supports
 from common.model.backup import (
     BackupPart,
     Consistency,
@@ -114,10 +114,13 @@ def begin(state: State, part: BackupPart, now: float, outage: str) -> BackupPart
     if part.attempt > 1 and now < part.phase_at + RETRY_SECONDS:
         return part.phase_at + RETRY_SECONDS
     users = [*_users(state, part)]
-    reason, seconds = _reason_to_wait(state, part, users)
+    reason, seconds = _reason_to_wait(state, part)
     if reason:
         deadline = part.phase_at + seconds
         return deadline if now < deadline else failed(part, reason, now)
+    dumping = [] if _defers_dumps(state, part) else users
+    if _awaits_dump_task(dumping) and now < part.phase_at + TASK_WAIT_SECONDS:
+        return part.phase_at + TASK_WAIT_SECONDS
     stops = {service.id for service, _ in users if _mode(service) is Consistency.STOP}
     return replace(
         part,
@@ -125,7 +128,7 @@ def begin(state: State, part: BackupPart, now: float, outage: str) -> BackupPart
         phase_at=now,
         volumes=tuple(_dated(state, part, one, now) for one in part.volumes),
         stops=tuple(sorted(stops)),
-        dumps=tuple(_dumps(state, part, users)),
+        dumps=tuple(_dumps(state, part, dumping)),
     )
 
 
@@ -148,6 +151,7 @@ def advance(state: State, part: BackupPart, now: float, new_id: NewId) -> Decisi
         attempt=part.attempt + 1,
         phase=PartPhase.WAITING,
         phase_at=now,
+        dumps=(),
         progress=PartProgress(),
     )
     return Decision(changes=(_delete(part), Create(object=retry)))
@@ -226,9 +230,7 @@ def _why_part_fails(state: State, part: BackupPart) -> str:
     return why_cannot_save(node)
 
 
-def _reason_to_wait(
-    state: State, part: BackupPart, users: Sequence[tuple[Service, Task]]
-) -> tuple[str, float]:
+def _reason_to_wait(state: State, part: BackupPart) -> tuple[str, float]:
     """Why the part cannot begin yet, and how long it may wait."""
     node = state.nodes[part.node_id]
     copies = (state.volumes.copy(name, node.id) for name in _names(part))
@@ -236,15 +238,23 @@ def _reason_to_wait(
         return "it is still being moved to another node", MOVE_WAIT_SECONDS
     if node.status.state is not NodeState.READY:
         return f"node {node_name(node)} is not connected", TASK_WAIT_SECONDS
+    return "", 0.0
+
+
+def _defers_dumps(state: State, part: BackupPart) -> bool:
+    """A dump may have failed the first attempt, so a retry saves only the volumes. ``dump_parts`` runs the dumps."""
+    node = state.nodes[part.node_id]
+    return part.attempt > 1 and is_enabled(state.cluster(), RECOVERY) and supports(node, RECOVERY)
+
+
+def _awaits_dump_task(users: Sequence[tuple[Service, Task]]) -> bool:
+    """Whether a replica with a dump command should be running, and is not."""
     dumping = [(service, task) for service, task in users if _mode(service) is Consistency.DUMP]
     running = {(task.service_id, task.slot) for _, task in dumping if can_run_dump(task)}
-    for service, task in dumping:
-        if task.desired_state <= TaskState.RUNNING and (service.id, task.slot) not in running:
-            return (
-                f"the dump command cannot run: service {service.spec.name} is not running",
-                TASK_WAIT_SECONDS,
-            )
-    return "", 0.0
+    return any(
+        task.desired_state <= TaskState.RUNNING and (service.id, task.slot) not in running
+        for service, task in dumping
+    )
 
 
 def can_run_dump(task: Task) -> bool:

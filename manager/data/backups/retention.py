@@ -25,6 +25,10 @@ ORPHAN_SECONDS: Final = 7 * 24 * 3600.0
 """The age from which a snapshot of an unknown backup is removed. A younger one may be of a copy of this swarm."""
 LEAP_SECONDS: Final = 24 * 3600.0
 """A longer gap in swarm time may be a clock that was wrong at boot, which nothing tells from time spent off."""
+RECENT_SECONDS: Final = 48 * 3600.0
+"""For so long, the rules by period keep a backup although its period has a newer one, which may contain a mistake."""
+RECENT_KEPT: Final = 50
+"""Of more recent backups than this, the older ones are thinned out to one an hour."""
 
 _PERIODS: Final[dict[str, Callable[[datetime], object]]] = {
     "daily": lambda moment: moment.date(),
@@ -68,8 +72,14 @@ def within_policy(state: State, spec: BackupSpec) -> set[str]:
     """The ids of the backups that the ``--keep`` options select. Partial backups never displace complete ones."""
     restorable = [backup for backup in newest_first(state) if backup.is_restorable]
     complete = [backup for backup in restorable if backup.outcome is BackupOutcome.COMPLETE]
-    time = state.time
-    return {*_kept_by_policy(restorable, spec, time), *_kept_by_policy(complete, spec, time)}
+    kept: set[str] = set()
+    for backups in filter(None, (restorable, complete)):
+        kept.update(_kept_by_policy(backups, spec, state.time))
+        if any(getattr(spec.retention, name) for name in _PERIODS):
+            # The running backup tells the time: an older record may have been dated by a clock that was ahead.
+            now = (state.backup.active() or restorable[0]).started_at
+            kept.update(_recent(backups, state.time, now))
+    return kept
 
 
 def last_copies(state: State) -> set[str]:
@@ -148,6 +158,15 @@ def _kept_by_policy(backups: Sequence[Backup], spec: BackupSpec, time: SwarmTime
         for backup in backups:
             newest.setdefault(period_of(datetime.fromtimestamp(backup.started_at, zone)), backup)
         yield from _first([*newest.values()], getattr(policy, name), time)
+
+
+def _recent(backups: Sequence[Backup], time: SwarmTime, now: float) -> list[str]:
+    """An hour keeps its first backup, which no later one can displace."""
+    recent = [
+        backup for backup in backups if now < time.after_at_least(backup.started_at, RECENT_SECONDS)
+    ]
+    hourly = {backup.started_at // 3600: backup for backup in recent}
+    return [backup.id for backup in recent[:RECENT_KEPT] + [*hourly.values()][:RECENT_KEPT]]
 
 
 def _first(backups: Sequence[Backup], count: int, time: SwarmTime) -> list[str]:

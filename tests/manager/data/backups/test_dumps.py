@@ -87,6 +87,21 @@ async def test_a_failing_command_does_not_keep_another_from_running():
         assert failures_of(backup)[-1] == "dump of db.1: node n2: exited with status 1"
 
 
+async def test_a_failing_command_costs_neither_the_volumes_nor_the_last_good_dump():
+    async with swarm(**{DUMP: "x"}) as backups:
+        await create(backups, "broken", labels={DUMP: "false"})  # no backup is kept as complete
+        good = await backups.back_up()
+        await backups.world.change_spec("db", labels={DUMP: "false"})
+        for _ in range(3):
+            backup = await backups.back_up()
+        assert [volume.name for volume in backup.volumes if volume.snapshot_id] == ["data", "wal"]
+        assert backup.outcome is BackupOutcome.PARTIAL
+        assert failures_of(backup)[1:] == ["dump of db.1: node n2: exited with status 1"]
+        assert render.status(backups.state)["Dumps"][1]["BackupID"] == good.id
+        assert outputs(backups, good) == {"db.1": b"dump"}
+        assert_only_needed_snapshots(backups)
+
+
 async def test_a_command_that_no_task_should_run_is_named():
     async with swarm() as backups:
         await create(backups, "idle", labels={DUMP: "a"}, mode=Replicated(replicas=0))

@@ -33,7 +33,7 @@ def backup(name: str) -> Backup:
     return Backup(
         id=name,
         repository="/backups",
-        started_at=MONDAY + 3600 * int(name[1:].rstrip("b")),
+        started_at=MONDAY + 3600 * float(name[1:].rstrip("b")),
         phase=BackupPhase.ENDED,
         outcome=OUTCOMES[name[0]],
         volumes=volumes,
@@ -51,11 +51,12 @@ def kept(names: list[str], policy: Retention, timezone: str = "", periods=()) ->
 CASES = {
     "without a policy all are kept": ("c1 c2 p3", Retention(), "c1 c2 p3"),
     "the last ones": ("c1 c2 c3", Retention(last=2), "c2 c3"),
-    "the newest of each day": ("c1 c23 c24 c30", Retention(daily=2), "c23 c30"),
+    "the newest of each day": ("c1 c23 c24 c30 c99", Retention(daily=3), "c23 c30 c99"),
+    "all of the last 48 hours": ("c1 c2 c3 p4 c49 c50", Retention(daily=1), "c3 p4 c49 c50"),
     "days without a backup do not count": ("c1 c25 c500", Retention(daily=2), "c25 c500"),
-    "weeks begin on Monday": ("c1 c167 c168 c200", Retention(weekly=2), "c167 c200"),
+    "weeks begin on Monday": ("c1 c167 c168 c300", Retention(weekly=2), "c167 c300"),
     "months": ("c1 c743 c744 c800", Retention(monthly=2), "c743 c800"),
-    "the rules add up": ("c1 c167 c168 c200", Retention(last=2, weekly=2), "c167 c168 c200"),
+    "the rules add up": ("c1 c167 c168 c300", Retention(last=2, weekly=2), "c167 c168 c300"),
     "failed backups displace nothing": ("c1 f2 f3", Retention(last=1), "c1 f2 f3"),
     "partial backups displace no complete one": ("c1 c2 p3 p4", Retention(last=1), "c2 p4"),
     "the last snapshot of a volume stays": ("c1 p2b p3 p4", Retention(last=1), "c1 p2b p4"),
@@ -71,8 +72,9 @@ LEAPS = {
     "a year costs no month": ("c1 c744 c9600", 750, 9600, Retention(monthly=2), "c1 c744 c9600"),
     "nor one of the last": ("c1 c2 c3 c9000", 4, 9000, Retention(last=2), "c2 c3 c9000"),
     "two days cost no day": ("c1 c25 c74", 26, 74, Retention(daily=2), "c1 c25 c74"),
-    "the policy continues": ("c1 c25 c9000 c9024", 26, 9000, Retention(daily=2), "c9000 c9024"),
-    "an ordinary reboot": ("c1 c25 c49", 25, 48, Retention(daily=2), "c25 c49"),
+    "the policy continues": ("c1 c25 c9000 c9048", 26, 9000, Retention(daily=2), "c9000 c9048"),
+    "a leap ages no backup": ("c1 c2 c3 c9000", 4, 9000, Retention(daily=1), "c1 c2 c3 c9000"),
+    "an ordinary reboot": ("c1 c25 c73", 25, 48, Retention(daily=2), "c25 c73"),
 }
 
 
@@ -83,7 +85,15 @@ def test_a_clock_that_is_ahead_after_a_reboot(names, off, on, policy, expected) 
 
 
 def test_days_are_those_of_the_time_zone() -> None:
-    assert kept(["c22", "c23", "c30"], Retention(daily=2), "Europe/Berlin") == ["c22", "c30"]
+    names = ["c22", "c23", "c30", "c99"]
+    assert kept(names, Retention(daily=3), "Europe/Berlin") == ["c22", "c30", "c99"]
+
+
+def test_frequent_backups_are_thinned_out_to_one_an_hour() -> None:
+    names, left = [f"c{quarter / 4:g}" for quarter in range(4 * 60)], []
+    for name in names:
+        left = kept([*left, name], Retention(daily=1))
+    assert left == [*(f"c{hour}" for hour in range(12, 48)), *names[-50:]]
 
 
 def test_only_the_last_failures_are_recorded() -> None:

@@ -184,7 +184,10 @@ async def test_a_dump_needs_a_running_task_unless_the_service_wants_none() -> No
         backup = await backups.back_up()
         assert (backup.outcome, backup.volumes[0].dump_snapshot_id) == (BackupOutcome.COMPLETE, "")
         await create(backups, "stuck", "data", image="hang", labels={"swarmd.backup.dump": "x"})
-        assert "service stuck is not running" in (await backups.back_up()).volumes[0].error
+        backup = await backups.back_up()
+        assert all(volume.snapshot_id for volume in backup.volumes)
+        assert backup.outcome is BackupOutcome.PARTIAL
+        assert "the replica is not running" in backup.dumps[0].error
 
 
 @pytest.mark.parametrize(
