@@ -61,6 +61,8 @@ class Rehearsal:
     """While it is pending: when each migration and check was seen starting, by the id of its service."""
     deploys: bool = False
     """Its client is to deploy the release afterwards, so it fails as soon as its source changes."""
+    needs_confirmation: bool = False
+    """Its client has yet to check the routes, so it cannot succeed. It needs the feature ``rewinds``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

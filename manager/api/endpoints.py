@@ -329,7 +329,8 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
         Endpoint("POST /swarmd/stacks/{name}/clone", clones.create, OWN_STACK, change("stack clone"), CURRENT),
         Endpoint("GET /swarmd/clones", clones.list, ANY_ROLE, quiet("clone list"), CURRENT),
         Endpoint("GET /swarmd/clones/{id}", clones.inspect, ANY_ROLE, quiet("clone inspect"), CURRENT),
-        Endpoint("POST /swarmd/clones/{id}/{action:renew|end}", clones.act, DEPLOY, change("clone {action}"), CURRENT),
+        Endpoint("POST /swarmd/clones/{id}/{action:renew|confirm|end}", clones.act,
+                 DEPLOY, change("clone {action}"), CURRENT),
         # tasks
         Endpoint("GET /tasks", tasks.list, ANY_ROLE, quiet("task list"), CURRENT),
         Endpoint("GET /tasks/{id}", tasks.inspect, ANY_ROLE, quiet("task inspect"), CURRENT),

@@ -52,6 +52,7 @@ def _rehearsal(clone: Clone, rehearsal: Rehearsal) -> Json:
     return {
         "Outcome": rehearsal.outcome.value,
         "Reason": rehearsal.reason,
+        "NeedsConfirmation": rehearsal.needs_confirmation,
         "Message": rehearsal.message,
         "Migrations": [
             {"Service": one.service, "Seconds": round(one.seconds, 3), "Check": one.is_check}

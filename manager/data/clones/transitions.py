@@ -235,8 +235,18 @@ def _judged(state: State, clone: Clone, now: float) -> Clone:
         one.spec.name for one in members if _is_check(one) and not _has_completed_a_task(state, one)
     )
     failure = next((f"the check {name} has not run" for name in idle), "")
+    if rehearsal.needs_confirmation and not failure:
+        return clone
     images = {one.spec.name: image_of_service(one) for one in members}
     return _ended(state, replace(clone, rehearsal=replace(rehearsal, images=images)), failure, now)
+
+
+def confirmed(clone: Clone) -> list[Change]:
+    """Lets a rehearsal succeed with its release, because the checks of its client have passed."""
+    rehearsal = clone.rehearsal
+    if rehearsal is None or not rehearsal.needs_confirmation:
+        return []
+    return [Update(object=replace(clone, rehearsal=replace(rehearsal, needs_confirmation=False)))]
 
 
 def _has_completed_a_task(state: State, job: Service) -> bool:
